@@ -68,7 +68,7 @@ CRASHES = (
     "partition not archived",
 )
 """Texts in a log that show a defect, as opposed to a restart that a busy machine may cause."""
-RESTARTS = ("restarting after a failure", "falling behind")
+RESTARTS = ("restarting after a failure",)
 
 
 class Result(msgspec.Struct):

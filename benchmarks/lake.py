@@ -41,11 +41,11 @@ from quorum.schemas.base import NS_PER_MIN, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.topics import TOPICS
+from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import headers_of, key_of
 from quorum.streams.lake.restore import record_of, restore
 from tests.integration.lakes import PLACES, start_archiver
 

@@ -41,11 +41,12 @@ from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import REQUESTS, headers_of, key_of
+from quorum.streams.kafka.wire import REQUESTS
 from quorum.streams.live import Worker
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.monitoring.health import Health

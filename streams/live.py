@@ -11,6 +11,7 @@ import gc
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
 from functools import partial
 from logging import getLogger
 from pathlib import Path
@@ -29,21 +30,19 @@ from quorum.streams.journal.pace import Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.sharing import Readers
-from quorum.streams.kafka.faust.running import run_app
-from quorum.streams.kafka.lag import JournalLag, Reachability
+from quorum.streams.kafka.faust.running import FaustPart
+from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import JOURNAL, ORDERS
 from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.paper.executor import PaperExecutor
-from quorum.streams.supervision import Part, supervise
+from quorum.streams.shutdown import END_S
+from quorum.streams.supervision import Part, Probe, Threads, Turns, supervise
 
 Role = Literal["sequencer", "desk", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "gateway", "executor")
-END_S = 20.0
-FOLLOW_S = 0.2
-"""Seconds between checks whether a part's books have changed."""
 COLLECT_AFTER = 20_000
 """New objects after which the garbage collector runs: more than a batch of records, which frees itself.
 
@@ -89,38 +88,30 @@ class Worker:
         log.info("started", extra={"roles": [*self._roles, *self._extra_roles]})
         if self._roles:
             self._registry.load()
+        member = partial(Membership, self._kafka, worker=self._name, health=self._health)
         makers: dict[Role, Callable[[], Part]] = {
-            "sequencer": lambda: Membership(
-                self._kafka, "sequencer", JOURNAL, self._sequencer, worker=self._name, health=self._health
-            ),
-            "executor": lambda: Membership(
-                self._kafka, "executor", ORDERS, self._executor, worker=self._name, health=self._health
-            ),
+            "sequencer": partial(member, "sequencer", JOURNAL, self._sequencer),
+            "executor": partial(member, "executor", ORDERS, partial(PaperExecutor, self._kafka, clock=self._clock)),
             "gateway": self._gateway,
-            "desk": self._make_desk,
         }
         parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role != "desk"}
         parts |= self._helpers() | self._extra_roles
         run = partial(supervise, self._kafka, self._health)
-        threads = [
-            threading.Thread(target=run, args=(name, make, stopping), name=name, daemon=True)
-            for name, make in parts.items()
-        ]
         prepare_decoding()
-        for thread in threads:
-            thread.start()
+        threads = Threads(END_S)
+        for name, make in parts.items():
+            threads.start(name, partial(run, name, make), stopping)
         if "desk" in self._roles:
-            run("desk", makers["desk"], stopping)
+            run("desk", self._make_desk, stopping)
         stopping.wait()
-        for thread in threads:
-            thread.join(END_S)
+        threads.stop(*parts)
 
     def _helpers(self) -> dict[str, Callable[[], Part]]:
         """Return the parts that the roles need besides their own."""
         helpers: dict[str, Callable[[], Part]] = {}
         if self._roles:
-            reachability = Reachability(self._kafka)
-            self._health.probe("kafka", reachability.reason)
+            reachability = Probe(partial(why_unreachable, self._kafka), EVERY_S)
+            self._health.probe("kafka", lambda: reachability.reason)
             helpers |= {"registry": lambda: self._registry, "reachability": lambda: reachability}
         if "gateway" in self._roles:
             helpers["predictors"] = self._predictors
@@ -152,9 +143,6 @@ class Worker:
             readers=self._readers,
         )
 
-    def _executor(self, partition: int) -> PaperExecutor:
-        return PaperExecutor(self._kafka, partition, clock=self._clock)
-
     def _gateway(self) -> Part:
         from quorum.streams.models.gateway import Gateway, askable  # noqa: PLC0415 - loads lexicons that no other role needs
 
@@ -169,34 +157,26 @@ class Worker:
         return Predictors(self._kafka, self._registry, lambda n: n in self._gateway_partitions(), self._clock)
 
 
-class FollowingPart:
+class FollowingPart(Part):
     """Runs a part for the books that ask models, and rebuilds it when one of them changes."""
 
     def __init__(self, registry: Registry, make: Callable[[Sequence[Book]], Part]) -> None:
         self._registry, self._make = registry, make
 
-    def run(self, stopping: threading.Event) -> None:
-        while not stopping.is_set():
-            books, ended = self._books_with_models(), threading.Event()
-            watch = threading.Thread(target=self._watch, args=(books, stopping, ended), daemon=True)
-            watch.start()
-            try:
-                self._make(books).run(ended)
-            finally:
-                ended.set()
-                watch.join()
-
-    def _books_with_models(self) -> tuple[Book, ...]:
-        return tuple(book for book in self._registry.books if book.asked)
-
-    def _watch(self, books: Sequence[Book], stopping: threading.Event, ended: threading.Event) -> None:
-        """End the part when the worker stops or the part's books change."""
-        while not ended.wait(FOLLOW_S):
-            if stopping.is_set() or self._books_with_models() != books:
-                ended.set()
+    def turns(self) -> Turns:
+        while True:
+            known = self._registry.books
+            books = [book for book in known if book.asked]
+            with closing(self._make(books).turns()) as turns:
+                for pause_s in turns:
+                    yield pause_s
+                    if self._registry.books is not known:
+                        known = self._registry.books
+                        if [book for book in known if book.asked] != books:
+                            break
 
 
-class DeskPart:
+class DeskPart(FaustPart):
     """Runs the desk's Faust application as a part of the worker."""
 
     def __init__(
@@ -204,14 +184,13 @@ class DeskPart:
     ) -> None:
         self._kafka, self._name = kafka, name
         self._agent = DeskAgent(kafka, books, clock)
-        self._app: faust.App | None = None
 
     def next_offsets(self) -> dict[int, int | None]:
         """Return the next offset to process of each assigned journal partition; None before its first record.
 
         Any thread may call this.
         """
-        app = self._app
+        app = self.app
         if app is None:
             return {}
         try:
@@ -226,23 +205,15 @@ class DeskPart:
 
         A desk that is processing a record is not restarted: it would have to start again with that record.
         """
-        app = self._app
+        app = self.app
         if app is not None and self._agent.is_idle:
             asyncio.run_coroutine_threadsafe(app.crash(KafkaError(reason)), app.loop)
 
-    def run(self, stopping: threading.Event) -> None:
-        """Process the journal until `stopping` is set, then save every book's state.
-
-        Raises KafkaError if the application ends by itself.
-        """
-        try:
-            run_app(self._make, stopping, close=self._agent.close, started=self._started)
-        finally:
-            self._app = None
-        self._agent.save()
-
-    def _make(self, data_dir: Path) -> faust.App:
+    def make_app(self, data_dir: Path | None = None) -> faust.App:
         return make_app(self._kafka, self._agent, worker=self._name, data_dir=data_dir)
 
-    def _started(self, app: faust.App) -> None:
-        self._app = app
+    def close(self) -> None:
+        self._agent.close()
+
+    def save(self) -> None:
+        self._agent.save()

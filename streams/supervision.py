@@ -1,29 +1,111 @@
-"""Restarts a part of a worker after any failure, so that it neither stays down nor ends the other parts."""
+"""The worker loop: runs a part turn by turn until it is told to stop, and builds a new one after any failure.
+
+A part keeps nothing that it cannot read back from Kafka, so a restart is the same as a first start.
+"""
 
 from __future__ import annotations
 
 import threading
+import time
+from abc import ABC, abstractmethod
 from asyncio import CancelledError
-from collections.abc import Callable
+from collections.abc import Callable, Generator
+from contextlib import closing, suppress
 from logging import getLogger
-from typing import Protocol
+from typing import Self
 
 from confluent_kafka import KafkaException
 
 from quorum.crashes import note_crash
 from quorum.schemas.errors import QuorumError
-from quorum.streams.kafka.denials import explain_failure
+from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
 
+Turns = Generator[float, None, None]
 log = getLogger("quorum.worker")
 
 
-class Part(Protocol):
+class Part(ABC):
     """Work that runs in its own thread, such as that of one partition."""
 
+    @abstractmethod
+    def turns(self) -> Turns:
+        """Connect and recover, then work in short turns. Before each, yield the seconds to wait.
+
+        The generator is closed when the part has to stop, so it stops only between two turns.
+        """
+
     def run(self, stopping: threading.Event) -> None:
-        """Work until `stopping` is set, or raise."""
+        """Work until `stopping` is set or the work is done. Raises what a turn raises."""
+        with closing(self.turns()) as turns:
+            for pause_s in turns:
+                if stopping.wait(pause_s) if pause_s else stopping.is_set():
+                    return
+
+
+def until_stopped() -> suppress:
+    """Return a block for a part's turns. The code after it runs if the part is stopped, but not if it fails."""
+    return suppress(GeneratorExit)
+
+
+class Probe(Part):
+    """Repeats a check that is too slow for a health page, and keeps its result."""
+
+    def __init__(self, check: Callable[[], str], every_s: float) -> None:
+        """`check` returns what is wrong, or an empty string."""
+        self._check, self._every_s = check, every_s
+        self.reason = ""
+        """The last result. Any thread may read it."""
+
+    def turns(self) -> Turns:
+        while True:
+            yield self._every_s
+            self.reason = self._check()
+
+
+class Threads:
+    """Threads that are stopped one by one, or all at the end of a `with` block. One thread owns them."""
+
+    def __init__(self, end_s: float | None = None) -> None:
+        """`end_s` is how long to wait for threads to stop; without it, as long as they take."""
+        self._end_s = end_s
+        self.running: dict[str, tuple[threading.Thread, threading.Event]] = {}
+        self.failures: dict[str, BaseException] = {}
+        """What has ended the parts of `run_once`, by name."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop(*self.running)
+
+    def start(self, name: str, work: Callable[[threading.Event], None], stop: threading.Event | None = None) -> None:
+        """Call `work` in a new thread, with the event that stops it."""
+        stop = stop or threading.Event()
+        thread = threading.Thread(target=work, args=(stop,), name=name, daemon=True)
+        self.running[name] = thread, stop
+        thread.start()
+
+    def run_once(self, name: str, part: Part) -> None:
+        """Run a part that is not restarted. Its failure is for the owner to raise."""
+
+        def work(stop: threading.Event) -> None:
+            try:
+                part.run(stop)
+            except BaseException as error:  # noqa: BLE001 - the owner raises it
+                self.failures[name] = error
+
+        self.start(name, work)
+
+    def stop(self, *names: str, wait: bool = True) -> None:
+        """Stop threads, all at the same time."""
+        stopped = [self.running.pop(name) for name in names if name in self.running]
+        for _, stop in stopped:
+            stop.set()
+        began = time.monotonic()
+        for thread, _ in stopped if wait else ():
+            thread.join(self._end_s and max(0.0, began + self._end_s - time.monotonic()))
 
 
 def supervise(kafka: Kafka, health: Health, name: str, make: Callable[[], Part], stopping: threading.Event) -> None:

@@ -45,7 +45,8 @@ def acl(
     Example: quorum ops acl --apply --user executor=svc-exec
     """
     from quorum.streams.kafka.acl import change, compare, rules, users_of
-    from quorum.streams.kafka.admin import Cluster, create_topics
+    from quorum.streams.kafka.admin import create_topics
+    from quorum.streams.kafka.cluster import Cluster
 
     users, kafka = users_of(user or []), cluster()
     if table or as_commands:

@@ -2,16 +2,11 @@
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping
 from logging import getLogger
 from typing import NamedTuple
-
-from prometheus_client import Counter as Total
-from prometheus_client import Gauge
 
 from quorum.connectors.alerts.channels import Channel
 from quorum.connectors.alerts.message import message_of
@@ -21,7 +16,8 @@ from quorum.connectors.retries import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.streams.alerts.outbox import Outbox
-from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.monitoring.metrics import Gauge, Total
+from quorum.streams.supervision import Part, Threads, Turns
 
 IDLE_S = 0.25
 LONGEST_PAUSE_S = 60
@@ -29,8 +25,8 @@ LONGEST_RETRY_AFTER_S = 300
 """A service that asks for a longer pause is tried again after this, because critical alerts may be waiting."""
 END_S = 15.0
 """Seconds to wait for sends that are under way, so that a clean stop repeats nothing."""
-ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"], registry=REGISTRY)
-PENDING = Gauge("quorum_alerts_pending", "Alerts that a channel lacks.", ["channel"], registry=REGISTRY)
+ATTEMPTS = Total("quorum_alert_deliveries", "Attempts to deliver an alert.", ["channel", "outcome"])
+PENDING = Gauge("quorum_alerts_pending", "Alerts that a channel lacks.", ["channel"])
 log = getLogger("quorum.alerts")
 
 
@@ -44,27 +40,22 @@ class Dispatch(NamedTuple):
     heartbeat_url: str = ""
 
 
-class Courier:
+class Courier(Part):
     """Delivers to one channel, and retries until it accepts."""
 
     def __init__(self, name: str, dispatch: Dispatch, outbox: Outbox, clock: Callable[[], int] = time.time_ns) -> None:
         self.name, self._dispatch, self._outbox, self._clock = name, dispatch, outbox, clock
         self.failure = ""
         """Why the last attempt failed; empty if it succeeded."""
-        self.crash: BaseException | None = None
-        """What ended `run`, such as a record that could not be written."""
         self._failures: Counter[str] = Counter()
         """Failed attempts since the last success, by notice."""
         self._resume_at = 0
 
-    def run(self, stopping: threading.Event) -> None:
-        """Deliver until `stopping` is set."""
-        try:
-            while not stopping.is_set():
-                if not self.step():
-                    stopping.wait(IDLE_S)
-        except BaseException as error:  # noqa: BLE001 - raised again by the thread that owns the outbox
-            self.crash = error
+    def turns(self) -> Turns:
+        """Deliver. Raises if a delivery cannot be recorded."""
+        yield 0
+        while True:
+            yield 0 if self.step() else IDLE_S
 
     def step(self) -> bool:
         """Try to deliver the most urgent notice that is due. Return whether there was one."""
@@ -108,17 +99,9 @@ class Courier:
         )
 
 
-@contextmanager
-def delivering(dispatch: Dispatch, outbox: Outbox) -> Iterator[Sequence[Courier]]:
-    """Run a courier for each channel until the block ends."""
-    couriers, ended = [Courier(name, dispatch, outbox) for name in dispatch.channels], threading.Event()
-    threads = [threading.Thread(target=each.run, args=(ended,), name=each.name, daemon=True) for each in couriers]
-    for thread in threads:
-        thread.start()
-    try:
-        yield couriers
-    finally:
-        ended.set()
-        until = time.monotonic() + END_S
-        for thread in threads:
-            thread.join(max(0.0, until - time.monotonic()))
+def start_couriers(dispatch: Dispatch, outbox: Outbox, threads: Threads) -> list[Courier]:
+    """Run a courier for each channel."""
+    couriers = [Courier(name, dispatch, outbox) for name in dispatch.channels]
+    for courier in couriers:
+        threads.run_once(courier.name, courier)
+    return couriers

@@ -11,12 +11,12 @@ from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.alerts.conditions import Problem
-from quorum.streams.kafka.admin import REQUEST_TIMEOUT_S, Cluster
+from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import Place
 
-Place = tuple[str, int]
 INCIDENT = "lake"
 MAX_NAMED = 5
 log = getLogger("quorum.alerts")

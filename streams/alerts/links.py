@@ -23,7 +23,7 @@ from confluent_kafka import KafkaException
 
 from quorum.connectors.alerts.routes import LinkSettings
 from quorum.connectors.keys import secret_in
-from quorum.connectors.serving import body_of, serving
+from quorum.connectors.serving import body_of
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import QuorumError, SecretError
 from quorum.schemas.events.control import TradeConfirmed, TradeDeclined
@@ -33,9 +33,11 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.monitoring.health import serving_thread
 from quorum.streams.ops.bookview import trade_of
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.overview import Overview
+from quorum.streams.supervision import Part, Turns
 
 MIN_SECRET_CHARS = 32
 WAIT_S = 8.0
@@ -65,7 +67,7 @@ class Grant(NamedTuple):
     expires_s: str
 
 
-class Links:
+class Links(Part):
     """Makes links and serves their page."""
 
     def __init__(self, kafka: Kafka, settings: LinkSettings) -> None:
@@ -96,14 +98,12 @@ class Links:
         )
         return urlsafe_b64encode(digest).decode().rstrip("=")
 
-    def run(self, stopping: threading.Event) -> None:
-        """Serve the page until `stopping` is set. Raises OSError if the port is taken."""
-        asyncio.run(self._serve(stopping))
-
-    async def _serve(self, stopping: threading.Event) -> None:
+    def turns(self) -> Turns:
+        """Serve the page. Raises OSError if the port is taken."""
         settings, pages = self._settings, {"/answer": self._page}
-        async with serving(settings.host, settings.port, ("GET", "HEAD", "POST"), pages, getLogger("aiohttp").warning):
-            await asyncio.to_thread(stopping.wait)
+        with serving_thread(settings.host, settings.port, ("GET", "HEAD", "POST"), pages, "links"):
+            while True:
+                yield 3_600
 
     async def _page(self, request: web.BaseRequest) -> web.Response:
         grant = self.grant_of(request.query.get("t", ""))

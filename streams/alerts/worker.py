@@ -20,27 +20,27 @@ from confluent_kafka import ConsumerGroupState, KafkaException, Message
 
 from quorum.connectors.alerts.transports import DeliveryError, request
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
-from quorum.schemas.codec import encode
-from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.notices import NoticeQueued, Severity
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.alerts import lake
 from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
-from quorum.streams.alerts.courier import PENDING, Courier, Dispatch, delivering
+from quorum.streams.alerts.courier import END_S, PENDING, Courier, Dispatch, start_couriers
 from quorum.streams.alerts.events import report
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
 from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.admin import Cluster
-from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.cluster import Cluster
+from quorum.streams.kafka.lag import bounds_of, why_unreachable
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
+from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
-from quorum.streams.kafka.wire import BOOKS, EXECUTORS, JOURNAL, PROGRESS, headers_of
+from quorum.streams.kafka.transactions import open_transactions, transaction
+from quorum.streams.kafka.wire import BOOKS, EXECUTORS, JOURNAL, PROGRESS, Place, places_of
 from quorum.streams.monitoring.health import Health
+from quorum.streams.supervision import Part, Threads, Turns
 
 NOTICES, PORTFOLIO = TOPIC_OF[NoticeQueued], TOPIC_OF[EquityMarked]
 SCANNED = ("alerts", "risk-decisions")
@@ -54,7 +54,7 @@ LAKE_S = 30.0
 HEARTBEAT_S = 60.0
 _LOOK_BACK_NS = {PORTFOLIO: LOSS_WINDOW_NS + 60 * NS_PER_MIN} | dict.fromkeys(SCANNED, FIRST_SCAN_NS)
 _READ = (*_LOOK_BACK_NS, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
-_PLACES = [(topic.name, n) for topic in TOPICS if topic.name in _READ for n in range(topic.partitions)]
+_PLACES = places_of(_READ)
 log = getLogger("quorum.alerts")
 
 
@@ -63,7 +63,7 @@ def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -
     return Membership(kafka, "alerts", NOTICES, lambda _: Alerter(kafka, dispatch), health=health, worker=worker)
 
 
-class Alerter:
+class Alerter(Part):
     """Finds and delivers alerts, from the state on Kafka."""
 
     def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
@@ -74,8 +74,8 @@ class Alerter:
         self._lake_problems: list[Problem] = []
         self._beat_at = self._lake_due_at = 0.0
 
-    def run(self, stopping: threading.Event) -> None:
-        """Work until `stopping` is set. Raises if Kafka fails or another worker has taken over."""
+    def turns(self) -> Turns:
+        """Scan and deliver. Raises if Kafka fails or another worker has taken over."""
         kafka, routes = self._kafka, self._dispatch.routes
         self._producer = open_transactions(kafka, "alerts-0")
         outbox = Outbox(routes, self._record, map(_change_of, read_back(kafka, NOTICES, 0, 0)))
@@ -86,12 +86,14 @@ class Alerter:
         with (
             Reader(kafka, group="watcher", reset="earliest", finds_ends=True) as reader,
             closing(Registry(kafka)) as registry,
-            delivering(self._dispatch, outbox) as couriers,
+            Threads(END_S) as threads,
         ):
+            couriers = start_couriers(self._dispatch, outbox, threads)
             registry.load()
             reader.assign(self._starts(reader, outbox.offsets))
             log.info("delivering alerts", extra={"channels": list(routes.channels)})
-            while not stopping.is_set():
+            while not threads.failures:
+                yield 0
                 for message in reader.gather(POLL_S, 10_000):
                     self._on_record(reader.topic_of(message), message, outbox)
                 outbox.commit(time.time_ns(), self._offsets)
@@ -105,6 +107,7 @@ class Alerter:
                     incidents.update(problems, now)
                     self._beat(couriers)
                     checked_at = time.monotonic()
+        raise next(iter(threads.failures.values()))
 
     def _starts(self, reader: Reader, saved: dict[str, int]) -> dict[tuple[str, int], int]:
         """Return where to read each partition from.
@@ -134,14 +137,13 @@ class Alerter:
 
     def _record(self, changes: Sequence[Change]) -> None:
         """Write changes in one transaction. The broker refuses it once another worker has taken over."""
-        self._producer.begin_transaction()
         topic = self._kafka.name(NOTICES)
-        for change in changes:
-            if isinstance(change, str):
-                self._producer.produce(topic, None, change)
-            else:
-                self._producer.produce(topic, encode(change), change.key, headers=headers_of(change))
-        self._producer.commit_transaction(TIMEOUT_S)
+        with transaction(self._producer) as producer:
+            for change in changes:
+                if isinstance(change, str):
+                    producer.produce(topic, None, change)
+                else:
+                    produce(producer, topic, change, 0)
 
     def _role_problems(self, cluster: Cluster, known: dict[str, NoticeQueued]) -> Iterator[Problem]:
         """Yield the roles whose consumer group had members and has none now, and an archiver that is behind.
@@ -169,17 +171,15 @@ class Alerter:
                 ]
                 yield from self._lake_lag(cluster, assigned)
 
-    def _lake_lag(self, cluster: Cluster, assigned: Sequence[lake.Place]) -> list[Problem]:
+    def _lake_lag(self, cluster: Cluster, assigned: Sequence[Place]) -> list[Problem]:
         if time.monotonic() >= self._lake_due_at:
             self._lake_problems = self._lake.problems(lake.progress_of(self._kafka, cluster, assigned), time.time_ns())
             self._lake_due_at = time.monotonic() + LAKE_S
         return self._lake_problems
 
     def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[Problem]:
-        """Yield the channels that fail, so that the others report them. Raise what has ended a courier."""
+        """Yield the channels that fail, so that the others report them."""
         for courier in couriers:
-            if courier.crash:
-                raise courier.crash
             PENDING.labels(courier.name).set(len(outbox.pending(courier.name)))
             if courier.failure:
                 text = f"channel {courier.name} fails: {courier.failure}. Its alerts are kept, and sent when it works"
@@ -204,7 +204,7 @@ def _ping(url: str) -> None:
         log.warning("heartbeat not delivered", extra={"error": str(error)})
 
 
-class Sentinel:
+class Sentinel(Part):
     """Reports that Kafka or a topic is unreachable. Its outbox is in memory, so each process reports each outage."""
 
     def __init__(self, kafka: Kafka, dispatch: Dispatch) -> None:
@@ -212,21 +212,15 @@ class Sentinel:
         self.reason = "Kafka has not answered yet"
         """Why Kafka cannot be reached; empty if it can. Any thread may read it."""
 
-    def run(self, stopping: threading.Event) -> None:
-        """Probe the cluster until `stopping` is set."""
+    def turns(self) -> Turns:
+        """Probe the cluster every few seconds."""
         outbox = Outbox(self._dispatch.routes, lambda _: None)
         incidents = Incidents(outbox, self._dispatch.routes.grace_s)
-        with delivering(self._dispatch, outbox):
-            while not stopping.is_set():
-                self.reason = self._probe()
+        with Threads(END_S) as threads:
+            start_couriers(self._dispatch, outbox, threads)
+            while True:
+                self.reason = why_unreachable(self._kafka, (NOTICES, *_READ))
                 text = f"{socket.gethostname()} cannot use Kafka, so nothing is decided: {self.reason}"
                 incidents.update([Problem("kafka", "broker", "critical", text)] if self.reason else [], time.time_ns())
                 outbox.commit(time.time_ns())
-                stopping.wait(PROBE_S)
-
-    def _probe(self) -> str:
-        try:
-            bounds_of(self._kafka, [(topic, 0) for topic in (NOTICES, *_READ)], PROBE_S)
-        except KafkaError as error:
-            return str(error)
-        return ""
+                yield PROBE_S

@@ -6,6 +6,8 @@ executor's states use the same keys as its progress.
 
 from __future__ import annotations
 
+from typing import Any
+
 from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.events.operations import JournalProcessed
 
@@ -16,31 +18,9 @@ def part_key(book: str, part: str = "") -> str:
 
 
 def processed(
-    name: str,
-    book: str,
-    seq: int,
-    at: int,
-    *,
-    part: str = "",
-    cause: str = "",
-    due: int = NEVER,
-    orders: int = 0,
-    requests: int = 0,
-    bars_needed: int = 0,
-    warm_at: int = 0,
+    name: str, book: str, seq: int, at: int, *, part: str = "", due: int = NEVER, **more: object
 ) -> JournalProcessed:
     """Return the progress record with id `name`: a part has processed entry `seq` and reached the time `at`, in ns."""
-    return JournalProcessed(
-        id=name,
-        key=part_key(book, part),
-        occurred_at=at,
-        observed_at=at,
-        book=book,
-        seq=seq,
-        cause=cause,
-        due=0 if due == NEVER else due,
-        orders=orders,
-        requests=requests,
-        bars_needed=bars_needed,
-        warm_at=warm_at,
-    )
+    fields: Any = more
+    key, due = part_key(book, part), 0 if due == NEVER else due
+    return JournalProcessed(id=name, key=key, occurred_at=at, observed_at=at, book=book, seq=seq, due=due, **fields)

@@ -12,13 +12,13 @@ from typing import Protocol
 
 from confluent_kafka import KafkaException, Message, Producer
 
-from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.kafka.reading import newest_first
+from quorum.streams.kafka.publisher import produce
+from quorum.streams.kafka.reading import backwards
 from quorum.streams.kafka.records import header_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import OFFSET, SNAPSHOTS, headers_of, key_of
+from quorum.streams.kafka.wire import OFFSET, SNAPSHOTS
 from quorum.streams.monitoring import metrics
 
 DELIVERY_TIMEOUT_MS = 20_000
@@ -50,20 +50,18 @@ def restore(
     """
     starts = dict.fromkeys(books, 0)
     pending = {key.encode(): key for key in books}
-    for block in newest_first(kafka, topic, partition) if pending else ():
-        for message in reversed(block):
-            key = pending.get(message.key() or b"")
-            at = _offset_of(message)
-            if key is None or (before is not None and not 0 <= at <= before):
-                continue
-            saved = read_own(message, StateSaved)
-            with _DECODING:
-                is_restored = saved is not None and books[key].restore(saved)
-            if is_restored:
-                starts[key] = max(0, at)
-                del pending[key.encode()]
-            else:
-                log.error("snapshot skipped: it is damaged, or this version cannot read it", extra={"key": key})
+    for message in backwards(kafka, topic, partition) if pending else ():
+        key, at = pending.get(message.key() or b""), _offset_of(message)
+        if key is None or (before is not None and not 0 <= at <= before):
+            continue
+        saved = read_own(message, StateSaved)
+        with _DECODING:
+            is_restored = saved is not None and books[key].restore(saved)
+        if is_restored:
+            starts[key] = max(0, at)
+            del pending[key.encode()]
+        else:
+            log.error("snapshot skipped: it is damaged, or this version cannot read it", extra={"key": key})
         if not pending:
             break
     return starts
@@ -88,15 +86,10 @@ class Snapshots:
 
         `offset` is the journal offset to resume from.
         """
-        report = _reporter(saved)
+        report, topic = _reporter(saved), self._kafka.name(TOPIC_OF[type(saved)])
         try:
-            self._producer.produce(
-                self._kafka.name(TOPIC_OF[type(saved)]),
-                partition=partition_of(saved.book),
-                key=key_of(saved),
-                value=encode(saved),
-                headers=[*headers_of(saved), (OFFSET, b"%d" % offset)],
-                on_delivery=report,
+            produce(
+                self._producer, topic, saved, partition_of(saved.book), (OFFSET, b"%d" % offset), on_delivery=report
             )
         except (BufferError, KafkaException) as error:
             report(error, None)
@@ -119,7 +112,7 @@ def _reporter(saved: StateSaved) -> Callable[[object, object], None]:
 
     def report(error: object, _message: object) -> None:
         if error is not None:
-            metrics.unsaved(book)
+            metrics.UNSAVED.labels(book).inc()
             log.error("state not saved", extra={**fields, "error": str(error)})
 
     return report

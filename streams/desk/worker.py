@@ -27,8 +27,8 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.letters import Record, refusal
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_position, newest_progress, read_back
-from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
+from quorum.streams.kafka.reading import newest_position, newest_progress, read_back, read_events
+from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, JOURNAL
 from quorum.streams.monitoring.metrics import DeskMeter
@@ -51,10 +51,11 @@ class DeskPartition:
         """
         self._kafka, self._partition, self._publisher = kafka, partition, publisher
         self._books = {book.name: book for book in books if partition_of(book.name) == partition}
-        self._hosts: dict[str, BookHost] = {}
+        self.hosts: dict[str, BookHost] = {}
+        """The books by name; empty before the first record."""
         self._retired: set[str] = set()
         """Retired books. Their last entries may still arrive."""
-        self._offset: int | None = None
+        self.offset: int | None = None
         """Next offset to process; None before the first record."""
         self._resume_at: dict[str, int] = {}
         """Offset up to which each book is known to have all its entries. Only its own next entry reveals a gap."""
@@ -68,16 +69,6 @@ class DeskPartition:
         """Each book's newest progress, until the events that it covers have been delivered."""
         self._meter = DeskMeter(partition)
 
-    @property
-    def offset(self) -> int | None:
-        """The next offset to process; None before the first record."""
-        return self._offset
-
-    @property
-    def hosts(self) -> dict[str, BookHost]:
-        """The books by name; empty before the first record."""
-        return self._hosts
-
     def process(self, records: Iterable[JournalRecord]) -> None:
         """Process journal records, and return once all resulting events are delivered.
 
@@ -90,24 +81,24 @@ class DeskPartition:
             if entries is None:
                 self._set_aside(Record(JOURNAL, self._partition, offset, 0, record.value))
             by_book = _by_book(entries or ())
-            has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self._hosts.values())
-            if self._offset is None or has_new_trust or self._has_gaps(by_book):
+            has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self.hosts.values())
+            if self.offset is None or has_new_trust or self._has_gaps(by_book):
                 self._report(sent)
                 self._catch_up(offset)
             self._apply(offset, by_book)
         self._report(sent)
         self._snapshots.poll()
         if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
-            self._unsaved, self._next_snapshot = list(self._hosts), time.monotonic_ns() + SNAPSHOT_EVERY_NS
+            self._unsaved, self._next_snapshot = list(self.hosts), time.monotonic_ns() + SNAPSHOT_EVERY_NS
         self._save(self._unsaved[:SNAPSHOTS_AT_ONCE])
         del self._unsaved[:SNAPSHOTS_AT_ONCE]
 
     def _apply(self, offset: int, by_book: dict[str, list[Event]]) -> None:
-        before = {name: host.seq for name, host in self._hosts.items()}
+        before = {name: host.seq for name, host in self.hosts.items()}
         self._feed(by_book)
-        self._offset = offset + 1
+        self.offset = offset + 1
         self._resume_at |= dict.fromkeys(by_book, offset + 1)
-        for name, host in self._hosts.items():
+        for name, host in self.hosts.items():
             if host.seq > before.get(name, 0) and not host.untrusted:  # it will repeat the whole record
                 self._progress[name] = host.processed()
         self._forget_retired()
@@ -136,7 +127,7 @@ class DeskPartition:
     def close(self) -> None:
         """Save every book's state, so that the next worker resumes from here even if it runs another version."""
         self._skips.clear()
-        self._save(self._hosts)
+        self._save(self.hosts)
         self._snapshots.finish()
 
     def _has_gaps(self, by_book: dict[str, list[Event]]) -> bool:
@@ -149,7 +140,7 @@ class DeskPartition:
 
     def _has_gap(self, name: str, seq: int) -> bool:
         """Return whether a book's state lacks entries before `seq`."""
-        host = self._hosts.get(name)
+        host = self.hosts.get(name)
         if host is None:
             return seq > 1 and name not in self._retired
         return seq > host.seq + 1 and host.failure is None
@@ -157,12 +148,12 @@ class DeskPartition:
     def _feed(self, by_book: dict[str, list[Event]], silent: Container[str] = ()) -> None:
         """Feed the books and send the resulting events, except those of the `silent` books."""
         for name, entries in by_book.items():
-            host = self._hosts.get(name)
+            host = self.hosts.get(name)
             if host is None:
                 if entries[0].seq > 1:  # the newest journal record no longer names the book
                     self._retired.add(name)
                     continue
-                host = self._hosts[name] = BookHost(name, self._books.get(name))
+                host = self.hosts[name] = BookHost(name, self._books.get(name))
             if not host.seq and host.failure is None and name not in silent and name not in self._books:
                 self._publisher.send(host.software_event(entries[0].observed_at))
             before = host.seq
@@ -187,7 +178,7 @@ class DeskPartition:
         published = newest_progress(self._kafka, self._partition, names)
         stopped: dict[str, StoppedError] = {}
         while (differing := self._replay(offset, names, published, stopped)) is not None:
-            host = self._hosts[differing]
+            host = self.hosts[differing]
             if host.software != this_software():
                 stopped[differing] = _takeover_error(host, published[differing])
             else:
@@ -196,9 +187,9 @@ class DeskPartition:
                     extra={"book": differing, "seq": published[differing].seq},
                 )
             del published[differing]
-        self._resume_at = dict.fromkeys(self._hosts, offset)
-        self._meter.caught_up(self._hosts.values())
-        for name, host in self._hosts.items():
+        self._resume_at = dict.fromkeys(self.hosts, offset)
+        self._meter.caught_up(self.hosts.values())
+        for name, host in self.hosts.items():
             if host.untrusted:  # a failure before the published progress would count as overcome
                 seq = max(host.seq, published[name].seq if name in published else 0) + 1
                 self._publisher.send(host.await_trust(host.untrusted, seq, time.time_ns()))
@@ -218,29 +209,29 @@ class DeskPartition:
 
         If a book's events differ from those sent before, return its name without having sent them again.
         """
-        self._hosts = {name: BookHost(name, self._books.get(name)) for name in names}
-        starts = restore(self._kafka, self._partition, self._hosts, offset)
-        self._recall_software({name for name in published if not self._hosts[name].seq})
+        self.hosts = {name: BookHost(name, self._books.get(name)) for name in names}
+        starts = restore(self._kafka, self._partition, self.hosts, offset)
+        self._recall_software({name for name in published if not self.hosts[name].seq})
         for name, error in stopped.items():
-            self._publisher.send(self._hosts[name].stop(error, self._hosts[name].now or time.time_ns()))
-        silent = {name for name, host in self._hosts.items() if name in published and host.seq < published[name].seq}
-        for name in self._hosts.keys() - silent:
-            self._take_over(self._hosts[name], starts[name])
+            self._publisher.send(self.hosts[name].stop(error, self.hosts[name].now or time.time_ns()))
+        silent = {name for name, host in self.hosts.items() if name in published and host.seq < published[name].seq}
+        for name in self.hosts.keys() - silent:
+            self._take_over(self.hosts[name], starts[name])
         records = 0
         for message in read_back(self._kafka, JOURNAL, self._partition, min(starts.values(), default=offset)):
             at = cast("int", message.offset())
             if at >= offset and not silent:
                 break
             by_book = _by_book(entries_of(message))
-            self._feed({name: entries for name, entries in by_book.items() if name in self._hosts}, silent)
+            self._feed({name: entries for name, entries in by_book.items() if name in self.hosts}, silent)
             self._publisher.poll()
             records += 1
-            silent = {name for name in silent if not self._hosts[name].untrusted}
-            for name in [name for name in silent if self._hosts[name].seq >= published[name].seq]:
-                if _decided(self._hosts[name].processed()) != _decided(published[name]):
+            silent = {name for name in silent if not self.hosts[name].untrusted}
+            for name in [name for name in silent if self.hosts[name].seq >= published[name].seq]:
+                if _decided(self.hosts[name].processed()) != _decided(published[name]):
                     return name
                 silent.remove(name)
-                self._take_over(self._hosts[name], at + 1)
+                self._take_over(self.hosts[name], at + 1)
         if silent:  # the progress covers entries that this journal does not contain
             return min(silent)
         if records:
@@ -254,12 +245,10 @@ class DeskPartition:
         That is the case after a restore, or if no snapshot is readable. The desk would otherwise take the past for its
         own, and send the orders that it would have placed instead.
         """
-        for message in read_back(self._kafka, BOOKS, self._partition, 0) if names else ():
-            change = read_own(message, SoftwareChanged)
-            if change is not None and change.book in names:
-                software = Software(change.version, change.code_sha256)
-                if software != this_software():
-                    self._hosts[change.book].software = software
+        for change in read_events(self._kafka, BOOKS, self._partition, SoftwareChanged) if names else ():
+            software = Software(change.version, change.code_sha256)
+            if change.book in names and software != this_software():
+                self.hosts[change.book].software = software
 
     def _take_over(self, host: BookHost, offset: int) -> None:
         """Publish and log that this software decides from here on, and save the state, if other software did before."""
@@ -275,15 +264,15 @@ class DeskPartition:
         self._snapshots.save(host.saved(), offset)
 
     def _forget_retired(self) -> None:
-        for name in [name for name, host in self._hosts.items() if host.running.is_retired]:
-            del self._hosts[name]
+        for name in [name for name, host in self.hosts.items() if host.running.is_retired]:
+            del self.hosts[name]
             self._retired.add(name)
             self._meter.forget([name])
 
     def _save(self, names: Iterable[str]) -> None:
         """Save the books' states with their journal positions. A stopped book keeps its last snapshot."""
         for name in names:
-            host = self._hosts.get(name)  # it may have retired since the round began
+            host = self.hosts.get(name)  # it may have retired since the round began
             if self._skips.get(name):
                 self._skips[name] -= 1
             elif host is not None and host.failure is None and host.running.desk is not None:

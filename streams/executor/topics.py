@@ -15,19 +15,21 @@ from confluent_kafka import Message
 
 from quorum.agents.executor.messages import Request
 from quorum.schemas.base import Event, derived_event
-from quorum.schemas.codec import decode, encode
+from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.fields import as_name
 from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import RETRY_S, Reader, newest_first, newest_position, read_back
+from quorum.streams.kafka.publisher import produce
+from quorum.streams.kafka.reading import Reader, backwards, newest_position, read_back, read_events
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
-from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS, headers_of, key_of
+from quorum.streams.kafka.transactions import open_transactions, transaction
+from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS
 from quorum.streams.monitoring import metrics
 
 SETTLE_S = 60.0
@@ -59,9 +61,9 @@ def history(kafka: Kafka, book: str) -> History:
         if topic == FILLS and high < journaled:
             raise KafkaError(f"topic {FILLS} ends at offset {high:,}, but the journal has read {journaled:,}; {REMEDY}")
     _await_commits(kafka, FILLS, partition)
-    answers = list(read_back(kafka, FILLS, partition, 0))  # first, so that none answers an order that is not read
+    # Fills first, so that none answers an order that is not read.
+    fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
     orders = list(read_back(kafka, ORDERS, partition, 0))
-    fills = [event for each in answers if (event := read_own(each, Event)) and _belongs(event, FILLS, book)]
     requests = list(_requests(orders, book))
     usable, orphans = _without_orphans(requests, fills)
     reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
@@ -100,23 +102,16 @@ def _difference(orphan: PlacementStarted) -> DifferenceFound:
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
     """Return the last report of any executor of this book and venue."""
     _await_commits(kafka, EXECUTORS, 0)
-    for block in newest_first(kafka, EXECUTORS, 0):
-        for message in reversed(block):
-            report = read_own(message, ExecutorReported)
-            if report is not None and (report.book, report.venue) == (book, venue):
-                return report
-    return None
+    reports = (read_own(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
+    return next((each for each in reports if each is not None and (each.book, each.venue) == (book, venue)), None)
 
 
 def _await_commits(kafka: Kafka, topic: str, partition: int) -> None:
     """Wait until all that is committed can be read. Another book's open transaction hides every record after it."""
     with Reader(kafka, isolation_level="read_uncommitted") as reader:
         _, written = reader.bounds(topic, partition)
-    until = time.monotonic() + SETTLE_S
-    while bounds_of(kafka, [(topic, partition)])[topic, partition][1] < written:
-        if time.monotonic() > until:
-            raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
-        time.sleep(RETRY_S)
+    if not wait_until(lambda: bounds_of(kafka, [(topic, partition)])[topic, partition][1] >= written, SETTLE_S):
+        raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
 
 
 def _belongs(event: Event, topic: str, book: str) -> bool:
@@ -183,11 +178,6 @@ class FencedLog:
         self._commit(EXECUTORS, 0, [report])
 
     def _commit(self, topic: str, partition: int, events: Sequence[Event]) -> None:
-        producer, name = self._producer, self._kafka.name(topic)
-        try:
-            producer.begin_transaction()
+        with transaction(self._producer) as producer:
             for event in events:
-                producer.produce(name, encode(event), key_of(event), partition, headers=headers_of(event))
-            producer.commit_transaction(TIMEOUT_S)
-        except SystemError as error:  # Python wraps the client's fatal error if a log callback follows it
-            raise KafkaError(f"{name} cannot be written: {error.__cause__}") from None
+                produce(producer, self._kafka.name(topic), event, partition)

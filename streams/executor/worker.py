@@ -14,7 +14,6 @@ from functools import partial
 from logging import getLogger
 
 from confluent_kafka import KafkaException
-from prometheus_client import Gauge
 
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
@@ -34,10 +33,10 @@ from quorum.streams.journal.registry import POLL_S, Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.logs import printable
-from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.monitoring.metrics import Gauge
 from quorum.streams.ops.bookview import SILENT_NS
 from quorum.streams.shutdown import end_process
-from quorum.streams.supervision import restart_on_failure
+from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_failure, until_stopped
 
 PART = "venue"
 IDLE_S = 0.1
@@ -45,9 +44,9 @@ REPORT_S = 5.0
 HUNG_S = 300
 """Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
 _LABELS = ("book", "venue")
-RECONCILED = Gauge("quorum_venue_reconciled_time_seconds", "Time of the last comparison.", _LABELS, registry=REGISTRY)
-DIFFERENCES = Gauge("quorum_venue_differences", "Differences that it found.", _LABELS, registry=REGISTRY)
-READY = Gauge("quorum_venue_ready", "1 while the executor reports no problem.", _LABELS, registry=REGISTRY)
+RECONCILED = Gauge("quorum_venue_reconciled_time_seconds", "Time of the last comparison.", _LABELS)
+DIFFERENCES = Gauge("quorum_venue_differences", "Differences that it found.", _LABELS)
+READY = Gauge("quorum_venue_ready", "1 while the executor reports no problem.", _LABELS)
 log = getLogger("quorum.executor")
 
 
@@ -78,7 +77,7 @@ def turn(driver: Driver, orders: Orders) -> None:
         driver.submit(request)
 
 
-class VenueExecutor:
+class VenueExecutor(Part):
     """Executes a running book's orders at one venue, within the limits of the local file `book`."""
 
     def __init__(self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock) -> None:
@@ -109,14 +108,16 @@ class VenueExecutor:
                 return
             if reason := disagreement(self._book, self._name, registry):
                 raise BookError(reason)
-            threading.Thread(target=self._watch, args=(stopping,), name="watchdog", daemon=True).start()
-            work, only = partial(self._execute, stopping), (KafkaException, KafkaError, VenueError)
+            Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
+            work, only = partial(super().run, stopping), (KafkaException, KafkaError, VenueError)
             restart_on_failure(self._kafka, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
+            stopping.set()
 
     def _on_failure(self, reason: str) -> None:
         self._problem = reason
 
-    def _execute(self, stopping: threading.Event) -> None:
+    def turns(self) -> Turns:
+        """Fence off earlier executors, rebuild the state from the topics, and execute until the book is retired."""
         self._silent_s = 0
         book = self._book.name
         self._yield_to_successor()
@@ -124,14 +125,14 @@ class VenueExecutor:
         self._report(fenced, self._problem)
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
         self._health.running(PART)
-        with closing(fenced.new_orders()) as orders, closing(Kills(self._kafka, book)) as kills:
+        with closing(fenced.new_orders()) as orders, closing(Kills(self._kafka, book)) as kills, until_stopped():
             self._follow_settings(driver)
-            while not stopping.is_set():
+            while True:
+                yield 0
                 if self._registry.refresh():
                     self._follow_settings(driver)
                 if book in self._registry.retired:
                     log.info("exiting: the book has been retired", extra={"book": book})
-                    stopping.set()
                     return
                 self._vet_instruments(driver)
                 for kill in kills.poll(self._running_book(), self._clock()):
@@ -202,14 +203,12 @@ class VenueExecutor:
         is_silent = self._report_age_s() > SILENT_NS / NS_PER_S
         return self._problem or ("a call to Kafka or the venue hangs" if is_silent else "")
 
-    def _watch(self, stopping: threading.Event) -> None:
+    def _count_silence(self) -> str:
         """End a hung process. Seconds are counted, not measured: being suspended is not hanging."""
-        while not stopping.wait(1):
-            self._silent_s += 1
-            if self._silent_s > HUNG_S:
-                end_process(
-                    "a call to Kafka or the venue hangs; exiting, so that a supervisor can restart the executor"
-                )
+        self._silent_s += 1
+        if self._silent_s > HUNG_S:
+            end_process("a call to Kafka or the venue hangs; exiting, so that a supervisor can restart the executor")
+        return ""
 
 
 def _problem_of(driver: Driver) -> str:

@@ -6,7 +6,6 @@ disagreement between them is short.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Iterable
 from logging import getLogger
 
@@ -14,40 +13,32 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
-from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import BOOKS
+from quorum.streams.kafka.wire import BOOKS, places_of
+from quorum.streams.supervision import Part, Turns
 
 POLL_S = 0.5
 TIMEOUT_S = 30.0
 log = getLogger("quorum.registry")
 
 
-class Registry:
+class Registry(Part):
     """The running books. One thread reads the topic; any thread may query the result."""
 
     def __init__(self, kafka: Kafka, books: Iterable[Book] = ()) -> None:
         """Start with `books` only; `load` reads the topic."""
         self._kafka = kafka
         self._running = {book.name: book for book in books}
-        self._books = tuple(self._running.values())
-        self._retired: frozenset[str] = frozenset()
+        self.books = tuple(self._running.values())
+        """The running books, sorted by name. The tuple remains the same object until something changes."""
+        self.retired: frozenset[str] = frozenset()
+        """The names of the retired books."""
         self._started_at: dict[str, int] = {}
         self._reader: Reader | None = None
-        self._next = {(BOOKS, n): 0 for n in range(PARTITIONS)}
-
-    @property
-    def books(self) -> tuple[Book, ...]:
-        """Return the running books, sorted by name. The tuple remains the same object until something changes."""
-        return self._books
-
-    @property
-    def retired(self) -> frozenset[str]:
-        """Return the names of the retired books."""
-        return self._retired
+        self._next = dict.fromkeys(places_of([BOOKS]), 0)
 
     def started_at(self, book: str) -> int:
         """Return the time in ns at which a book began; 0 if unknown."""
@@ -74,9 +65,10 @@ class Registry:
             if waited_s >= TIMEOUT_S:
                 raise KafkaError(f"no records from {self._kafka.name(BOOKS)} for {TIMEOUT_S:g} s; check the broker")
 
-    def run(self, stopping: threading.Event) -> None:
-        """Follow the topic until `stopping` is set."""
-        while not stopping.is_set():
+    def turns(self) -> Turns:
+        """Follow the topic."""
+        while True:
+            yield 0
             self.refresh(POLL_S)
 
     def refresh(self, wait_s: float = 0.0) -> bool:
@@ -95,7 +87,7 @@ class Registry:
         return bool(records) or self._next != before
 
     def _apply(self, event: Event) -> None:
-        if isinstance(event, BookChanged) and event.book not in self._retired:  # desks may resend it
+        if isinstance(event, BookChanged) and event.book not in self.retired:  # desks may resend it
             try:
                 book = book_of(event.settings)
             except BookError as error:  # written by another version of the software
@@ -111,8 +103,8 @@ class Registry:
             self._running = self._running | {book.name: book}
         elif isinstance(event, BookRetired):
             self._running = {name: book for name, book in self._running.items() if name != event.book}
-            self._retired = self._retired | {event.book}
-        self._books = tuple(self._running[name] for name in sorted(self._running))
+            self.retired = self.retired | {event.book}
+        self.books = tuple(self._running[name] for name in sorted(self._running))
 
     def close(self) -> None:
         """Disconnect."""

@@ -12,7 +12,6 @@ differ, so a sequencer that finds a record of its own books in the future refuse
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable, Sequence
 from typing import Literal
@@ -23,7 +22,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BacklogFound, BookChangeRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import PARTITIONS, TOPICS
+from quorum.schemas.topics import TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
@@ -35,8 +34,9 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL
+from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL, places_of
 from quorum.streams.monitoring.metrics import SequencerMeter
+from quorum.streams.supervision import Part, Turns
 
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
@@ -49,7 +49,7 @@ WAIT_S = 0.5
 NEVER = 1 << 63
 
 
-class Sequencer:
+class Sequencer(Part):
     """The only writer of a journal partition."""
 
     def __init__(
@@ -93,16 +93,15 @@ class Sequencer:
         """Journal entries written since the start."""
         self.refused = 0
 
-    def run(self, stopping: threading.Event) -> None:
-        """Sequence until `stopping` is set.
-
-        Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over.
-        """
+    def turns(self) -> Turns:
+        """Sequence. Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over."""
         self._journal.read_position()
         self._intake.deployment = deployment(self._kafka)
-        while not stopping.is_set():
-            if self._is_needed() or self._await_command(stopping):
-                self._sequence(stopping)
+        while True:
+            yield 0
+            if not self._is_needed():
+                yield from self._await_command()
+            yield from self._sequence()
 
     def _is_needed(self) -> bool:
         """Return whether this partition has more to do than wait for commands."""
@@ -131,21 +130,21 @@ class Sequencer:
             return 0
         return self._registry.started_at(book) or (0 if book in self._journal.seqs else self._clock())
 
-    def _await_command(self, stopping: threading.Event) -> bool:
-        """Read only `control` until there is something to do. Return False if `stopping` was set first."""
+    def _await_command(self) -> Turns:
+        """Read only `control` until there is something to do."""
         at = self._journal.offsets.get(CONTROL, {}).get("0", 0)
         with Reader(self._kafka, {(CONTROL, 0): at}, group="sequencer-commands", reset="earliest") as reader:
-            while not stopping.is_set():
+            while True:
+                yield 0
                 commands = reader.poll(WAIT_S, 1)
                 if self._is_needed() or any(self._is_for_partition(head_of(each.value())) for each in commands):
-                    return True
-        return False
+                    return
 
     def _is_for_partition(self, command: Head) -> bool:
         """Return whether a command is for this partition. The name is empty in a command that cannot be decoded."""
         return partition_of(command.name) == self._partition
 
-    def _sequence(self, stopping: threading.Event) -> None:
+    def _sequence(self) -> Turns:
         """Write the journal as long as there are books; without books, only until the pending commands are written."""
         self._intake.remember(self._journal.open())
         self._meter.resume(self._journal.seqs)
@@ -162,7 +161,8 @@ class Sequencer:
         try:
             self._current_at = self._extended_at = self._clock()
             inputs.begin(self._start)
-            while not stopping.is_set() and self._is_needed() == needed and (needed or inputs.is_behind):
+            while self._is_needed() == needed and (needed or inputs.is_behind):
+                yield 0
                 self._turn(inputs)
         finally:
             inputs.close()
@@ -174,8 +174,7 @@ class Sequencer:
 
         The executor of a venue may write as soon as a desk has started the book, before this sequencer learns of it.
         """
-        places = [(topic, n) for topic in FILL_TOPICS for n in range(PARTITIONS)]
-        for (topic, n), (_, end) in bounds_of(self._kafka, places).items():
+        for (topic, n), (_, end) in bounds_of(self._kafka, places_of(FILL_TOPICS)).items():
             self._journal.offsets.setdefault(topic, {}).setdefault(str(n), end)
 
     def _check_journal(self) -> None:
@@ -205,21 +204,21 @@ class Sequencer:
         now = self._clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
-        lines: list[bytes] = []
+        entries: list[bytes] = []
         before = dict(self._journal.seqs)
         for record in records:
-            self._process(record, now, latest, lines)
+            self._process(record, now, latest, entries)
         busy_books = len(self._journal.seqs.items() - before.items())
         if self._is_current(inputs, records, now) and now >= self._next_tick:
             for book in self._start_times:
                 at = max(now, self._journal.last.get(book, 0) + 1)  # its time is its id, so no time may repeat
-                self._append(self._journal.clock(book, at), book, now, lines)
+                self._append(self._journal.clock(book, at), book, now, entries)
             self._next_tick = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.ends(), self._journal.offsets)
         self._meter.processed(record.topic for record in records)
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
-        if lines or self._letters or began_s > self._written_s + SAVE_S:
-            self._write(lines)
+        if entries or self._letters or began_s > self._written_s + SAVE_S:
+            self._write(entries)
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
 
@@ -250,7 +249,7 @@ class Sequencer:
             return self._is_for_partition(head)
         return self._refuses_for_all or self._intake.knows(head.name)
 
-    def _process(self, record: Record, now: int, latest: int, lines: list[bytes]) -> None:
+    def _process(self, record: Record, now: int, latest: int, entries: list[bytes]) -> None:
         """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
         accepted = self._intake.accept(record, now, latest)
         if isinstance(accepted, RecordRefused):
@@ -265,18 +264,18 @@ class Sequencer:
         if record.topic in PUBLIC:
             for book in books:
                 if event.observed_at >= self._start_times.get(book, NEVER):
-                    self._append(event, book, now, lines)
+                    self._append(event, book, now, entries)
         elif partition_of(books[0]) == self._partition:
-            self._append(event, books[0], now, lines)
+            self._append(event, books[0], now, entries)
 
-    def _append(self, event: Event, book: str, now: int, lines: list[bytes]) -> None:
+    def _append(self, event: Event, book: str, now: int, entries: list[bytes]) -> None:
         """Journal an event. Precede it with a `BacklogFound` if the book is behind, or if it is an old price."""
         is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
         if is_old_price or now - self._journal.last.get(book, 0) > BEHIND_NS:
-            self._append_backlog(event, book, now, lines, is_old_price=is_old_price)
-        lines.append(self._journal.entry(event, book))
+            self._append_backlog(event, book, now, entries, is_old_price=is_old_price)
+        entries.append(self._journal.entry(event, book))
 
-    def _append_backlog(self, event: Event, book: str, now: int, lines: list[bytes], *, is_old_price: bool) -> None:
+    def _append_backlog(self, event: Event, book: str, now: int, entries: list[bytes], *, is_old_price: bool) -> None:
         """Journal a `BacklogFound`, unless the last one covers the event or the event changes settings."""
         last, until = self._journal.last.get(book, 0), self._backlog_until.get(book, 0)
         at = max(last, event.observed_at)
@@ -287,12 +286,12 @@ class Sequencer:
         since = last or event.observed_at  # it must not move the book's time
         name = market_id(book, "backlog", until)
         found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
-        lines.append(self._journal.entry(found, book))
+        entries.append(self._journal.entry(found, book))
 
-    def _write(self, lines: list[bytes]) -> None:
-        self._journal.write(lines, [*self._letters, *self._alerts])
+    def _write(self, entries: list[bytes]) -> None:
+        self._journal.write(entries, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
-        self.entries += len(lines)
+        self.entries += len(entries)
         self.refused += len(self._letters)
         self._meter.wrote(self._journal.seqs, self._letters)
         self._letters.clear()

@@ -22,7 +22,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_first, newest_position
 from quorum.streams.kafka.records import EntryHead, JournalRecord
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
+from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, pack
 
 MAX_FRAME_BYTES = 400_000
@@ -107,21 +107,13 @@ class Journal:
 
         A crash in between repeats the former. The transaction includes no topic that another role could block it on.
         """
-        for event in events:
-            self._publisher.send(event)
         if events:
-            self._publisher.confirm()
+            self._publisher.publish(events)
         self._producers.rotate(1)
-        producer, position = self._producers[0], Position(self.seqs, self.offsets)
-        producer.begin_transaction()
-        for frame in _frames(lines):
-            producer.produce(
-                self._kafka.name(JOURNAL),
-                partition=self._partition,
-                value=pack(frame),
-                headers=frame_headers(position, len(frame)),
-            )
-        producer.commit_transaction(TIMEOUT_S)
+        topic, position = self._kafka.name(JOURNAL), Position(self.seqs, self.offsets)
+        with transaction(self._producers[0]) as producer:
+            for frame in _frames(lines):
+                producer.produce(topic, pack(frame), None, self._partition, headers=frame_headers(position, len(frame)))
 
 
 def _frames(lines: list[bytes]) -> list[list[bytes]]:

@@ -6,7 +6,6 @@ others on the same cluster, so they are only reported.
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, cast
 
@@ -24,7 +23,7 @@ from confluent_kafka.admin import (
 
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.schemas.topics import Role
-from quorum.streams.kafka.admin import CHANGE_TIMEOUT_S, REQUEST_TIMEOUT_S, Cluster
+from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.permissions import ROLES, Right, kind_name, operation_name, rights_of
 from quorum.streams.kafka.settings import Kafka
 
@@ -32,6 +31,10 @@ EVERYONE = "User:*"
 OPEN_BY_DEFAULT = "allow.everyone.if.no.acl.found"
 _HARMLESS = {AclOperation.DESCRIBE, AclOperation.DESCRIBE_CONFIGS, AclOperation.IDEMPOTENT_WRITE}
 """Operations on the cluster itself that give a user no other right."""
+_ANY: Any = None  # the client accepts None, although its types do not
+_ALL_RULES = AclBindingFilter(
+    ResourceType.ANY, _ANY, ResourcePatternType.ANY, _ANY, _ANY, AclOperation.ANY, AclPermissionType.ANY
+)
 Users = Mapping[Role, Sequence[str]]
 
 
@@ -78,20 +81,13 @@ def compare(kafka: Kafka, users: Users) -> Differences:
 
 def change(kafka: Kafka, differences: Differences) -> None:
     """Create missing rules, delete extra ones, and wait until the brokers apply the changes. Raises KafkaError."""
-    admin = Cluster(kafka).admin
+    cluster, missing, extra = Cluster(kafka), differences.missing, differences.extra
     # Create first, so that no role temporarily loses a right that it keeps.
-    _finish(kafka, admin.create_acls(differences.missing) if differences.missing else {})
-    exact = [_filter_for(rule) for rule in differences.extra]
-    _finish(kafka, admin.delete_acls(exact) if exact else {})
-    until = time.monotonic() + CHANGE_TIMEOUT_S
-    while not set(differences.missing) <= (current := set(_current_rules(kafka))) or current.intersection(
-        differences.extra
-    ):
-        if time.monotonic() > until:
-            raise KafkaError(
-                f"Kafka at {kafka.bootstrap} did not finish changing access rules in {CHANGE_TIMEOUT_S:g} s"
-            )
-        time.sleep(0.05)
+    steps: Any = (cluster.admin.create_acls, missing), (cluster.admin.delete_acls, [*map(_filter_for, extra)])
+    for request, bindings in steps:
+        for answer in request(bindings).values() if bindings else ():
+            cluster.confirm("change an access rule", answer, CLUSTER_AUTHORIZATION_FAILED=_not_administrator(kafka))
+    cluster.await_change("access rules", lambda: set(_current_rules(kafka)) & {*missing, *extra} == set(missing))
 
 
 def describe_rule(rule: AclBinding) -> str:
@@ -156,7 +152,7 @@ def _current_rules(kafka: Kafka) -> list[AclBinding]:
             raise KafkaError(_not_administrator(kafka))
         if not _settings(kafka)["authorizer.class.name"].value:
             raise KafkaError(f"Kafka at {kafka.bootstrap} has no authorizer; set authorizer.class.name on its brokers")
-        return list(cluster.admin.describe_acls(_filter_for(), request_timeout=REQUEST_TIMEOUT_S).result())
+        return list(cluster.admin.describe_acls(_ALL_RULES, request_timeout=REQUEST_TIMEOUT_S).result())
     except KafkaException as error:
         raise KafkaError(f"Kafka at {kafka.bootstrap} does not list its access rules: {error.args[0].str()}") from None
 
@@ -173,41 +169,10 @@ def _settings(kafka: Kafka) -> Mapping[str, Any]:
     return settings
 
 
-def _filter_for(rule: AclBinding | None = None) -> AclBindingFilter:
-    """Return a filter that matches one rule, or all."""
-    if rule is None:
-        anything: Any = None  # the client accepts None, although its types do not
-        return AclBindingFilter(
-            ResourceType.ANY,
-            anything,
-            ResourcePatternType.ANY,
-            anything,
-            anything,
-            AclOperation.ANY,
-            AclPermissionType.ANY,
-        )
-    return AclBindingFilter(
-        rule.restype,
-        rule.name,
-        rule.resource_pattern_type,
-        rule.principal,
-        rule.host,
-        rule.operation,
-        rule.permission_type,
-    )
-
-
-def _finish(kafka: Kafka, answers: Mapping[Any, Any]) -> None:
-    """Wait until a change of rules is confirmed. Raises KafkaError for the first one that is refused."""
-    for answer in answers.values():
-        try:
-            answer.result(CHANGE_TIMEOUT_S)
-        except KafkaException as error:
-            if error.args[0].name() == "CLUSTER_AUTHORIZATION_FAILED":
-                raise KafkaError(_not_administrator(kafka)) from None
-            raise KafkaError(
-                f"Kafka at {kafka.bootstrap} did not change an access rule: {error.args[0].str()}"
-            ) from None
+def _filter_for(rule: AclBinding) -> AclBindingFilter:
+    """Return a filter that matches one rule."""
+    resource = rule.restype, rule.name, rule.resource_pattern_type
+    return AclBindingFilter(*resource, rule.principal, rule.host, rule.operation, rule.permission_type)
 
 
 def _not_administrator(kafka: Kafka) -> str:

@@ -6,16 +6,13 @@ namespace keep all records, because rehearsals write old records, which retentio
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from concurrent.futures import Future
 
-from confluent_kafka import KafkaError as Code
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import TopicPartition
 from confluent_kafka.admin import (
     AclOperation,
     AlterConfigOpType,
-    ClusterMetadata,
     ConfigEntry,
     ConfigResource,
     NewTopic,
@@ -24,12 +21,11 @@ from confluent_kafka.admin import (
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS, Topic
-from quorum.streams.kafka.denials import denied
+from quorum.streams.kafka.cluster import CHANGE_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.permissions import TOPIC, Right
+from quorum.streams.kafka.permissions import TOPIC, Right, denied
 from quorum.streams.kafka.settings import MAX_MESSAGE_BYTES, Kafka
-from quorum.streams.kafka.unreachable import AdminConnection
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, SNAPSHOTS
+from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, PARTITIONS_OF, SNAPSHOTS, places_of
 
 MS_PER_DAY = 86_400_000
 MAX_REPLICATION = 3
@@ -40,8 +36,6 @@ A desk may restart at a position before the newest snapshot and then needs an ol
 """
 COMPACTED_SEGMENT_BYTES = 64 << 20
 """Segment size of compacted topics, in bytes. Compaction skips the newest segment, which is 1 GiB by default."""
-REQUEST_TIMEOUT_S = 15.0
-CHANGE_TIMEOUT_S = 60.0
 
 
 def create_topics(kafka: Kafka, *, replication: int | None = None) -> list[str]:
@@ -55,19 +49,18 @@ def create_topics(kafka: Kafka, *, replication: int | None = None) -> list[str]:
     existing, brokers = cluster.partitions()
     _check_partitions(kafka, existing)
     replicas = replication or min(MAX_REPLICATION, brokers)
+    absent = {name: topic for topic in TOPICS if (name := kafka.name(topic.name)) not in existing}
+    hidden = cluster.hidden(absent) if absent else ()  # this user may not see them
     missing = [
-        NewTopic(
-            kafka.name(topic.name),
-            num_partitions=topic.partitions,
-            replication_factor=replicas,
-            config=_config(kafka, topic, replicas),
-        )
-        for topic in cluster.missing(existing)
+        NewTopic(name, topic.partitions, replicas, config=_config(kafka, topic, replicas))
+        for name, topic in absent.items()
+        if name not in hidden
     ]
     created: list[str] = []
     if missing:
-        created = cluster.finish("create", cluster.admin.create_topics(missing, operation_timeout=CHANGE_TIMEOUT_S))
-        cluster.wait_until(lambda now: all(now.get(new.topic) for new in missing))
+        answers = cluster.admin.create_topics(missing, operation_timeout=CHANGE_TIMEOUT_S)
+        created = [name for name, answer in answers.items() if _confirm(kafka, cluster, "create", name, answer)]
+        cluster.await_change("topics", lambda: all(map(cluster.partitions()[0].get, answers)))
         existing, _ = cluster.partitions()
         _check_partitions(kafka, existing)  # another worker may have created some meanwhile
     _await_leaders(kafka, existing)
@@ -85,9 +78,17 @@ def delete_topics(kafka: Kafka) -> list[str]:
     existing, _ = cluster.partitions()
     deleted = [name for topic in TOPICS if (name := kafka.name(topic.name)) in existing]
     if deleted:
-        cluster.finish("delete", cluster.admin.delete_topics(deleted, operation_timeout=CHANGE_TIMEOUT_S))
-        cluster.wait_until(lambda now: now.keys().isdisjoint(deleted))
+        for name, answer in cluster.admin.delete_topics(deleted, operation_timeout=CHANGE_TIMEOUT_S).items():
+            _confirm(kafka, cluster, "delete", name, answer)
+        cluster.await_change("topics", lambda: cluster.partitions()[0].keys().isdisjoint(deleted))
     return deleted
+
+
+def _confirm(kafka: Kafka, cluster: Cluster, verb: str, name: str, answer: Future[None]) -> bool:
+    """Return whether this call has changed a topic. Another worker that starts at the same time may have been first."""
+    denial = denied(kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])
+    harmless = {"TOPIC_ALREADY_EXISTS": "", "UNKNOWN_TOPIC_OR_PART": ""}
+    return cluster.confirm(f"{verb} topic {name}", answer, TOPIC_AUTHORIZATION_FAILED=denial, **harmless)
 
 
 def deployment(kafka: Kafka) -> str:
@@ -104,80 +105,14 @@ def disable_retention(kafka: Kafka, topics: Sequence[str]) -> None:
     cluster = Cluster(kafka)  # must outlive the answers: a client that is freed cancels its requests
     answers = cluster.admin.incremental_alter_configs(resources) if resources else {}
     for resource, answer in answers.items():
-        try:
-            answer.result(CHANGE_TIMEOUT_S)
-        except KafkaException as error:
-            raise KafkaError(f"Kafka did not change topic {resource.name}: {error.args[0].str()}") from None
+        cluster.confirm(f"change topic {resource.name}", answer)
 
 
 def trim(kafka: Kafka, topic: str, partition: int, offset: int) -> None:
     """Delete a partition's records before an offset. Raises KafkaError if the brokers refuse."""
     place, cluster = TopicPartition(kafka.name(topic), partition, offset), Cluster(kafka)
     for answer in cluster.admin.delete_records([place]).values():
-        try:
-            answer.result(CHANGE_TIMEOUT_S)
-        except KafkaException as error:
-            raise KafkaError(f"Kafka did not trim {place.topic}/{partition}: {error.args[0].str()}") from None
-
-
-class Cluster:
-    """An admin client that reports each problem in one sentence."""
-
-    def __init__(self, kafka: Kafka) -> None:
-        """Create the client; it connects with the first request."""
-        self._kafka, self._connection = kafka, AdminConnection(kafka)
-        self.admin = self._connection.admin
-
-    def partitions(self) -> tuple[dict[str, int], int]:
-        """Return the number of partitions of each topic, and the number of brokers."""
-        found = self.metadata()
-        return {name: len(topic.partitions) for name, topic in found.topics.items()}, len(found.brokers)
-
-    def metadata(self) -> ClusterMetadata:
-        """Return the cluster's metadata. Raises KafkaError if the cluster does not answer or refuses."""
-        try:
-            return self.admin.list_topics(timeout=REQUEST_TIMEOUT_S)
-        except KafkaException as error:
-            if refusal := self._connection.refusal():
-                raise KafkaError(refusal) from None
-            reason = self._connection.first_error() or error.args[0].str()
-            raise KafkaError(
-                f"no Kafka broker answers at {self._kafka.bootstrap} ({reason}); start one (`make kafka`), or check "
-                "QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
-            ) from None
-
-    def missing(self, existing: Container[str]) -> list[Topic]:
-        """Return the topics of the table that are not in `existing`, except those that this user may not see."""
-        absent = {name: topic for topic in TOPICS if (name := self._kafka.name(topic.name)) not in existing}
-        hidden = self._connection.hidden(absent) if absent else ()
-        return [topic for name, topic in absent.items() if name not in hidden]
-
-    def finish(self, verb: str, futures: Mapping[str, Future[None]]) -> list[str]:
-        """Wait until a change of topics is confirmed. Return the names of the topics that this call has changed."""
-        changed = []
-        for name, future in futures.items():
-            try:
-                future.result()
-                changed.append(name)
-            except KafkaException as error:
-                reason = error.args[0]
-                # Another worker that starts at the same time may have made the same change.
-                if reason.code() == Code.TOPIC_AUTHORIZATION_FAILED:
-                    raise KafkaError(denied(self._kafka, [Right(TOPIC, name, AclOperation[verb.upper()])])) from None
-                if reason.name() not in {"TOPIC_ALREADY_EXISTS", "UNKNOWN_TOPIC_OR_PART"}:
-                    where = f"Kafka at {self._kafka.bootstrap}"
-                    raise KafkaError(f"{where} did not {verb} topic {name}: {reason.str()}") from None
-        return changed
-
-    def wait_until(self, done: Callable[[Mapping[str, int]], bool]) -> None:
-        """Wait until the brokers' metadata reflects the controller's changes."""
-        until = time.monotonic() + CHANGE_TIMEOUT_S
-        while not done(self.partitions()[0]):
-            if time.monotonic() > until:
-                raise KafkaError(
-                    f"Kafka at {self._kafka.bootstrap} did not finish changing topics in {CHANGE_TIMEOUT_S:g} s"
-                )
-            time.sleep(0.05)
+        cluster.confirm(f"trim {place.topic}/{partition}", answer)
 
 
 def _config(kafka: Kafka, topic: Topic, replicas: int) -> dict[str, str]:
@@ -206,8 +141,7 @@ def _await_leaders(kafka: Kafka, existing: Container[str]) -> None:
     A new partition rejects records for a moment. If a producer has several in flight and a later one is accepted first,
     the broker treats the earlier ones as duplicates when they are retried: they are lost, but reported as delivered.
     """
-    topics = [topic for topic in TOPICS if kafka.name(topic.name) in existing]
-    bounds_of(kafka, [(topic.name, n) for topic in topics for n in range(topic.partitions)], CHANGE_TIMEOUT_S)
+    bounds_of(kafka, places_of(topic for topic in PARTITIONS_OF if kafka.name(topic) in existing), CHANGE_TIMEOUT_S)
 
 
 def _check_partitions(kafka: Kafka, existing: Mapping[str, int]) -> None:

@@ -7,18 +7,18 @@ from typing import TypeVar
 
 from quorum.reports.explain.finding import Marks, Span
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PARTITIONS_OF
 
 E = TypeVar("E", bound=Event)
 MAX_RECORDS = 500_000
 """Maximum number of records read back per partition. Older ones are looked up in the lake."""
 MAX_DISORDER_NS = 10 * NS_PER_MIN
 """Maximum time in ns by which records of a partition are out of order."""
-_PARTITIONS = {topic.name: topic.partitions for topic in TOPICS}
 
 
 class OfKafka:
@@ -34,7 +34,7 @@ class OfKafka:
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types that contain one of the marks, by partition, newest first."""
         topic = TOPIC_OF[types[0]]
-        for partition in range(_PARTITIONS[topic]):
+        for partition in range(PARTITIONS_OF[topic]):
             yield from self._find_in_partition(topic, partition, marks, span, types)
 
     def _find_in_partition(

@@ -6,22 +6,21 @@ one offset behind.
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable, Iterable, Mapping
 from logging import getLogger
 
 from confluent_kafka import IsolationLevel, KafkaException, TopicPartition
-from confluent_kafka.admin import AdminClient, OffsetSpec
+from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.denials import denied
-from quorum.streams.kafka.permissions import Right
+from quorum.streams.kafka.cluster import Cluster, once_led
+from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.unreachable import AdminConnection
-from quorum.streams.kafka.wire import BOOKS, JOURNAL
+from quorum.streams.kafka.wire import BOOKS, JOURNAL, Place
 from quorum.streams.monitoring.metrics import DeskMeter
+from quorum.streams.supervision import Part, Turns
 
 TIMEOUT_S = 10.0
 EVERY_S = 5.0
@@ -30,47 +29,25 @@ CAUGHT_UP_OFFSETS = 20
 """Maximum lag in offsets of a ready desk. An idle journal grows by one record, or two offsets, a second."""
 STALLED_S = 30.0
 """Seconds without progress, although the journal has more records, after which a desk counts as stalled."""
-PAUSE_S = 0.1
-_NO_LEADER = frozenset("LEADER_NOT_AVAILABLE NOT_LEADER_FOR_PARTITION FENCED_LEADER_EPOCH UNKNOWN_LEADER_EPOCH".split())
-"""Errors that brokers return while a partition gets a leader: after its creation, or when another broker takes over."""
 log = getLogger("quorum.lag")
 
 
-def bounds_of(
-    kafka: Kafka, partitions: Iterable[tuple[str, int]], timeout_s: float = TIMEOUT_S
-) -> dict[tuple[str, int], tuple[int, int]]:
+def bounds_of(kafka: Kafka, places: Iterable[Place], timeout_s: float = TIMEOUT_S) -> dict[Place, tuple[int, int]]:
     """Return the first available offset and the next one to be written, by (topic, partition). Raises KafkaError."""
-    requested = {(topic, n): TopicPartition(kafka.name(topic), n) for topic, n in partitions}
-    connection = AdminConnection(kafka)
-    until = time.monotonic() + timeout_s
-    while True:
-        try:
-            low, high = (
-                _ends(connection.admin, list(requested.values()), newest, timeout_s) for newest in (False, True)
-            )
-        except KafkaException as error:
-            if error.args[0].name() not in _NO_LEADER or time.monotonic() > until:
-                hidden = [Right.to_read(name) for name in connection.hidden(at.topic for at in requested.values())]
-                raise KafkaError(
-                    denied(kafka, hidden) if hidden else connection.refusal() or _unanswered(kafka, error)
-                ) from None
-            time.sleep(PAUSE_S)
-        else:
-            return {where: (low[at], high[at]) for where, at in requested.items()}
+    requested = {(topic, n): TopicPartition(kafka.name(topic), n) for topic, n in places}
+    cluster = Cluster(kafka)
 
+    def ends(spec: OffsetSpec) -> dict[TopicPartition, int]:
+        specs, committed = dict.fromkeys(requested.values(), spec), IsolationLevel.READ_COMMITTED
+        answers = cluster.admin.list_offsets(specs, isolation_level=committed, request_timeout=timeout_s)
+        return {at: answer.result().offset for at, answer in answers.items()}
 
-def _ends(
-    admin: AdminClient,
-    places: list[TopicPartition],
-    newest: bool,  # noqa: FBT001
-    timeout_s: float,
-) -> dict[TopicPartition, int]:
-    """Return the newest or the first offset of each partition. Raises KafkaException if one is missing."""
-    spec = OffsetSpec.latest() if newest else OffsetSpec.earliest()  # type: ignore[no-untyped-call]
-    answers = admin.list_offsets(
-        dict.fromkeys(places, spec), isolation_level=IsolationLevel.READ_COMMITTED, request_timeout=timeout_s
-    )
-    return {at: answer.result().offset for at, answer in answers.items()}
+    try:
+        low, high = once_led(lambda: (ends(OffsetSpec.earliest()), ends(OffsetSpec.latest())), timeout_s)  # type: ignore[no-untyped-call]
+    except KafkaException as error:
+        hidden = [Right.to_read(name) for name in cluster.hidden(at.topic for at in requested.values())]
+        raise KafkaError(denied(kafka, hidden) if hidden else cluster.refusal() or _unanswered(kafka, error)) from None
+    return {place: (low[at], high[at]) for place, at in requested.items()}
 
 
 def _unanswered(kafka: Kafka, error: KafkaException) -> str:
@@ -82,29 +59,16 @@ def _unanswered(kafka: Kafka, error: KafkaException) -> str:
     )
 
 
-class Reachability:
-    """Checks whether the cluster answers. Kafka clients wait for an unreachable one and report nothing for 30 s."""
-
-    def __init__(self, kafka: Kafka) -> None:
-        """Create the check; it sends no request yet."""
-        self._kafka, self._reason = kafka, ""
-
-    def run(self, stopping: threading.Event) -> None:
-        """Check every few seconds until `stopping` is set."""
-        while not stopping.wait(EVERY_S):
-            try:
-                bounds_of(self._kafka, [(BOOKS, 0)], EVERY_S)
-            except KafkaError as error:
-                self._reason = str(error)
-            else:
-                self._reason = ""
-
-    def reason(self) -> str:
-        """Return why the cluster cannot be used; empty if it answers."""
-        return self._reason
+def why_unreachable(kafka: Kafka, topics: Iterable[str] = (BOOKS,)) -> str:
+    """Return why topics cannot be used; empty if they answer. Kafka's clients report nothing for 30 s."""
+    try:
+        bounds_of(kafka, [(topic, 0) for topic in topics], EVERY_S)
+    except KafkaError as error:
+        return str(error)
+    return ""
 
 
-class JournalLag:
+class JournalLag(Part):
     """Measures how far this worker's desks are behind the journal. Any thread may call `reason`."""
 
     def __init__(
@@ -129,15 +93,15 @@ class JournalLag:
         self._exported: dict[int, set[str]] = {}
         """Books whose gauges this worker exports, by partition."""
 
-    def run(self, stopping: threading.Event) -> None:
-        """Measure every few seconds until `stopping` is set, even if the cluster does not answer for a while."""
-        while not stopping.is_set():
+    def turns(self) -> Turns:
+        """Measure every few seconds, even if the cluster does not answer for a while."""
+        while True:
             try:
                 self.measure()
             except KafkaError as error:
                 self._lags = None
                 log.warning("the journal's end offsets are unknown", extra={"error": str(error)})
-            stopping.wait(EVERY_S)
+            yield EVERY_S
 
     def measure(self) -> None:
         """Update the lag gauges and remove those of books and partitions that have left. Raises KafkaError."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from functools import partial
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
@@ -17,13 +18,13 @@ from confluent_kafka import KafkaError as Code
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
-from quorum.streams.supervision import Part, supervise
+from quorum.streams.supervision import Part, Threads, Turns, supervise
 
 POLL_S = 0.2
 _FATAL_ERRORS = (Code._FATAL, Code.GROUP_AUTHORIZATION_FAILED)  # noqa: SLF001 - the binding's own name for it
 
 
-class Membership:
+class Membership(Part):
     """This worker's membership in the group `group` over the partitions of `topic`."""
 
     def __init__(
@@ -43,48 +44,31 @@ class Membership:
         """
         self._kafka, self._group, self._topic, self._make = kafka, group, topic, make
         self._worker, self._health = worker, health
-        self._running: dict[int, tuple[threading.Thread, threading.Event]] = {}
+        self._threads = Threads()
 
-    def run(self, stopping: threading.Event) -> None:
-        """Run the parts of the assigned partitions until `stopping` is set, then end them all."""
+    def turns(self) -> Turns:
+        """Run the parts of the assigned partitions, and end them all before leaving the group."""
         consumer = Reader(self._kafka, group=self._group, member=self._worker, reset="latest").client
-        consumer.subscribe(
-            [self._kafka.name(self._topic)],
-            on_assign=self._on_assign,
-            on_revoke=self._on_revoke,
-            on_lost=self._on_revoke,
-        )
-        try:
-            while not stopping.is_set():
+        topics = [self._kafka.name(self._topic)]
+        consumer.subscribe(topics, on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke)
+        with closing(consumer), self._threads:
+            while True:
+                yield 0
                 message = consumer.poll(POLL_S)
                 error = message.error() if message is not None else None
                 # `fatal()` returns False for a fatal error that arrives as a message; only the code reveals it.
                 if error is not None and (error.fatal() or error.code() in _FATAL_ERRORS):
                     raise KafkaException(error)
-        finally:
-            self._end(list(self._running))
-            consumer.close()
 
     def _on_assign(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         consumer.incremental_assign(list(partitions))
         consumer.pause(list(partitions))
         for place in partitions:
-            stop = threading.Event()
-            name = f"{self._group}-{place.partition}"
-            thread = threading.Thread(target=self._supervise, args=(place.partition, stop), name=name, daemon=True)
-            self._running[place.partition] = thread, stop
-            thread.start()
+            self._threads.start(f"{self._group}-{place.partition}", partial(self._supervise, place.partition))
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
-        self._end([place.partition for place in partitions])
+        self._threads.stop(*(f"{self._group}-{place.partition}" for place in partitions))
         consumer.incremental_unassign(list(partitions))
-
-    def _end(self, partitions: Sequence[int]) -> None:
-        parts = [self._running.pop(partition) for partition in partitions if partition in self._running]
-        for _, stop in parts:
-            stop.set()
-        for thread, _ in parts:
-            thread.join()
 
     def _supervise(self, partition: int, stop: threading.Event) -> None:
         """Run a partition's part until `stop` is set."""

@@ -5,12 +5,14 @@ The topic table defines who reads and writes which topic. This module adds consu
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from typing import NamedTuple, Self, get_args
 
 from confluent_kafka.admin import AclOperation, ResourceType
 
 from quorum.schemas.topics import READERS, TOPICS, Role
+from quorum.streams.kafka.settings import Kafka
 
 ROLES: tuple[Role, ...] = get_args(Role)
 TOPIC, GROUP, TRANSACTION = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
@@ -107,3 +109,27 @@ def kind_name(kind: ResourceType) -> str:
 def operation_name(operation: AclOperation) -> str:
     """Return an operation's name in Kafka's own tools, as in `DescribeConfigs`."""
     return operation.name.title().replace("_", "")
+
+
+def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
+    """Return a sentence that names the missing rights and the command that grants them.
+
+    `rights` use the cluster's names.
+    """
+    user = f"user {kafka.username!r}" if kafka.username else "this user"
+    kinds: dict[tuple[str, str], list[str]] = {}
+    for right in rights:
+        kinds.setdefault((operation_name(right.operation), kind_name(right.kind)), []).append(right.name)
+    missing = [
+        f"{operation} on {kind}{'s' * (len(names) > 1)} {', '.join(names)}"
+        for (operation, kind), names in kinds.items()
+    ]
+    return f"{user} lacks {' and '.join(missing)}; run `quorum ops acl --apply` as the cluster's administrator"
+
+
+def explain_failure(kafka: Kafka, role: str, error: Exception) -> str:
+    """Return why a role ended. If it may not join its consumer group, name the missing right."""
+    text = str(error)
+    if role in ROLES and re.search("group_?authorization_?failed", text, re.IGNORECASE):
+        return denied(kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]])
+    return text

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from typing import Any
 
 from confluent_kafka import KafkaError as Code
 from confluent_kafka import KafkaException, Message, Producer
@@ -14,21 +15,34 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.kafka.denials import denied
-from quorum.streams.kafka.permissions import Right
+from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, headers_of, key_of
+from quorum.streams.kafka.wire import BY_BOOK
 
 CONFIRM_S = 30.0
 DENIED = (Code.TOPIC_AUTHORIZATION_FAILED, Code.CLUSTER_AUTHORIZATION_FAILED)
 """Errors for a missing right to write. The second occurs if a user may write to no topic and so gets no producer id."""
 LINGER_MS = 1
 """Time in which events share a request, such as the progress of a partition's books. `confirm` does not wait for it."""
+Header = tuple[str, str | bytes | None]
 ANY_PARTITION = -1
 """Lets the client choose the partition by the key."""
 SHARED = frozenset({TOPIC_OF[AlertRaised], TOPIC_OF[RecordRefused]})
 """Topics that a less trusted role writes too. Whoever may write to a partition can fence any producer id there, by
 sending a batch under that id with a higher epoch. So these topics are written without one."""
+
+
+def produce(
+    producer: Producer,
+    topic: str,
+    event: Event,
+    partition: int,
+    *headers: Header,
+    **options: Any,  # noqa: ANN401 - the client's own
+) -> None:
+    """Queue an event's record. `topic` is the name on the cluster, and `headers` follow the event's own."""
+    producer.produce(topic, encode(event), key_of(event), partition, headers=[*headers_of(event), *headers], **options)
 
 
 class Publisher:
@@ -37,15 +51,15 @@ class Publisher:
     def __init__(self, kafka: Kafka, clock: Callable[[], int] = time.time_ns) -> None:
         """Create the producer; it connects with the first event. `clock` returns the timestamps of records in ns."""
         self._kafka, self._clock = kafka, clock
-        self._producer = Producer(kafka.producer() | {"linger.ms": LINGER_MS})
-        self._anonymous: Producer | None = None
+        self._producers = [Producer(kafka.producer() | {"linger.ms": LINGER_MS})]
+        """The idempotent one, and one without an id once a `SHARED` topic needs it."""
         self._failure: object = None
         self._undelivered: Message | None = None
         self._topic = ""
         """Topic of the last event, by its name on the cluster."""
         self.sent = 0
 
-    def send(self, event: Event, *headers: tuple[str, str | bytes | None], is_watched: bool = True) -> None:
+    def send(self, event: Event, *headers: Header, is_watched: bool = True) -> None:
         """Send an event. Events of a book go to that book's partition.
 
         Raises KafkaError if an earlier event was not accepted, unless that one was not watched. The client gives up the
@@ -55,34 +69,28 @@ class Publisher:
         topic = TOPIC_OF[type(event)]
         self._topic = self._kafka.name(topic)
         partition = partition_of(event.book) if event.book and topic in BY_BOOK else ANY_PARTITION
+        options = {"timestamp": self._clock() // NS_PER_MS, "on_delivery": self._on_delivery if is_watched else None}
         with self._translate_denials():
-            self._producer_for(topic).produce(
-                self._topic,
-                key=key_of(event),
-                value=encode(event),
-                headers=[*headers_of(event), *headers],
-                partition=partition,
-                timestamp=self._clock() // NS_PER_MS,
-                on_delivery=self._on_delivery if is_watched else None,
-            )
+            produce(self._producer_for(topic), self._topic, event, partition, *headers, **options)
         self.sent += 1
         if self.sent % 1000 == 0:
-            self._producer.poll(0)
+            self._producers[0].poll(0)
+
+    def publish(self, events: Iterable[Event]) -> None:
+        """Send events, and wait until they have been delivered. Raises KafkaError if one is not."""
+        for event in events:
+            self.send(event)
+        self.confirm()
 
     def _producer_for(self, topic: str) -> Producer:
-        if topic not in SHARED:
-            return self._producer
-        if self._anonymous is None:
-            self._anonymous = Producer(self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1})
-        return self._anonymous
-
-    def _others(self) -> list[Producer]:
-        return [] if self._anonymous is None else [self._anonymous]
+        if topic in SHARED and len(self._producers) == 1:
+            self._producers.append(Producer(self._kafka.producer() | {"enable.idempotence": False, "max.in.flight": 1}))
+        return self._producers[topic in SHARED]
 
     def close(self) -> None:
         """Drop undelivered events and accept no more. Any thread may call this."""
         self._failure = "the publisher was closed"
-        for producer in (self._producer, *self._others()):
+        for producer in self._producers:
             producer.purge()
 
     def _on_delivery(self, error: Code | None, message: Message) -> None:
@@ -92,8 +100,8 @@ class Publisher:
     def poll(self, wait_s: float = 0.0) -> None:
         """Process delivery reports. Raises KafkaError if the broker did not accept an event."""
         with self._translate_denials():
-            self._producer.poll(wait_s)
-            for producer in self._others():
+            self._producers[0].poll(wait_s)
+            for producer in self._producers[1:]:
                 producer.poll(0)
         self._check()
 
@@ -120,7 +128,7 @@ class Publisher:
     def confirm(self) -> None:
         """Wait until all events have been delivered. Raises KafkaError if one is not."""
         with self._translate_denials():
-            undelivered = sum(producer.flush(CONFIRM_S) for producer in (self._producer, *self._others()))
+            undelivered = sum(producer.flush(CONFIRM_S) for producer in self._producers)
         self._check()
         if undelivered:
             raise KafkaError(f"the broker did not confirm {undelivered} events; check that it runs")

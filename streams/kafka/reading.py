@@ -3,34 +3,34 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 from logging import getLogger
 from typing import Any, Self, TypeVar, cast
 
-from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
+from confluent_kafka import OFFSET_INVALID, Consumer, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
+from quorum.schemas.base import Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.streams.kafka.cluster import once_led
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.records import position_of, read_own
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL, PROGRESS, Position
+from quorum.streams.kafka.records import entries_of, position_of, read_own
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import JOURNAL, PROGRESS, Place, Position
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
-RETRY_S = 0.1
-LEADERLESS = (Code.NOT_LEADER_FOR_PARTITION, Code.LEADER_NOT_AVAILABLE, Code.UNKNOWN_TOPIC_OR_PART)
+GATHER_S = 0.05
+_NEW_TOPIC = "UNKNOWN_TOPIC_OR_PART"
 MIN_BLOCK_OFFSETS = 64
 """Offsets searched first for the newest record. Each further block is eight times larger, up to `MAX_BLOCK_OFFSETS`."""
 MAX_BLOCK_OFFSETS = 4096
 """Maximum number of offsets per block. A whole block is held in memory."""
 MAX_RECORDS = 500
 """Default for the number of records that one read returns."""
-Place = tuple[str, int]
-"""A topic, without the namespace, and a partition."""
-T = TypeVar("T")
+E = TypeVar("E", bound=Event)
 log = getLogger("quorum.reading")
 
 
@@ -109,7 +109,7 @@ class Reader:
         self.assign(starts)
         unfinished, until = dict(starts), time.monotonic() + SILENCE_S
         while unfinished:
-            yield self.gather(RETRY_S / 2, 1_000)
+            yield self.gather(GATHER_S, 1_000)
             before = unfinished
             unfinished = {
                 place: max(at, self.offsets[place]) for place, at in before.items() if place not in self.at_end
@@ -129,13 +129,22 @@ class Reader:
     def bounds(self, topic: str, partition: int) -> tuple[int, int]:
         """Return the first available offset and the next one to be written. Raises KafkaException."""
         place = TopicPartition(self._kafka.name(topic), partition)
-        return _once_led(lambda: self.client.get_watermark_offsets(place, TIMEOUT_S))
+        return once_led(lambda: self.client.get_watermark_offsets(place, TIMEOUT_S), TIMEOUT_S, _NEW_TOPIC)
 
     def offsets_at(self, times_ms: Mapping[Place, int]) -> dict[Place, int]:
         """Return the first offset written at or after each time, where there is one. Raises KafkaException."""
         queries, namespace = self._partitions(times_ms), self._kafka.namespace
-        found = _once_led(lambda: self.client.offsets_for_times(queries, TIMEOUT_S)) if queries else []
+        found = (
+            once_led(lambda: self.client.offsets_for_times(queries, TIMEOUT_S), TIMEOUT_S, _NEW_TOPIC)
+            if queries
+            else []
+        )
         return {(each.topic.removeprefix(namespace), each.partition): each.offset for each in found if each.offset >= 0}
+
+    def committed(self, places: Iterable[Place]) -> dict[Place, TopicPartition]:
+        """Return the group's offsets, with their notes. Raises KafkaException."""
+        found = self.client.committed(self._partitions(dict.fromkeys(places, OFFSET_INVALID)), TIMEOUT_S)
+        return {(each.topic.removeprefix(self._kafka.namespace), each.partition): each for each in found}
 
     def _partitions(self, offsets: Mapping[Place, int]) -> list[TopicPartition]:
         return [TopicPartition(self._kafka.name(topic), n, at) for (topic, n), at in offsets.items()]
@@ -157,18 +166,6 @@ class Reader:
         return records
 
 
-def _once_led(request: Callable[[], T]) -> T:
-    """Repeat a request while its partition has no leader, as in a new topic."""
-    until = time.monotonic() + TIMEOUT_S
-    while True:
-        try:
-            return request()
-        except KafkaException as error:
-            if error.args[0].code() not in LEADERLESS or time.monotonic() > until:
-                raise
-        time.sleep(RETRY_S)
-
-
 def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | None = None) -> Iterator[Message]:
     """Yield the committed records in [start, end), or up to the current end. Raises KafkaError if none arrive."""
     with Reader(kafka, {(topic, partition): start}, reset="earliest", finds_ends=True) as reader:
@@ -181,6 +178,17 @@ def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | N
             start = reader.offsets[topic, partition]
             if end is None or start <= end:
                 yield records[0]
+
+
+def read_events(kafka: Kafka, topic: str, partition: int, kind: type[E], start: int = 0) -> Iterator[E]:
+    """Yield a partition's events of one type, up to its current end."""
+    return (event for each in read_back(kafka, topic, partition, start) if (event := read_own(each, kind)) is not None)
+
+
+def read_journal(kafka: Kafka, book: str, start: int = 0) -> Iterator[list[Event]]:
+    """Yield a book's entries, record by record, from an offset to the journal's current end."""
+    for message in read_back(kafka, JOURNAL, partition_of(book), start):
+        yield [entry for entry in entries_of(message) if entry.book == book]
 
 
 def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
@@ -198,17 +206,18 @@ def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:
 
 def newest_position(kafka: Kafka, partition: int) -> Position:
     """Return how far a journal partition has come, according to its sequencer's newest record."""
-    for block in newest_first(kafka, JOURNAL, partition):
-        for message in reversed(block):
-            if (position := position_of(message)) is not None:
-                return position
-    return Position()
+    return next(filter(None, map(position_of, backwards(kafka, JOURNAL, partition))), Position())
 
 
-def newest_first(kafka: Kafka, topic: str, partition: int, end: int | None = None) -> Iterator[list[Message]]:
-    """Yield the committed records before `end` in blocks, newest block first. Records within a block are in order."""
+def backwards(kafka: Kafka, topic: str, partition: int, max_blocks: int | None = None) -> Iterator[Message]:
+    """Yield the committed records, newest first."""
+    for block in islice(newest_first(kafka, topic, partition), max_blocks):
+        yield from reversed(block)
+
+
+def newest_first(kafka: Kafka, topic: str, partition: int) -> Iterator[list[Message]]:
+    """Yield the committed records in blocks, newest block first. Records within a block are in order."""
     low, high = bounds(kafka, topic, partition)
-    high = high if end is None else min(high, end)
     size = MIN_BLOCK_OFFSETS
     while high > low:
         start = max(low, high - size)
@@ -224,12 +233,11 @@ def newest_progress(kafka: Kafka, partition: int, books: Iterable[str]) -> dict[
     """Return the desk's newest progress for each book. Books without recent progress are left out."""
     missing = set(books)
     newest: dict[str, JournalProcessed] = {}
-    for block in islice(newest_first(kafka, PROGRESS, partition), MAX_PROGRESS_BLOCKS):
-        for message in reversed(block):
-            progress = read_own(message, JournalProcessed)
-            if progress is not None and progress.key in missing:  # only the desk uses the book's name as key
-                newest[progress.key] = progress
-                missing.remove(progress.key)
+    for message in backwards(kafka, PROGRESS, partition, MAX_PROGRESS_BLOCKS):
+        progress = read_own(message, JournalProcessed)
+        if progress is not None and progress.key in missing:  # only the desk uses the book's name as key
+            newest[progress.key] = progress
+            missing.remove(progress.key)
         if not missing:
             break
     return newest

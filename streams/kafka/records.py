@@ -18,8 +18,9 @@ from quorum.schemas.checks import check_bounds
 from quorum.schemas.codec import UNREADABLE, decode_own
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.operations import StateSaved
+from quorum.schemas.wire import Headers
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import Headers, Position, unpack
+from quorum.streams.kafka.wire import Position, unpack
 from quorum.streams.monitoring.logs import Repeats
 
 E = TypeVar("E", bound=Event)

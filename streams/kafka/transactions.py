@@ -1,7 +1,9 @@
-"""Opens transactional producers and fences off earlier ones with the same id."""
+"""Writes in transactions, and fences off earlier writers with the same id."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from confluent_kafka import KafkaError as Code
@@ -9,8 +11,7 @@ from confluent_kafka import KafkaException, Producer
 from confluent_kafka.admin import AclOperation
 
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.denials import denied
-from quorum.streams.kafka.permissions import TRANSACTION, Right
+from quorum.streams.kafka.permissions import TRANSACTION, Right, denied
 from quorum.streams.kafka.settings import Kafka
 
 TIMEOUT_S = 30.0
@@ -32,3 +33,17 @@ def open_transactions(kafka: Kafka, name: str, **settings: Any) -> Producer:  # 
             raise KafkaError(denied(kafka, [Right(TRANSACTION, id, AclOperation.WRITE)])) from None
         raise
     return producer
+
+
+@contextmanager
+def transaction(producer: Producer) -> Iterator[Producer]:
+    """Commit what the block produces. Raises KafkaException or KafkaError, as when another writer has taken over.
+
+    After any failure the producer is of no further use; the next one with its id aborts the transaction.
+    """
+    try:
+        producer.begin_transaction()
+        yield producer
+        producer.commit_transaction(TIMEOUT_S)
+    except SystemError as error:  # Python wraps the client's fatal error if a log callback follows it
+        raise KafkaError(f"a transaction cannot be written: {error.__cause__}") from None

@@ -7,42 +7,15 @@ the last record of a partition is all that a sequencer needs to resume.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Annotated
 
 import msgspec
 
 from quorum.schemas.fields import Count, Name
 from quorum.schemas.topics import PARTITIONS, TOPICS
-from quorum.schemas.wire import KEYED_BY_BOOK, Headers, headers_of, key_of
+from quorum.schemas.wire import Headers
 
-__all__ = [
-    "ACCOUNTS",
-    "BOOKS",
-    "BY_BOOK",
-    "CALLS",
-    "CONTROL",
-    "DEAD_LETTERS",
-    "EXECUTORS",
-    "FILLS",
-    "FILL_TOPICS",
-    "JOURNAL",
-    "KEYED_BY_BOOK",
-    "OFFSET",
-    "ORDERS",
-    "PAPER_FILLS",
-    "PROGRESS",
-    "REQUESTS",
-    "SNAPSHOTS",
-    "VERDICTS",
-    "Headers",
-    "Position",
-    "frame_headers",
-    "headers_of",
-    "key_of",
-    "pack",
-    "unpack",
-]
 JOURNAL = "journal"
 CONTROL = "control"
 REQUESTS = "verdict-requests"
@@ -64,6 +37,9 @@ OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
+PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
+Place = tuple[str, int]
+"""A topic, without the namespace, and a partition."""
 _Partition = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,4}\Z")]
 
 
@@ -74,6 +50,11 @@ class Position(msgspec.Struct, frozen=True):
     """Last position in each book's journal."""
     offsets: dict[str, dict[_Partition, Count]] = {}
     """Next offset to read, by input topic and partition."""
+
+
+def places_of(topics: Iterable[str]) -> list[Place]:
+    """Return every partition of some topics."""
+    return [(topic, n) for topic in topics for n in range(PARTITIONS_OF[topic])]
 
 
 def frame_headers(position: Position, count: int) -> Headers:

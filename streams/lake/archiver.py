@@ -7,10 +7,10 @@ stores. However an archiver ends, the next one finds the plan of the unfinished 
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
+from heapq import nlargest
 from itertools import accumulate, chain, compress, groupby
 from logging import getLogger
 from operator import countOf, lt
@@ -24,15 +24,16 @@ from quorum.connectors.lake.layout import Fields
 from quorum.connectors.lake.manifests import Manifest
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError, StoreError
-from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
+from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.metrics import ArchiverMeter
+from quorum.streams.supervision import Part, Turns
 
 EVERY_S = 60.0
 """Maximum time that a record waits for its segment to fill."""
@@ -52,7 +53,7 @@ Place = tuple[str, int]
 log = getLogger("quorum.archiver")
 
 
-class Archiver:
+class Archiver(Part):
     """One member of the archiver's consumer group, run as part of a worker process."""
 
     def __init__(
@@ -68,14 +69,13 @@ class Archiver:
         """`topics` defaults to all topics; `worker` is a stable name that keeps its partitions over a restart."""
         self._kafka, self._store, self._health = kafka, store, health
         self._worker, self._every_s = worker, every_s
-        self._topics = {kafka.name(name): name for name in topics or [topic.name for topic in TOPICS]}
+        self._topics = {kafka.name(name): name for name in topics or PARTITIONS_OF}
         self._archivers: dict[Place, PartitionArchiver] = {}
         self._held_bytes = 0
-        self._meter = ArchiverMeter()
         self._reported_at = self._committed_at = 0.0
 
-    def run(self, stopping: threading.Event) -> None:
-        """Archive until `stopping` is set. The next archiver reads records again that are not in a segment by then.
+    def turns(self) -> Turns:
+        """Archive. The next archiver reads records again that are not in a segment when this one stops.
 
         Raises KafkaException if the cluster fails. An error in one partition or in the store stops no other partition:
         it is reported, and retried after a pause.
@@ -87,13 +87,15 @@ class Archiver:
             list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_revoke
         )
         try:
-            while not stopping.is_set():
+            while True:
+                yield 0
                 messages = self._consumer.consume(MAX_MESSAGES, POLL_S)
                 now = time.monotonic()
                 for place, batch in _by_place(messages):
                     self._add(place, batch, now)
                 self._process_jobs()
-                while self._held_bytes > MAX_HELD_BYTES and self._jobs() and not stopping.is_set():
+                while self._held_bytes > MAX_HELD_BYTES and self._jobs():
+                    yield 0
                     wait(self._jobs(), POLL_S, FIRST_COMPLETED)
                     self._process_jobs()
         finally:
@@ -133,9 +135,8 @@ class Archiver:
         for archiver in released:
             self._held_bytes -= archiver.held_bytes
             self._health.gone(archiver.name)
-        self._meter.forget(
-            {archiver.topic for archiver in released} - {archiver.topic for archiver in self._archivers.values()}
-        )
+        left = {archiver.topic for archiver in self._archivers.values()}
+        metrics.remove_series(metrics.UNARCHIVED_S, {archiver.topic for archiver in released} - left)
 
     def _add(self, place: Place, messages: Sequence[Message], now: float) -> None:
         """Buffer a partition's new records in offset order."""
@@ -175,14 +176,8 @@ class Archiver:
             elif archiver.is_due(now, self._every_s):
                 self._submit(archiver, now)
         if self._held_bytes > MAX_HELD_BYTES:
-            free = [
-                archiver
-                for archiver in self._archivers.values()
-                if not archiver.job and archiver.position and not archiver.planned
-            ]
-            for archiver in sorted(free, key=lambda archiver: -archiver.held_bytes)[
-                : max(0, THREADS - len(self._jobs()))
-            ]:
+            free = (each for each in self._archivers.values() if not each.job and each.position and not each.planned)
+            for archiver in nlargest(THREADS - len(self._jobs()), free, key=lambda each: each.held_bytes):
                 if archiver.rows:
                     self._submit(archiver, now)
         if now - self._reported_at >= REPORT_S:
@@ -224,7 +219,9 @@ class Archiver:
         if archiver.has_failed:
             archiver.has_failed = False
             self._health.gone(archiver.name)
-        self._meter.archived(archiver.topic, manifest.rows, sum(file.bytes for file in manifest.files))
+        metrics.ARCHIVED.labels(archiver.topic).inc(manifest.rows)
+        metrics.ARCHIVED_BYTES.labels(archiver.topic).inc(sum(file.bytes for file in manifest.files))
+        metrics.SEGMENTS.labels(archiver.topic).inc()
 
     def _fail(self, place: Place, error: QuorumError) -> None:
         """Drop a partition's buffer, report the error, and look up its position again after a pause."""
@@ -245,12 +242,14 @@ class Archiver:
             self._consumer.commit(offsets=offsets)
 
     def _report_ages(self) -> None:
+        """Show how long each topic's oldest unarchived record has waited; 0 if all are archived."""
         now_ms = time.time_ns() // 1_000_000
         ages: dict[str, int] = {}
         for archiver in self._archivers.values():
             age_ms = 0 if archiver.oldest_ms is None else max(0, now_ms - archiver.oldest_ms)
             ages[archiver.topic] = max(ages.get(archiver.topic, 0), age_ms)
-        self._meter.oldest(ages)
+        for topic, age_ms in ages.items():
+            metrics.UNARCHIVED_S.labels(topic).set(age_ms / 1000)
 
 
 def _by_place(messages: Sequence[Message]) -> Iterator[tuple[Place, Sequence[Message]]]:

@@ -8,6 +8,7 @@ and a news item may have the same id, and then so do the events derived from the
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, takewhile
 from pathlib import Path
 
 import msgspec
@@ -19,14 +20,10 @@ from quorum.schemas.errors import DivergedError, KafkaError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.schemas.topics import TOPICS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import entries_of, read_own
+from quorum.streams.kafka.reading import read_events, read_journal
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, BY_BOOK, JOURNAL, PROGRESS
-
-PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
+from quorum.streams.kafka.wire import BOOKS, BY_BOOK, JOURNAL, PARTITIONS_OF, PROGRESS
 
 
 class Exported(msgspec.Struct, frozen=True):
@@ -49,7 +46,7 @@ def export(kafka: Kafka, name: str, out: Path, *, book: Book | None = None, mark
     last = _processed(kafka, name)
     log = FileLog(out)
     seq = derived = doubles = 0
-    for entry in _journal(kafka, name, last):
+    for entry in takewhile(lambda each: each.seq <= last, chain.from_iterable(read_journal(kafka, name))):
         if entry.seq != seq + 1:
             raise DivergedError(f"{kafka.name(JOURNAL)}: entries of {name} are missing between {seq} and {entry.seq}")
         seq = entry.seq
@@ -75,11 +72,8 @@ def export(kafka: Kafka, name: str, out: Path, *, book: Book | None = None, mark
 
 def _processed(kafka: Kafka, name: str) -> int:
     """Return the last entry that the book's desk has processed. A restarted desk may report older ones again."""
-    seqs = [
-        progress.seq
-        for message in read_back(kafka, PROGRESS, partition_of(name), 0)
-        if message.key() == name.encode() and (progress := read_own(message, JournalProcessed)) is not None
-    ]
+    progress = read_events(kafka, PROGRESS, partition_of(name), JournalProcessed)
+    seqs = [each.seq for each in progress if each.key == name]
     if seqs:
         return max(seqs)
     raise KafkaError(
@@ -87,20 +81,9 @@ def _processed(kafka: Kafka, name: str) -> int:
     )
 
 
-def _journal(kafka: Kafka, name: str, last: int) -> Iterator[Event]:
-    """Yield the book's entries up to `last`."""
-    for message in read_back(kafka, JOURNAL, partition_of(name), 0):
-        for entry in entries_of(message):
-            if entry.book == name:
-                if entry.seq > last:
-                    return
-                yield entry
-
-
 def _derived(kafka: Kafka, name: str, topic: str, last: int) -> Iterator[Event]:
     partitions = [partition_of(name)] if topic in BY_BOOK else range(PARTITIONS_OF[topic])
     for partition in partitions:
-        for message in read_back(kafka, topic, partition, 0):
-            event = read_own(message, Event)
-            if event is not None and event.book == name and event.seq <= last:
-                yield event
+        yield from (
+            each for each in read_events(kafka, topic, partition, Event) if each.book == name and each.seq <= last
+        )

@@ -10,6 +10,8 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
+from functools import partial
+from itertools import takewhile, zip_longest
 from typing import NamedTuple
 
 from confluent_kafka import Message
@@ -21,12 +23,12 @@ from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, StoreError
-from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.lake.writer import Writer
 
 THREADS = 4
@@ -68,9 +70,8 @@ def restore(
     KafkaError if a topic contains anything but the lake's first records; in both cases nothing is written.
     """
     chains = _verified(store, topics)
-    known = {topic.name: topic.partitions for topic in TOPICS}
     for chain in chains:
-        if chain.partition >= known.get(chain.topic, 0):
+        if chain.partition >= PARTITIONS_OF.get(chain.topic, 0):
             raise StoreError(
                 f"{store.where} contains {chain.name}, which this version does not have; restore it with the "
                 "version that wrote it"
@@ -78,8 +79,8 @@ def restore(
     create_topics(kafka)
     disable_retention(kafka, sorted({chain.topic for chain in chains}))
     bounds = bounds_of(kafka, [(chain.topic, chain.partition) for chain in chains])
-    partitions = [_ExistingRecords(kafka, store, chain, *bounds[chain.topic, chain.partition]) for chain in chains]
-    reached = [partition.high for partition in partitions]
+    ranges = [bounds[chain.topic, chain.partition] for chain in chains]
+    reached = [high for _, high in ranges]
     total = sum(chain.links[-1].manifest.next for chain in chains if chain.links)
     stopping = threading.Event()
 
@@ -90,10 +91,10 @@ def restore(
             if stopping.is_set():
                 raise KafkaError("the restore was stopped")
 
-        return _write(kafka, store, chains[index], partitions[index].high, existing[index], report)
+        return _write(kafka, store, chains[index], ranges[index][1], existing[index], report)
 
     with _short_turns(), threads(THREADS) as pool:
-        existing = list(pool.map(_ExistingRecords.count, partitions))
+        existing = list(pool.map(partial(_count_existing, kafka, store), chains, ranges))
         try:
             return list(pool.map(write, range(len(chains))))
         except BaseException:  # even an interrupt: what was written is valid, and the next restore continues it
@@ -126,38 +127,23 @@ def records_in(store: Store, chain: Partition, start: int = 0) -> Iterator[list[
         yield [record for _, records in segments for record in records if record.offset >= start]
 
 
-class _ExistingRecords:
-    """What a partition on Kafka already contains."""
-
-    def __init__(self, kafka: Kafka, store: Store, chain: Partition, low: int, high: int) -> None:
-        self._kafka, self._store, self._chain, self.low, self.high = kafka, store, chain, low, high
-
-    def count(self) -> int:
-        """Return the number of records. Raises KafkaError unless all of them are the lake's."""
-        if not self.high:
-            return 0
-        found, count = read_back(self._kafka, self._chain.topic, self._chain.partition, self.low, self.high), 0
-        for records in records_in(self._store, self._chain):
-            for record in records:
-                if record.offset >= self.high:
-                    return count + self._check_end(found)
-                message = next(found, None)
-                if message is None or not _is_same(record, record_of(message)):
-                    raise self._conflict()
-                count += 1
-        return count + self._check_end(found)
-
-    def _check_end(self, found: Iterator[Message]) -> int:
-        if next(found, None) is not None:
-            raise self._conflict()
+def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[int, int]) -> int:
+    """Return the number of records that a partition already has. Raises KafkaError unless all are the lake's."""
+    low, high = bounds
+    if not high:
         return 0
-
-    def _conflict(self) -> KafkaError:
-        name = f"{self._kafka.name(self._chain.topic)}/{self._chain.partition}"
-        return KafkaError(
-            f"{name} already contains records that differ from the lake's; delete the topic, or restore into "
-            "another --namespace"
-        )
+    archived = takewhile(
+        lambda each: each.offset < high, (each for batch in records_in(store, chain) for each in batch)
+    )
+    count = 0
+    for record, message in zip_longest(archived, read_back(kafka, chain.topic, chain.partition, low, high)):
+        if record is None or message is None or not _is_same(record, record_of(message)):
+            raise KafkaError(
+                f"{kafka.name(chain.topic)}/{chain.partition} already contains records that differ from the lake's; "
+                "delete the topic, or restore into another --namespace"
+            )
+        count += 1
+    return count
 
 
 def record_of(message: Message) -> KafkaRecord:

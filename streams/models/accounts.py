@@ -10,31 +10,28 @@ from __future__ import annotations
 import secrets
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from decimal import Decimal
-from queue import Empty, SimpleQueue
-from typing import NamedTuple, TypeVar
+from queue import SimpleQueue
+from typing import NamedTuple, cast
 
 from quorum.connectors.models import close_clients
-from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget, Hold
+from quorum.connectors.models.budget import Budget, CapAlert, CappedBudget
 from quorum.connectors.voters import Voter
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, derived_event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallStarted, VerdictFailed, VerdictGiven
-from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.reading import offset_at
+from quorum.streams.kafka.reading import offset_at, read_back, read_events
+from quorum.streams.kafka.records import header_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CALLS, VERDICTS
-from quorum.streams.models.calls import CallLog, ModelCall, read_since
+from quorum.streams.kafka.wire import CALLS, VERDICTS, places_of
+from quorum.streams.models.calls import WRITER, CallLog, ModelCall, drained
 from quorum.streams.models.recall import Key
 from quorum.streams.monitoring import metrics
 
 HISTORY_NS = NS_PER_DAY
 """How far back to read. It covers the current UTC day and every question that can still be open."""
-VERDICT_PARTITIONS = next(topic.partitions for topic in TOPICS if topic.name == VERDICTS)
-T = TypeVar("T")
 SPAN_NS = {"hour": 60 * NS_PER_MIN, "day": NS_PER_DAY}
 ModelClients = Callable[[Book, Budget, Callable[[ModelCall], None], Callable[[], int]], Mapping[str, Voter]]
 """Builds the outside models of a book, as `connectors.models.model_clients` does."""
@@ -48,16 +45,8 @@ class Account:
         self.book, self.partition = book, partition_of(book.name)
         self.log: CallLog | None = None
         self._alert, self._clock = alert, clock
-        self._budget = CappedBudget(book.budget, self._on_cap_alert)
+        self.budget = CappedBudget(book.budget, self._on_cap_alert)
         self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
-
-    def reserve(self, model: str, worst_usd: Decimal, at: int) -> Hold:
-        """Reserve the worst-case cost of a call. Raises OverBudgetError."""
-        return self._budget.reserve(model, worst_usd, at)
-
-    def settle(self, hold: Hold, actual_usd: Decimal) -> None:
-        """Replace a call's worst-case cost with its actual cost."""
-        self._budget.settle(hold, actual_usd)
 
     def record_call(self, event: ModelCall) -> None:
         """Write a call's start or end to the log. For a start, return once Kafka confirms it.
@@ -75,19 +64,15 @@ class Account:
         else:
             metrics.model_call(self.book.models[event.model].kind, event)
 
-    def apply(self, event: ModelCall) -> None:
-        """Count what another process spent."""
-        self._budget.apply(event)
-
     def retries(self) -> Iterator[ModelCallStarted]:
         """Return new retries, which are not yet counted against the model's rate limit."""
         return drained(self._retries)
 
     def update_metrics(self) -> None:
         """Update the metrics of how much of each cap is spent."""
-        for cap in self._budget.caps(self._clock()):
+        for cap in self.budget.caps(self._clock()):
             share = float(cap.spent_usd / cap.cap_usd) if cap.cap_usd else 1.0
-            metrics.spent(self.book.name, cap.model, cap.span, share)
+            metrics.CAP_USED.labels(self.book.name, cap.model, cap.span).set(share)
 
     def _on_cap_alert(self, alert: CapAlert) -> None:
         now, span_ns = self._clock(), SPAN_NS.get(alert.span, 0)
@@ -135,7 +120,7 @@ class Accounts:
         self.voters: dict[tuple[str, str], Voter] = {
             (name, model): voter
             for name, account in self._books.items()
-            for model, voter in model_clients(account.book, account, account.record_call, clock).items()
+            for model, voter in model_clients(account.book, account.budget, account.record_call, clock).items()
         }
         self._partitions = {account.partition for account in self._books.values()}
         self._offsets: dict[int, int] = {}
@@ -198,7 +183,7 @@ class Accounts:
                 if account.log is not None:
                     closing.append(account.log)
                 account.log = None
-                metrics.unspent([account.book.name])
+                metrics.remove_series(metrics.CAP_USED, {account.book.name})
         for log in closing:
             log.close()
         return closing
@@ -240,38 +225,27 @@ class Accounts:
         if start is None:
             start = offset_at(self._kafka, CALLS, partition, since_ms)
         started: list[ModelCallStarted] = []
-        for record in read_since(self._kafka, CALLS, partition, start):
-            call = record.event
+        for message in read_back(self._kafka, CALLS, partition, start):
+            call, offset = read_own(message, Event), cast("int", message.offset())
             if not isinstance(call, ModelCall):
-                raise KafkaError(f"{record.place}: not a model call, so past spending is unknown; delete this record")
-            self._offsets[partition] = int(record.place.rpartition("/")[2]) + 1
+                place = f"{CALLS}/{partition}/{offset}"
+                raise KafkaError(f"{place}: not a model call, so past spending is unknown; delete this record")
+            self._offsets[partition] = offset + 1
             account = self._books.get(call.book)
-            if account is None or record.writer == self._writer:
+            if account is None or header_of(message, WRITER) == self._writer.encode():
                 continue
-            account.apply(call)
+            account.budget.apply(call)
             if isinstance(call, ModelCallStarted):
                 started.append(call)
         return started
 
     def _read_verdicts(self, books: set[str], since_ms: int) -> list[VerdictGiven | VerdictFailed]:
-        found: list[VerdictGiven | VerdictFailed] = []
-        for partition in range(VERDICT_PARTITIONS):
-            start = offset_at(self._kafka, VERDICTS, partition, since_ms)
-            found += [
-                record.event
-                for record in read_since(self._kafka, VERDICTS, partition, start)
-                if isinstance(record.event, VerdictGiven | VerdictFailed) and record.event.book in books
-            ]
-        return found
-
-
-def drained(queue: SimpleQueue[T]) -> Iterator[T]:
-    """Yield the items of a queue until it is empty."""
-    while True:
-        try:
-            yield queue.get_nowait()
-        except Empty:
-            return
+        return [
+            event
+            for place in places_of([VERDICTS])
+            for event in read_events(self._kafka, *place, Event, offset_at(self._kafka, *place, since_ms))
+            if isinstance(event, VerdictGiven | VerdictFailed) and event.book in books
+        ]
 
 
 def alert_of(book: str, cause: str, now: int, severity: Severity, text: str) -> AlertRaised:

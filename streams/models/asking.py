@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Container, Mapping
 from heapq import heappop, heappush
 from logging import getLogger
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from typing import Literal
 
 from quorum.connectors.voters import Voter
@@ -23,6 +23,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
+from quorum.streams.models.calls import drained
 from quorum.streams.models.limits import Terms
 
 MAX_HANGING = 100
@@ -103,12 +104,8 @@ class Asking:
 
     def answers(self) -> list[Verdict]:
         """Return new verdicts. Each request gets one, when its answer arrives or its deadline passes."""
-        while True:
-            try:
-                request, verdict, worked = self._results.get_nowait()
-            except Empty:
-                break
-            self._accept_result(request, verdict, worked)
+        for result in drained(self._results):
+            self._accept_result(*result)
         self._expire()
         for model in self._models.values():
             self._start(model)
@@ -121,7 +118,7 @@ class Asking:
             model.running.remove(request.id)
             del self._open[request.id]
             self._ready.append(verdict)
-            self._update_circuits(model, request, worked, _is_vote(verdict))
+            self._update_circuits(model, request.id, worked=worked, is_vote=_is_vote(verdict))
         else:
             model.hanging -= 1
 
@@ -135,21 +132,15 @@ class Asking:
             if request.id in model.running:
                 model.running.remove(request.id)
                 model.hanging += 1
-                self._update_circuits(model, request, worked=False, is_vote=None)
+                self._update_circuits(model, request.id, worked=False, is_vote=None)
                 self._fail(request, "timeout", "")
             else:
                 self._fail(request, "timeout", "its turn did not come")
 
-    def _update_circuits(
-        self,
-        model: _Model,
-        request: VerdictRequested,
-        worked: bool | None,  # noqa: FBT001
-        is_vote: bool | None,  # noqa: FBT001
-    ) -> None:
+    def _update_circuits(self, model: _Model, request: str, *, worked: bool | None, is_vote: bool | None) -> None:
         for circuit, result in ((model.terms.circuit, worked), (model.terms.answers, is_vote)):
             if circuit is not None:
-                circuit.ended(request.id, result, self._clock())
+                circuit.ended(request, result, self._clock())
 
     def _fail(self, request: VerdictRequested, reason: Literal["timeout", "unavailable"], detail: str) -> None:
         self._ready.append(failed(request, reason, latency_ms(request, self._clock()), detail))

@@ -7,23 +7,22 @@ reads back every call that was ever allowed, and two gateways never spend the sa
 from __future__ import annotations
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from queue import Empty, SimpleQueue
-from typing import NamedTuple
+from typing import TypeVar, cast
 
 from confluent_kafka import KafkaException
 
-from quorum.schemas.base import Event
-from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
-from quorum.streams.kafka.reading import TIMEOUT_S, read_back
-from quorum.streams.kafka.records import header_of, read_own
+from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import CALLS, headers_of, key_of
+from quorum.streams.kafka.transactions import open_transactions, transaction
+from quorum.streams.kafka.wire import CALLS
 
 ModelCall = ModelCallStarted | ModelCallEnded
+T = TypeVar("T")
 WRITER = "writer"
 """Header with the id of the gateway process that made a call."""
 MAX_BATCH = 500
@@ -47,7 +46,7 @@ class CallLog:
     def __init__(self, kafka: Kafka, partition: int, writer: str) -> None:
         """Take over the log and fence its previous writer. Raises KafkaException if the cluster fails."""
         self._kafka, self._partition = kafka, partition
-        self._headers = [(WRITER, writer)]
+        self._writer = writer
         self._queue: SimpleQueue[_PendingWrite | None] = SimpleQueue()
         self.failure = ""
         """Why the log can no longer be written; empty while it can."""
@@ -78,72 +77,38 @@ class CallLog:
         self._thread.join(CONFIRM_S)
 
     def _run(self) -> None:
-        while (first := self._queue.get()) is not None:
-            batch, ends = [first], False
-            while len(batch) < MAX_BATCH and not ends:
-                try:
-                    following = self._queue.get_nowait()
-                except Empty:
-                    break
-                if following is None:
-                    ends = True
-                else:
-                    batch.append(following)
-            failure = self._write(batch)
-            for pending in batch:
-                pending.failure = failure
-                pending.done.set()
-            if failure:
-                self.failure = failure
-            if failure or ends:
-                break
-        self._fail_pending()
+        """Write all that is queued, up to the None of `close`. After that or a failure, refuse what is left."""
+        while not self.failure:
+            queued = [self._queue.get(), *islice(drained(self._queue), MAX_BATCH - 1)]
+            batch = cast("list[_PendingWrite]", queued[: queued.index(None)] if None in queued else queued)
+            failure = self._write(batch) if batch else ""
+            _release(batch, failure)
+            if failure or None in queued:
+                self.failure = failure or "the log of calls is closed"
+                _release([*queued[len(batch) :], *drained(self._queue)], self.failure)
 
     def _write(self, batch: list[_PendingWrite]) -> str:
         """Write a batch in one transaction. Return why it failed, or an empty string."""
         try:
-            self._producer.begin_transaction()
-            for pending in batch:
-                self._producer.produce(
-                    self._kafka.name(CALLS),
-                    key=key_of(pending.event),
-                    value=encode(pending.event),
-                    headers=[*headers_of(pending.event), *self._headers],
-                    partition=self._partition,
-                )
-            self._producer.commit_transaction(TIMEOUT_S)
-        except (KafkaException, BufferError) as error:
+            with transaction(self._producer) as producer:
+                for pending in batch:
+                    produce(producer, self._kafka.name(CALLS), pending.event, self._partition, (WRITER, self._writer))
+        except (KafkaException, KafkaError, BufferError) as error:
             reason = error.args[0].str() if isinstance(error, KafkaException) else str(error)
             return f"the log of model calls of partition {self._partition} cannot be written: {reason}"
         return ""
 
-    def _fail_pending(self) -> None:
-        self.failure = self.failure or "the log of calls is closed"
-        while True:
-            try:
-                pending = self._queue.get_nowait()
-            except Empty:
-                return
-            if pending is not None:
-                pending.failure = self.failure
-                pending.done.set()
+
+def _release(waiting: Iterable[_PendingWrite | None], failure: str) -> None:
+    for pending in filter(None, waiting):
+        pending.failure = failure
+        pending.done.set()
 
 
-class Written(NamedTuple):
-    """A record read back from Kafka."""
-
-    place: str
-    event: Event | None
-    """None if it cannot be read."""
-    writer: str
-
-
-def read_since(kafka: Kafka, topic: str, partition: int, start: int) -> Iterator[Written]:
-    """Yield the records of a partition from an offset to its current end."""
-    for message in read_back(kafka, topic, partition, start):
-        writer = header_of(message, WRITER)
-        yield Written(
-            f"{topic}/{partition}/{message.offset()}",
-            read_own(message, Event),
-            (writer or b"").decode(errors="replace"),
-        )
+def drained(queue: SimpleQueue[T]) -> Iterator[T]:
+    """Yield the items of a queue until it is empty."""
+    while True:
+        try:
+            yield queue.get_nowait()
+        except Empty:
+            return

@@ -10,13 +10,12 @@ whether it is needed at all.
 
 from __future__ import annotations
 
-import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from logging import getLogger
 from queue import SimpleQueue
-from typing import cast
+from typing import cast, get_args
 
 from confluent_kafka import Consumer, Message, TopicPartition
 
@@ -35,12 +34,14 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import REQUESTS
-from quorum.streams.models.accounts import Accounts, ModelClients, Opened, alert_of, drained
+from quorum.streams.models.accounts import Accounts, ModelClients, Opened, alert_of
 from quorum.streams.models.asking import Asking, latency_ms
-from quorum.streams.models.limits import Circuit, terms_of
+from quorum.streams.models.calls import drained
+from quorum.streams.models.limits import Circuit, State, terms_of
 from quorum.streams.models.recall import Key, Recall, repeated
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
+from quorum.streams.supervision import Part, Turns, until_stopped
 
 GROUP = "gateway"
 MAX_POLL_RECORDS = 200
@@ -80,7 +81,7 @@ class OffsetTracker:
         self._unfinished.pop(partition, None)
 
 
-class Gateway:
+class Gateway(Part):
     """One member of the consumer group."""
 
     def __init__(
@@ -140,8 +141,8 @@ class Gateway:
         """Partitions assigned to this gateway, sorted."""
         return sorted(self._assigned)
 
-    def run(self, stopping: threading.Event) -> None:
-        """Answer requests until `stopping` is set. Raises KafkaException or KafkaError if the cluster fails.
+    def turns(self) -> Turns:
+        """Answer requests. Raises KafkaException or KafkaError if the cluster fails.
 
         In a rehearsal, also raises what `ReplayGateway.answer` raises.
         """
@@ -152,8 +153,10 @@ class Gateway:
             [topic], on_assign=self._on_assign, on_revoke=self._on_revoke, on_lost=self._on_lost
         )
         try:
-            while not stopping.is_set():
-                self._turn()
+            with until_stopped():
+                while True:
+                    yield 0
+                    self._turn()
             self._drain()
         finally:
             self._accounts.end()
@@ -194,8 +197,7 @@ class Gateway:
             request = _request(record)
         except RefusedError as refused:
             letter = refusal(record, refused.event_id or REQUESTS, str(refused), self._clock())
-            self._publisher.send(letter)
-            self._publisher.confirm()
+            self._publisher.publish([letter])
             log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
             self._offset_tracker.done(*place)
             return
@@ -230,7 +232,7 @@ class Gateway:
         recorded = self._recall.find(key) if key else None
         if recorded is not None:
             self._unpublished_verdicts.append(repeated(recorded, request, latency_ms(request, self._clock())))
-            metrics.repeated(request.model)
+            metrics.REPEATED.labels(request.model).inc()
         elif key is None or self._request_by_key.setdefault(key, request.id) == request.id:
             if key is not None:
                 self._key_by_request[request.id] = key
@@ -263,9 +265,7 @@ class Gateway:
         sent = [verdict for verdict in verdicts if self._should_publish(verdict)]
         alerts = list(drained(self._alerts))
         if sent or alerts:
-            for event in (*sent, *alerts):
-                self._publisher.send(event)
-            self._publisher.confirm()
+            self._publisher.publish([*sent, *alerts])
         for verdict in sent:
             self._finish(verdict.cause)
             self._remember_answered(verdict.cause)
@@ -277,7 +277,7 @@ class Gateway:
                 if isinstance(verdict, VerdictGiven):
                     self._recall.add(key, verdict)
         for alert in alerts:
-            metrics.alerted(alert)
+            metrics.ALERTS.labels(alert.book, alert.severity).inc()
         self.answered += len(sent)
 
     def _should_publish(self, verdict: Verdict) -> bool:
@@ -301,7 +301,7 @@ class Gateway:
         now = self._clock()
         for circuit, books in self._circuits.items():
             state = circuit.state(now)
-            metrics.circuit(circuit.endpoint, state)
+            metrics.CIRCUIT.labels(circuit.endpoint).set(get_args(State).index(state))
             if state == "closed":
                 self._alerted_circuits.discard(circuit)
             elif circuit not in self._alerted_circuits:

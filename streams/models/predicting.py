@@ -6,11 +6,11 @@ It saves nothing. After a start it rebuilds the features from the journal, and a
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import bars_until_warm
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of, model_sha256
@@ -25,7 +25,7 @@ from quorum.streams.kafka.records import entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.monitoring.health import Health
-from quorum.streams.supervision import restart_on_failure
+from quorum.streams.supervision import Part, Threads, Turns, supervise
 
 POLL_S = 0.2
 END_S = 2.0
@@ -35,63 +35,64 @@ SETTLED = 20
 """Multiple of the features' warm-up that a start reads. Wilder's average then keeps 2e-9 of its seed."""
 
 
-class Predictors:
+class Predictors(Part):
     """Runs one thread per model, so that a model that hangs silences only its own book."""
 
     def __init__(self, kafka: Kafka, registry: Registry, owns: Callable[[int], bool], clock: Callable[[], int]) -> None:
         """`owns` says whether this gateway has a partition. A second gateway's answer to a bar changes nothing."""
         self._kafka, self._registry, self._owns, self._clock = kafka, registry, owns, clock
 
-    def run(self, stopping: threading.Event) -> None:
-        """Start and end threads as books and partitions change, until `stopping` is set."""
-        running: dict[tuple[str, str], tuple[threading.Thread, threading.Event]] = {}
-        while not stopping.wait(POLL_S):
-            wanted = {
-                (book.name, model_sha256(book, code)): (book, code)
-                for book in self._registry.books
-                if (code := model_of(book)) and self._owns(partition_of(book.name))
-            }
-            for key in running.keys() - wanted.keys():
-                running.pop(key)[1].set()
-            for key in wanted.keys() - running.keys():
-                ended = threading.Event()
-                thread = threading.Thread(target=self._serve, args=(*wanted[key], ended), name=key[0], daemon=True)
-                running[key] = thread, ended
-                thread.start()
-        for thread, ended in running.values():
-            ended.set()
-            thread.join(END_S)
+    def turns(self) -> Turns:
+        """Start and end threads as books and partitions change."""
+        with Threads(END_S) as threads:
+            while True:
+                yield POLL_S
+                wanted = {
+                    f"{book.name}/{model_sha256(book, code)}": Predictor(self._kafka, book, code, self._clock)
+                    for book in self._registry.books
+                    if (code := model_of(book)) and self._owns(partition_of(book.name))
+                }
+                threads.stop(*threads.running.keys() - wanted.keys(), wait=False)
+                for name in wanted.keys() - threads.running.keys():
+                    threads.start(name, wanted[name].serve)
 
-    def _serve(self, book: Book, code: Code, ended: threading.Event) -> None:
-        """Answer for a book. If its model cannot be loaded, tell the book once, and keep trying."""
-        has_reported, name = False, f"model of {book.name}"
+
+class Predictor(Part):
+    """Answers for one book."""
+
+    def __init__(self, kafka: Kafka, book: Book, code: Code, clock: Callable[[], int]) -> None:
+        self._kafka, self._book, self._code, self._clock = kafka, book, code, clock
+        self._has_reported = False
+
+    def serve(self, stopping: threading.Event) -> None:
+        """Answer until `stopping` is set, whatever fails."""
+        name = f"model of {self._book.name}"
         health = Health(name)  # not the worker's, which one book's model must not make unhealthy
+        supervise(self._kafka, health, name, lambda: self, stopping)
 
-        def work() -> None:
-            nonlocal has_reported
-            publisher = Publisher(self._kafka, self._clock)
-            health.running(name)
-            try:
-                self._follow(book, LivePredictor(book, code), publisher, ended)
-            except BookError as error:
-                if not has_reported:
-                    now, reason = self._clock(), for_topic(error).removeprefix(f"{code.file}: ")
-                    _publish(publisher, [Author(book, code).failed(reason, now, now)])
-                has_reported = True
-                raise
+    def turns(self) -> Turns:
+        """Follow the journal. If the model cannot be loaded, tell the book once."""
+        publisher = Publisher(self._kafka, self._clock)
+        try:
+            yield from self._follow(LivePredictor(self._book, self._code), publisher)
+        except BookError as error:
+            if not self._has_reported:
+                now, reason = self._clock(), for_topic(error).removeprefix(f"{self._code.file}: ")
+                publisher.publish([Author(self._book, self._code).failed(reason, now, now)])
+            self._has_reported = True
+            raise
 
-        restart_on_failure(self._kafka, health, name, work, ended)
-
-    def _follow(self, book: Book, predictor: LivePredictor, publisher: Publisher, ended: threading.Event) -> None:
-        kafka, partition = self._kafka, partition_of(book.name)
-        since_ms = (self._clock() - _lookback_ns(book, predictor.features.graph)) // NS_PER_MS
+    def _follow(self, predictor: LivePredictor, publisher: Publisher) -> Turns:
+        kafka, partition = self._kafka, partition_of(self._book.name)
+        since_ms = (self._clock() - _lookback_ns(self._book, predictor.features.graph)) // NS_PER_MS
         start, end = offset_at(kafka, JOURNAL, partition, max(0, since_ms)), bounds(kafka, JOURNAL, partition)[1]
         with Reader(kafka, {(JOURNAL, partition): start}) as reader:
-            while not ended.is_set():
+            while True:
+                yield 0
                 if records := reader.poll(POLL_S, MAX_POLL_RECORDS):
                     predictor.read(entry for record in records for entry in entries_of(record))
                     if (records[-1].offset() or 0) >= end:  # the clock adds a record every second
-                        _publish(publisher, predictor.answers(self._clock))
+                        publisher.publish(predictor.answers(self._clock))
 
 
 def _lookback_ns(book: Book, graph: Graph) -> int:
@@ -99,9 +100,3 @@ def _lookback_ns(book: Book, graph: Graph) -> int:
     bars = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
     open_ns = max(NS_PER_DAY, SETTLED * bars * book.features.bar_s * NS_PER_S)
     return open_ns + (0 if book.periods_per_year >= ROUND_THE_CLOCK else CLOSED_NS)
-
-
-def _publish(publisher: Publisher, events: Sequence[Event]) -> None:
-    for event in events:
-        publisher.send(event)
-    publisher.confirm()

@@ -11,8 +11,9 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import Callable, Collection, Iterator
-from contextlib import AsyncExitStack, contextmanager
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from functools import partial
 from ipaddress import ip_address
 from logging import getLogger
 from typing import Literal
@@ -41,6 +42,7 @@ LONGEST_STREAK = 16
 """Maximum number of restarts in a row that are counted. By then the pause has reached its maximum."""
 START_S = 10.0
 _UNKNOWN_HOST = f"unknown host name: use this server's IP address, or add the name to {NAMES_ENV}\n"
+State = Literal["starting", "running", "restarting"]
 _BEGAN = time.time() - time.monotonic()
 log = getLogger("quorum.health")
 
@@ -50,10 +52,10 @@ def _steady_s() -> float:
     return _BEGAN + time.monotonic()
 
 
-class Part(msgspec.Struct, frozen=True):
+class PartStatus(msgspec.Struct, frozen=True):
     """State of a part of the worker (a sequencer, the desk, the gateway, ...)."""
 
-    state: Literal["starting", "running", "restarting"]
+    state: State
     detail: str = ""
     since: float = 0.0
     """Start of this state, Unix time in s."""
@@ -83,7 +85,7 @@ class Health:
     def __init__(self, worker: str, clock: Callable[[], float] = _steady_s) -> None:
         """Start without parts, so the worker is alive but not ready. `clock` returns Unix time in s."""
         self._worker, self._clock = worker, clock
-        self._parts: dict[str, Part] = {}
+        self._parts: dict[str, PartStatus] = {}
         self._probes: dict[str, Callable[[], str]] = {}
         self._shown: dict[str, Callable[[], object]] = {}
         self._lock = threading.Lock()
@@ -103,7 +105,7 @@ class Health:
         worked. `asked_s` and `draw` are those of `backoff_s`.
         """
         self._set(part, "restarting", error, restarts=1)
-        metrics.restarted(part)
+        metrics.RESTARTS.labels(part).inc()
         return backoff_s(self._parts[part].streak, FIRST_PAUSE_S, LONGEST_PAUSE_S, asked_s=asked_s, draw=draw)
 
     def gone(self, part: str) -> None:
@@ -124,21 +126,15 @@ class Health:
         with self._lock:
             self._shown[name] = value
 
-    def _set(
-        self,
-        part: str,
-        state: Literal["starting", "running", "restarting"],
-        detail: str = "",
-        restarts: int = 0,
-    ) -> None:
+    def _set(self, part: str, state: State, detail: str = "", restarts: int = 0) -> None:
         now = self._clock()
         with self._lock:
-            before = self._parts.get(part) or Part(state)
+            before = self._parts.get(part) or PartStatus(state)
             works = before.works(now)
             troubled_since, streak = (0.0, 0) if works else (before.troubled_since, before.streak)
             if restarts and not troubled_since:
                 troubled_since = now
-            self._parts[part] = Part(
+            self._parts[part] = PartStatus(
                 state, detail, now, before.restarts + restarts, troubled_since, min(streak + restarts, LONGEST_STREAK)
             )
 
@@ -166,7 +162,7 @@ class Health:
         page = self._page("not ready" if reasons else "ready", parts)
         return not reasons, page | {"reasons": reasons}
 
-    def _page(self, status: str, parts: dict[str, Part]) -> dict[str, object]:
+    def _page(self, status: str, parts: dict[str, PartStatus]) -> dict[str, object]:
         with self._lock:
             shown = dict(self._shown)
         return {name: value() for name, value in shown.items()} | {
@@ -185,57 +181,45 @@ def serve(health: Health, port: int, host: str = LOCAL) -> Iterator[None]:
     if port == 0:
         yield
         return
-    server = _Server(health, port, host)
-    server.start()
+    names = {"localhost", host.lower(), *os.environ.get(NAMES_ENV, "").lower().replace(" ", "").split(",")} - {""}
+
+    async def page(make: Callable[[], web.Response], request: web.BaseRequest) -> web.Response:
+        is_allowed = is_allowed_host(request.headers.get("Host", ""), names)
+        return make() if is_allowed else web.Response(status=421, text=_UNKNOWN_HOST)
+
+    pages = {
+        "/metrics": partial(page, _metrics),
+        "/healthz": partial(page, lambda: _answer(*health.healthz())),
+        "/readyz": partial(page, lambda: _answer(*health.readyz())),
+    }
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(serving_thread(host, port, ("GET", "HEAD"), pages, "health"))
+        except OSError as error:
+            raise QuorumError(
+                f"health pages cannot be served on {host}:{port}: {error.strerror}; choose another port"
+            ) from None
+        log.info("serving health pages", extra={"host": host, "port": port})
+        yield
+
+
+@contextmanager
+def serving_thread(
+    host: str, port: int, methods: tuple[str, ...], pages: Mapping[str, Page], name: str
+) -> Iterator[None]:
+    """Serve pages from their own thread and event loop until the block ends. Raises OSError if the port is taken."""
+    loop, opened = asyncio.new_event_loop(), AsyncExitStack()
+    thread = threading.Thread(target=loop.run_forever, name=name, daemon=True)
+    thread.start()
     try:
+        server = serving(host, port, methods, pages, getLogger(f"aiohttp.{name}").warning)
+        asyncio.run_coroutine_threadsafe(opened.enter_async_context(server), loop).result(START_S)
         yield
     finally:
-        server.stop()
-
-
-class _Server:
-    def __init__(self, health: Health, port: int, host: str) -> None:
-        self._health, self._port, self._host = health, port, host
-        extra_names = os.environ.get(NAMES_ENV, "").lower().replace(" ", "").split(",")
-        self._names = {"localhost", host.lower(), *extra_names} - {""}
-        self._loop = asyncio.new_event_loop()
-        self._thread = threading.Thread(target=self._run, name="health", daemon=True)
-        self._open = AsyncExitStack()
-
-    def start(self) -> None:
-        self._thread.start()
-        pages = {
-            "/metrics": self._page(_metrics),
-            "/healthz": self._page(lambda: _answer(*self._health.healthz())),
-            "/readyz": self._page(lambda: _answer(*self._health.readyz())),
-        }
-        server = serving(self._host, self._port, ("GET", "HEAD"), pages, getLogger("aiohttp.health").warning)
-        try:
-            asyncio.run_coroutine_threadsafe(self._open.enter_async_context(server), self._loop).result(START_S)
-        except OSError as error:
-            self.stop()
-            raise QuorumError(
-                f"health pages cannot be served on {self._host}:{self._port}: {error.strerror}; choose another port"
-            ) from None
-        log.info("serving health pages", extra={"host": self._host, "port": self._port})
-
-    def stop(self) -> None:
-        asyncio.run_coroutine_threadsafe(self._open.aclose(), self._loop).result(START_S)
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(START_S)
-        self._loop.close()
-
-    def _run(self) -> None:
-        asyncio.set_event_loop(self._loop)
-        self._loop.run_forever()
-
-    def _page(self, make: Callable[[], web.Response]) -> Page:
-        async def page(request: web.BaseRequest) -> web.Response:
-            if is_allowed_host(request.headers.get("Host", ""), self._names):
-                return make()
-            return web.Response(status=421, text=_UNKNOWN_HOST)
-
-        return page
+        asyncio.run_coroutine_threadsafe(opened.aclose(), loop).result(START_S)
+        loop.call_soon_threadsafe(loop.stop)
+        thread.join(START_S)
+        loop.close()
 
 
 def is_allowed_host(host: str, names: Collection[str]) -> bool:

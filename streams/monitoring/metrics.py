@@ -7,11 +7,11 @@ books cover only the books on this worker; `DeskMeter.forget` removes them when 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Literal, Protocol
+from collections.abc import Callable, Container, Iterable, Mapping, Sequence
+from functools import partial
+from typing import Any, Protocol
 
-from prometheus_client import CollectorRegistry, Gauge, Histogram, disable_created_metrics
-from prometheus_client import Counter as Total
+import prometheus_client as prometheus
 
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import NS_PER_S, Event
@@ -22,88 +22,65 @@ from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, Reco
 from quorum.schemas.events.verdicts import ModelCallEnded, VerdictFailed, VerdictGiven
 from quorum.schemas.refusals import reason_class
 
-disable_created_metrics()  # type: ignore[no-untyped-call] # they add a series per counter for its creation time
-REGISTRY = CollectorRegistry(auto_describe=True)
+prometheus.disable_created_metrics()  # type: ignore[no-untyped-call] # they add a series per counter
+REGISTRY = prometheus.CollectorRegistry(auto_describe=True)
+Total = partial(prometheus.Counter, registry=REGISTRY)
+Gauge = partial(prometheus.Gauge, registry=REGISTRY)
+Histogram = partial(prometheus.Histogram, registry=REGISTRY)
 FAST_S = (0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 30, 60)
 """Histogram buckets for latencies of our own code, in seconds."""
 SLOW_S = (0.05, 0.1, 0.25, 0.5, 1, 2, 3, 5, 8, 13, 20, 30, 60, 120)
 """Histogram buckets for latencies of models, in seconds."""
 
-SEQUENCED = Total(
-    "quorum_sequencer_records",
-    "Input records processed, including refused ones.",
-    ["journal", "topic"],
-    registry=REGISTRY,
-)
-REFUSED = Total("quorum_sequencer_refused", "Input records refused.", ["topic", "reason"], registry=REGISTRY)
-UNREAD = Total("quorum_sequencer_unread", "Input records that no book reads.", ["topic"], registry=REGISTRY)
-ENTRIES = Total("quorum_journal_entries", "Journal entries written.", ["book"], registry=REGISTRY)
+SEQUENCED = Total("quorum_sequencer_records", "Input records processed, including refused ones.", ["journal", "topic"])
+REFUSED = Total("quorum_sequencer_refused", "Input records refused.", ["topic", "reason"])
+UNREAD = Total("quorum_sequencer_unread", "Input records that no book reads.", ["topic"])
+ENTRIES = Total("quorum_journal_entries", "Journal entries written.", ["book"])
 SEQUENCER_LAG = Gauge(
-    "quorum_sequencer_lag_offsets",
-    "Input offsets not yet sequenced.",
-    ["journal", "topic", "partition"],
-    registry=REGISTRY,
+    "quorum_sequencer_lag_offsets", "Input offsets not yet sequenced.", ["journal", "topic", "partition"]
 )
-DESK_EVENTS = Total("quorum_desk_events", "Events published by the desk.", ["book", "type"], registry=REGISTRY)
-DESK_SEQ = Gauge("quorum_desk_seq", "Last journal entry processed.", ["book"], registry=REGISTRY)
-DESK_TIME = Gauge("quorum_desk_entry_time_seconds", "Time of the last entry processed.", ["book"], registry=REGISTRY)
-DESK_LAG = Gauge("quorum_desk_lag_offsets", "Journal offsets not yet processed.", ["partition"], registry=REGISTRY)
-STOPPED = Gauge("quorum_book_stopped", "1 if an agent failed and the book stopped.", ["book"], registry=REGISTRY)
-FAILURES = Total("quorum_agent_failures", "Failures of agents.", ["book", "agent"], registry=REGISTRY)
-ALERTS = Total("quorum_alerts", "Alerts raised.", ["book", "severity"], registry=REGISTRY)
+DESK_EVENTS = Total("quorum_desk_events", "Events published by the desk.", ["book", "type"])
+DESK_SEQ = Gauge("quorum_desk_seq", "Last journal entry processed.", ["book"])
+DESK_TIME = Gauge("quorum_desk_entry_time_seconds", "Time of the last entry processed.", ["book"])
+DESK_LAG = Gauge("quorum_desk_lag_offsets", "Journal offsets not yet processed.", ["partition"])
+STOPPED = Gauge("quorum_book_stopped", "1 if an agent failed and the book stopped.", ["book"])
+FAILURES = Total("quorum_agent_failures", "Failures of agents.", ["book", "agent"])
+ALERTS = Total("quorum_alerts", "Alerts raised.", ["book", "severity"])
 TICK_TO_ORDER = Histogram(
-    "quorum_tick_to_order_seconds",
-    "Time from an input's observation to its order.",
-    ["book"],
-    buckets=FAST_S,
-    registry=REGISTRY,
+    "quorum_tick_to_order_seconds", "Time from an input's observation to its order.", ["book"], buckets=FAST_S
 )
-EQUITY = Gauge("quorum_book_equity", "Equity at the last mark.", ["book"], registry=REGISTRY)
-POSITION = Gauge("quorum_book_position", "Signed quantity held.", ["book", "instrument"], registry=REGISTRY)
-BREAKER = Gauge("quorum_breaker_open", "1 while it blocks new risk.", ["book", "key", "rule"], registry=REGISTRY)
-VERDICTS = Total("quorum_verdicts", "Verdicts and failures, by outcome.", ["model", "outcome"], registry=REGISTRY)
-VERDICT_S = Histogram("quorum_verdict_seconds", "Latency of verdicts.", ["model"], buckets=SLOW_S, registry=REGISTRY)
-VERDICT_USD = Total("quorum_verdict_cost_usd", "Cost of verdicts.", ["model"], registry=REGISTRY)
-CALLS = Total("quorum_model_calls", "Calls to outside models.", ["model", "provider", "outcome"], registry=REGISTRY)
-CALL_S = Histogram(
-    "quorum_model_call_seconds", "Latency of model calls.", ["model", "provider"], buckets=SLOW_S, registry=REGISTRY
-)
-TOKENS = Total("quorum_model_tokens", "Tokens billed.", ["model", "provider", "part"], registry=REGISTRY)
-CALL_USD = Total("quorum_model_cost_usd", "Cost of model calls.", ["model", "provider"], registry=REGISTRY)
-REPEATED = Total("quorum_model_repeats", "Questions answered from earlier answers.", ["model"], registry=REGISTRY)
-CIRCUIT = Gauge("quorum_circuit_state", "0 closed, 1 half open, 2 open.", ["endpoint"], registry=REGISTRY)
-CAP_SPENT = Gauge("quorum_cap_spent_share", "Spent share of a cap.", ["book", "model", "span"], registry=REGISTRY)
-EXECUTION = Total("quorum_execution_events", "Events written to fills.", ["book", "type"], registry=REGISTRY)
-PROCESSED = Total("quorum_processed_events", "Bars and measurements published.", ["role", "type"], registry=REGISTRY)
-PROCESSED_LATE = Total(
-    "quorum_processed_late", "Records that arrived after their interval was published.", ["role"], registry=REGISTRY
-)
-PROCESSED_REFUSED = Total("quorum_processed_refused", "Records that are not valid events.", ["role"], registry=REGISTRY)
-COMPREHEND_HOURS = Total(
-    "quorum_comprehend_hours", "Hours of texts for Amazon Comprehend, by outcome.", ["outcome"], registry=REGISTRY
-)
-COMPREHEND_USD = Total("quorum_comprehend_cost_usd", "Cost of Amazon Comprehend.", registry=REGISTRY)
-UNSAVED = Total("quorum_snapshot_failures", "States that could not be saved.", ["book"], registry=REGISTRY)
-FED = Total("quorum_feed_events", "Events published by a feed.", ["feed", "type"], registry=REGISTRY)
-FEED_SKIPPED = Total("quorum_feed_skipped", "Items that a feed skipped on purpose.", ["feed", "why"], registry=REGISTRY)
-FEED_REFUSED = Total("quorum_feed_refused", "Invalid messages from a source.", ["feed"], registry=REGISTRY)
-FEED_FAILURES = Total("quorum_feed_failures", "Failures of a source, each retried.", ["feed"], registry=REGISTRY)
-FEED_LAG = Gauge(
-    "quorum_feed_lag_seconds", "Delay from the last event's time to its receipt.", ["feed", "type"], registry=REGISTRY
-)
-FEED_STALENESS = Gauge(
-    "quorum_feed_staleness_seconds", "Time since a stream's last event.", ["feed", "type", "key"], registry=REGISTRY
-)
-ARCHIVED = Total("quorum_archived_records", "Records in the lake's new segments.", ["topic"], registry=REGISTRY)
-ARCHIVED_BYTES = Total("quorum_archived_bytes", "Bytes in the lake's new segments.", ["topic"], registry=REGISTRY)
-SEGMENTS = Total("quorum_archived_segments", "Segments added to the lake.", ["topic"], registry=REGISTRY)
-UNARCHIVED_S = Gauge(
-    "quorum_unarchived_age_seconds", "Age of the oldest record not yet archived.", ["topic"], registry=REGISTRY
-)
-CLOCK_JUMP = Gauge(
-    "quorum_clock_jump_seconds", "How far this machine's clock is ahead of the workers' time.", registry=REGISTRY
-)
-RESTARTS = Total("quorum_part_restarts", "Restarts of the worker's parts.", ["part"], registry=REGISTRY)
+EQUITY = Gauge("quorum_book_equity", "Equity at the last mark.", ["book"])
+POSITION = Gauge("quorum_book_position", "Signed quantity held.", ["book", "instrument"])
+BREAKER = Gauge("quorum_breaker_open", "1 while it blocks new risk.", ["book", "key", "rule"])
+VERDICTS = Total("quorum_verdicts", "Verdicts and failures, by outcome.", ["model", "outcome"])
+VERDICT_S = Histogram("quorum_verdict_seconds", "Latency of verdicts.", ["model"], buckets=SLOW_S)
+VERDICT_USD = Total("quorum_verdict_cost_usd", "Cost of verdicts.", ["model"])
+CALLS = Total("quorum_model_calls", "Calls to outside models.", ["model", "provider", "outcome"])
+CALL_S = Histogram("quorum_model_call_seconds", "Latency of model calls.", ["model", "provider"], buckets=SLOW_S)
+TOKENS = Total("quorum_model_tokens", "Tokens billed.", ["model", "provider", "part"])
+CALL_USD = Total("quorum_model_cost_usd", "Cost of model calls.", ["model", "provider"])
+REPEATED = Total("quorum_model_repeats", "Questions answered from earlier answers.", ["model"])
+CIRCUIT = Gauge("quorum_circuit_state", "0 closed, 1 half open, 2 open.", ["endpoint"])
+CAP_USED = Gauge("quorum_cap_spent_share", "Spent share of a cap.", ["book", "model", "span"])
+EXECUTION = Total("quorum_execution_events", "Events written to fills.", ["book", "type"])
+PROCESSED = Total("quorum_processed_events", "Bars and measurements published.", ["role", "type"])
+PROCESSED_LATE = Total("quorum_processed_late", "Records that arrived after their interval was published.", ["role"])
+PROCESSED_REFUSED = Total("quorum_processed_refused", "Records that are not valid events.", ["role"])
+COMPREHEND_HOURS = Total("quorum_comprehend_hours", "Hours of texts for Amazon Comprehend, by outcome.", ["outcome"])
+COMPREHEND_USD = Total("quorum_comprehend_cost_usd", "Cost of Amazon Comprehend.")
+UNSAVED = Total("quorum_snapshot_failures", "States that could not be saved.", ["book"])
+FED = Total("quorum_feed_events", "Events published by a feed.", ["feed", "type"])
+FEED_SKIPPED = Total("quorum_feed_skipped", "Items that a feed skipped on purpose.", ["feed", "why"])
+FEED_REFUSED = Total("quorum_feed_refused", "Invalid messages from a source.", ["feed"])
+FEED_FAILURES = Total("quorum_feed_failures", "Failures of a source, each retried.", ["feed"])
+FEED_LAG = Gauge("quorum_feed_lag_seconds", "Delay from the last event's time to its receipt.", ["feed", "type"])
+FEED_STALENESS = Gauge("quorum_feed_staleness_seconds", "Time since a stream's last event.", ["feed", "type", "key"])
+ARCHIVED = Total("quorum_archived_records", "Records in the lake's new segments.", ["topic"])
+ARCHIVED_BYTES = Total("quorum_archived_bytes", "Bytes in the lake's new segments.", ["topic"])
+SEGMENTS = Total("quorum_archived_segments", "Segments added to the lake.", ["topic"])
+UNARCHIVED_S = Gauge("quorum_unarchived_age_seconds", "Age of the oldest record not yet archived.", ["topic"])
+CLOCK_JUMP = Gauge("quorum_clock_jump_seconds", "How far this machine's clock is ahead of the workers' time.")
+RESTARTS = Total("quorum_part_restarts", "Restarts of the worker's parts.", ["part"])
 
 
 class SequencerMeter:
@@ -147,7 +124,7 @@ class SequencerMeter:
 
     def forget(self) -> None:
         """Remove the gauges of a journal partition that has left this worker."""
-        _remove(SEQUENCER_LAG, {self._partition})
+        remove_series(SEQUENCER_LAG, {self._partition})
 
 
 class ShownBook(Protocol):
@@ -212,8 +189,8 @@ class DeskMeter:
         """Remove the gauges of books that have left this worker."""
         names = set(books)
         for gauge in (DESK_SEQ, DESK_TIME, STOPPED, EQUITY, POSITION, BREAKER):
-            _remove(gauge, names)
-        _remove(DESK_LAG, {self._partition})
+            remove_series(gauge, names)
+        remove_series(DESK_LAG, {self._partition})
 
     def _clear(self) -> None:
         self._emitted.clear()
@@ -259,27 +236,8 @@ class FeedMeter:
 
     def forget(self) -> None:
         """Remove the gauges of a feed that has left this worker."""
-        _remove(FEED_STALENESS, {self._feed})
-        _remove(FEED_LAG, {self._feed})
-
-
-class ArchiverMeter:
-    """Metrics of this process's archiver."""
-
-    def archived(self, topic: str, rows: int, file_bytes: int) -> None:
-        """Count a segment that was added to the lake."""
-        ARCHIVED.labels(topic).inc(rows)
-        ARCHIVED_BYTES.labels(topic).inc(file_bytes)
-        SEGMENTS.labels(topic).inc()
-
-    def oldest(self, ages_ms: Mapping[str, int]) -> None:
-        """Set how long each topic's oldest unarchived record has waited; 0 if all are archived."""
-        for topic, age_ms in ages_ms.items():
-            UNARCHIVED_S.labels(topic).set(age_ms / 1000)
-
-    def forget(self, topics: Iterable[str]) -> None:
-        """Remove the gauges of topics that have left this worker."""
-        _remove(UNARCHIVED_S, set(topics))
+        remove_series(FEED_STALENESS, {self._feed})
+        remove_series(FEED_LAG, {self._feed})
 
 
 def show_book(host: ShownBook) -> None:
@@ -292,7 +250,7 @@ def show_book(host: ShownBook) -> None:
         return
     book = desk.book
     for gauge in (BREAKER, POSITION):
-        _remove(gauge, {book.name})
+        remove_series(gauge, {book.name})
     for trip in desk.risk.state.set_by("breaker"):
         BREAKER.labels(book.name, trip.instrument or book.name, trip.reason).set(trip.effect != "none")
     for index, instrument in enumerate(book.instruments):
@@ -316,77 +274,23 @@ def model_call(provider: str, event: ModelCallEnded) -> None:
     CALL_USD.labels(event.model, provider).inc(float(event.cost_usd))
 
 
-def repeated(model: str) -> None:
-    """Count a question that needed no call."""
-    REPEATED.labels(model).inc()
-
-
-def circuit(endpoint: str, state: Literal["closed", "half_open", "open"]) -> None:
-    """Set the state of an endpoint's circuit breaker."""
-    CIRCUIT.labels(endpoint).set(("closed", "half_open", "open").index(state))
-
-
-def spent(book: str, model: str, span: str, share: float) -> None:
-    """Set the spent share of a cap. An empty `model` means the cap on all models together."""
-    CAP_SPENT.labels(book, model, span).set(share)
-
-
-def unspent(books: Iterable[str]) -> None:
-    """Remove the gauges of books that have left this worker."""
-    _remove(CAP_SPENT, set(books))
-
-
-def alerted(event: AlertRaised) -> None:
-    """Count an alert that was not raised by a desk."""
-    ALERTS.labels(event.book, event.severity).inc()
-
-
 def executed(events: Iterable[Event]) -> None:
     """Count the venue's events. The executor calls this once they are on `fills`."""
     for (book, kind), count in Counter((event.book, type(event).__name__) for event in events).items():
         EXECUTION.labels(book, kind).inc(count)
 
 
-def unsaved(book: str) -> None:
-    """Count a state that could not be saved."""
-    UNSAVED.labels(book).inc()
-
-
-def restarted(part: str) -> None:
-    """Count a restart of a part."""
-    RESTARTS.labels(part).inc()
-
-
-def _equity(event: EquityMarked) -> None:
-    EQUITY.labels(event.book).set(float(event.equity))
-
-
-def _position(event: PositionChanged) -> None:
-    POSITION.labels(event.book, event.instrument).set(float(event.quantity))
-
-
-def _tripped(event: BreakerTripped) -> None:
-    BREAKER.labels(event.book, event.key, event.rule).set(event.action != "alert")
-
-
-def _reset(event: BreakerReset) -> None:
-    BREAKER.labels(event.book, event.key, event.rule).set(0)
-
-
-def _failed(event: ProcessingFailed) -> None:
-    STOPPED.labels(event.book).set(1)
-
-
-_SHOWN: dict[type[Event], Callable[..., None]] = {
-    EquityMarked: _equity,
-    PositionChanged: _position,
-    BreakerTripped: _tripped,
-    BreakerReset: _reset,
-    ProcessingFailed: _failed,
+_SHOWN: dict[type[Event], Callable[[Any], None]] = {
+    EquityMarked: lambda event: EQUITY.labels(event.book).set(float(event.equity)),
+    PositionChanged: lambda event: POSITION.labels(event.book, event.instrument).set(float(event.quantity)),
+    BreakerTripped: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(event.action != "alert"),
+    BreakerReset: lambda event: BREAKER.labels(event.book, event.key, event.rule).set(0),
+    ProcessingFailed: lambda event: STOPPED.labels(event.book).set(1),
 }
+"""How each type of event changes a gauge."""
 
 
-def _remove(gauge: Gauge, first_labels: set[str]) -> None:
+def remove_series(gauge: prometheus.Gauge, first_labels: Container[str]) -> None:
     """Remove the series whose first label is in `first_labels`."""
     for metric in gauge.collect():
         for sample in metric.samples:

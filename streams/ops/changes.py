@@ -14,10 +14,9 @@ from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import entries_of, read_own
+from quorum.streams.kafka.reading import read_events, read_journal
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, JOURNAL
+from quorum.streams.kafka.wire import BOOKS
 from quorum.streams.ops.operators import signed
 
 
@@ -28,8 +27,8 @@ def present_state(kafka: Kafka, name: str, named: Sequence[Code] = ()) -> BookHo
     """
     host = BookHost(name, named=named)
     start = restore(kafka, partition_of(name), {name: host})[name]
-    for message in read_back(kafka, JOURNAL, partition_of(name), start):
-        host.feed([entry for entry in entries_of(message) if entry.book == name])
+    for entries in read_journal(kafka, name, start):
+        host.feed(entries)
     if host.untrusted and host.failure:
         raise BookError(host.failure.error)
     return host
@@ -37,8 +36,8 @@ def present_state(kafka: Kafka, name: str, named: Sequence[Code] = ()) -> BookHo
 
 def code_run_by(kafka: Kafka, name: str) -> list[Code]:
     """Return every Python file in the settings that a book has had, oldest first."""
-    changes = (read_own(message, BookChanged) for message in read_back(kafka, BOOKS, partition_of(name), 0))
-    books = (book_of(change.settings) for change in changes if change is not None and change.book == name)
+    changes = read_events(kafka, BOOKS, partition_of(name), BookChanged)
+    books = (book_of(change.settings) for change in changes if change.book == name)
     return list(dict.fromkeys(code for book in books for code in book.code))
 
 
@@ -63,7 +62,5 @@ def change_request(book: Book, operator: str, reason: str = "") -> BookChangeReq
 
 def request_changes(kafka: Kafka, books: Iterable[Book], operator: str, reason: str = "") -> None:
     """Request new settings for books. They apply once the sequencer and the desk have processed the request."""
-    requests, publisher = [change_request(book, operator, reason) for book in books], Publisher(kafka)
-    for request in requests:
-        publisher.send(signed(request, kafka))
-    publisher.confirm()
+    requests = [change_request(book, operator, reason) for book in books]
+    Publisher(kafka).publish(signed(request, kafka) for request in requests)

@@ -64,9 +64,7 @@ def command(kafka: Kafka, unsigned: Command, wait_s: float, *, sign: bool = True
         bounds = bounds_of(kafka, [(JOURNAL, partition), (DEAD_LETTERS, 0)])
     except KafkaError as error:
         raise KafkaError(f"{NOT_SENT}; try again: {error}") from None
-    publisher = Publisher(kafka)
-    publisher.send(event)
-    publisher.confirm()
+    Publisher(kafka).publish([event])
     starts = {place: high for place, (_, high) in bounds.items()}
     for message in _records(kafka, starts, until):
         found = (_in_journal if message.topic() == kafka.name(JOURNAL) else _refusal)(message, event.id)

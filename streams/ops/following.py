@@ -32,7 +32,7 @@ from quorum.schemas.events.operations import (
     RecordRefused,
 )
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
-from quorum.schemas.topics import PARTITIONS, TOPIC_OF, TOPICS
+from quorum.schemas.topics import PARTITIONS, TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader, offset_at, read_back
@@ -44,9 +44,12 @@ from quorum.streams.kafka.wire import (
     EXECUTORS,
     FILL_TOPICS,
     JOURNAL,
+    PARTITIONS_OF,
     PROGRESS,
     REQUESTS,
+    Place,
     Position,
+    places_of,
 )
 from quorum.streams.ops.overview import Overview
 
@@ -58,9 +61,8 @@ MAX_NOTICES = 200
 """Number of alerts, and of dead letters, that are kept."""
 SHOWN_BYTES = 300
 POLL_S = 0.02
-Place = tuple[str, int]
 _READ = (JOURNAL, PROGRESS, EXECUTORS, DEAD_LETTERS, *DERIVED_TOPICS)
-_PLACES = [(topic.name, n) for topic in TOPICS if topic.name in _READ for n in range(topic.partitions)]
+_PLACES = places_of(topic for topic in PARTITIONS_OF if topic in _READ)
 _PLACED_BY_TIME = OrderAnswer | PlacementStarted | PlacementChanged
 _WINDOW = (
     "Prices, texts and verdicts before {} UTC were not loaded (see --history). The highest equity before then is taken"

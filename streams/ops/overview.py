@@ -39,12 +39,23 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.fields import BOOK_NAME
-from quorum.schemas.topics import TOPICS, TOPICS_OF
+from quorum.schemas.topics import TOPICS_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import header_of, position_of, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, EXECUTORS, FILL_TOPICS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
+from quorum.streams.kafka.wire import (
+    BOOKS,
+    EXECUTORS,
+    FILL_TOPICS,
+    JOURNAL,
+    ORDERS,
+    PAPER_FILLS,
+    PARTITIONS_OF,
+    PROGRESS,
+    Place,
+    places_of,
+)
 from quorum.streams.ops.bookview import BookView
 
 PORTFOLIO = "portfolio"
@@ -67,7 +78,6 @@ CLOCKS_MS = 60_000
 """Maximum difference between the clocks of desk and executor, in ms."""
 _STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
 """Topics whose older records may concern something that is still open."""
-_PARTITIONS = {topic.name: topic.partitions for topic in TOPICS}
 
 
 class Overview:
@@ -218,12 +228,12 @@ class Watcher:
         self._kafka = kafka
         self._newest = NEWEST if newest is None else newest
         self._reader = _reader(kafka)
-        self._journal_read = dict.fromkeys(range(_PARTITIONS[JOURNAL]), 0)
+        self._journal_read = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
         self.overview = Overview()
 
     def __enter__(self) -> Self:
         """Read the newest records. Raises KafkaError if the cluster does not return them."""
-        places = [(topic, n) for topic in self._newest for n in range(_PARTITIONS[topic])]
+        places = places_of(self._newest)
         starts = {}
         bounds = bounds_of(self._kafka, places)
         since = self._since_yesterday() if PORTFOLIO in self._newest else {}
@@ -243,16 +253,16 @@ class Watcher:
     def __exit__(self, *_: object) -> None:
         self._reader.close()
 
-    def _since_yesterday(self) -> dict[tuple[str, int], int]:
+    def _since_yesterday(self) -> dict[Place, int]:
         """Return the offsets at which yesterday's `portfolio` records begin.
 
         A mark from before midnight shows which one is today's first.
         """
         now = time.time_ns()
         yesterday_ms = (now - now % NS_PER_DAY - NS_PER_DAY) // NS_PER_MS
-        return self._reader.offsets_at({(PORTFOLIO, n): yesterday_ms for n in range(_PARTITIONS[PORTFOLIO])})
+        return self._reader.offsets_at(dict.fromkeys(places_of([PORTFOLIO]), yesterday_ms))
 
-    def _since_orders(self, starts: Mapping[tuple[str, int], int]) -> dict[tuple[str, int], int]:
+    def _since_orders(self, starts: Mapping[Place, int]) -> dict[Place, int]:
         """Return the offsets at which the fills begin that may answer the orders read from `starts` on.
 
         If an answer were missed, a completed order would appear as open.

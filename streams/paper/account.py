@@ -42,7 +42,6 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.streams.desk.progress import part_key, processed
-from quorum.streams.paper.state import Offsets, PaperState
 
 Order = OrderRequested | CancelRequested | ReleaseRequested
 Answer = OrderAnswer | FundingPaid
@@ -52,6 +51,31 @@ MAX_UNSEEN_ROWS = 1_000
 """Maximum number of market events kept from an exchange without orders. Any other entry also passes them on."""
 COMPRESSION = 1
 PART = "executor"
+
+
+class Offsets(msgspec.Struct, frozen=True):
+    """Where to continue reading, in the book's partition of each topic."""
+
+    journal: int = 0
+    orders: int = 0
+    progress: int = 0
+    books: int = 0
+    fills: int = 0
+    """Fills from this offset on may be generated again by reprocessing."""
+
+
+class PaperState(msgspec.Struct, frozen=True):
+    """Contents of a snapshot."""
+
+    settings: str
+    exchange: bytes
+    orders: int
+    desk_seq: int
+    desk_orders: int
+    held: list[bytes]
+    produced: list[str]
+    offsets: Offsets
+    ended: list[str] = []
 
 
 class PaperBook:
@@ -344,8 +368,8 @@ class PaperBook:
             settings=self._settings,
             exchange=self.exchange.snapshot(),
             orders=self.orders,
-            told_seq=self._desk_seq,
-            told_orders=self._desk_orders,
+            desk_seq=self._desk_seq,
+            desk_orders=self._desk_orders,
             held=[encode(answer) for _, _, answer in sorted(self._pending_answers, key=itemgetter(0, 1))],
             produced=sorted(self._produced),
             ended=sorted(self._ended),
@@ -371,7 +395,7 @@ class PaperBook:
         self._apply_settings(book)
         self._exchange = exchange
         self.seq, self.now, self.orders = saved.seq, saved.observed_at, state.orders
-        self._desk_seq, self._desk_orders = state.told_seq, state.told_orders
+        self._desk_seq, self._desk_orders = state.desk_seq, state.desk_orders
         held = cast("Iterable[Answer]", map(decode_own, state.held))
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)

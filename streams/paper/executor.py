@@ -9,7 +9,6 @@ Topics may be deleted and recreated: lost orders are derived from the journal ag
 
 from __future__ import annotations
 
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
@@ -20,7 +19,6 @@ from confluent_kafka import Message, TopicPartition
 from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
@@ -30,15 +28,16 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import Reader, newest_position, read_back
+from quorum.streams.kafka.publisher import produce
+from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_journal
 from quorum.streams.kafka.records import entries_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.transactions import TIMEOUT_S, open_transactions
-from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, headers_of, key_of
+from quorum.streams.kafka.transactions import open_transactions, transaction
+from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.logs import printable
-from quorum.streams.paper.account import Answer, Order, PaperBook, snapshot_key
-from quorum.streams.paper.state import Offsets
+from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
+from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
@@ -47,7 +46,7 @@ LOST_AFTER_S = 10.0
 log = getLogger("quorum.executor")
 
 
-class PaperExecutor:
+class PaperExecutor(Part):
     """The only writer of paper fills for the books of a partition."""
 
     def __init__(
@@ -66,7 +65,8 @@ class PaperExecutor:
         self._kafka, self._partition, self._clock = kafka, partition, clock
         self._snapshot_every_s = snapshot_every_s
         self._preset_books = {book.name: book for book in books if partition_of(book.name) == partition}
-        self._books = {name: PaperBook(name, book) for name, book in self._preset_books.items()}
+        self.books = {name: PaperBook(name, book) for name, book in self._preset_books.items()}
+        """The accounts by book name."""
         self._topics = {kafka.name(topic): topic for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS)}
         self._new_books: set[str] = set()
         """Books without a journal entry so far."""
@@ -81,22 +81,18 @@ class PaperExecutor:
         self.fills = 0
         """Answers produced since the start."""
 
-    @property
-    def books(self) -> dict[str, PaperBook]:
-        """The accounts by book name."""
-        return self._books
-
-    def run(self, stopping: threading.Event) -> None:
-        """Execute until `stopping` is set. Raises if the cluster fails or another executor takes over."""
+    def turns(self) -> Turns:
+        """Execute, and save the states at the end. Raises if the cluster fails or another executor takes over."""
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
         self._recover()
         self._next_snapshot = time.monotonic() + self._snapshot_every_s
         starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
-        with Reader(self._kafka, starts, group="executor-inputs") as self._reader:
-            while not stopping.is_set():
+        with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
+            while True:
+                yield 0
                 self._turn()
-            self._save()
-            self._snapshots.finish()
+        self._save()
+        self._snapshots.finish()
 
     # Recovery
 
@@ -106,25 +102,25 @@ class PaperExecutor:
         Raises KafkaError if the journal no longer contains the entries that a book needs.
         """
         names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
-        self._books = {name: self._new_book(name) for name in sorted(set(names))}
-        accounts = {snapshot_key(name): book for name, book in self._books.items()}
+        self.books = {name: self._new_book(name) for name in sorted(set(names))}
+        accounts = {snapshot_key(name): book for name, book in self.books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
         places = [(topic, self._partition) for topic in (*self._topics.values(), PAPER_FILLS)]
         bounds = {topic: found for (topic, _), found in bounds_of(self._kafka, places).items()}
-        since = {name: _resume_offset(PAPER_FILLS, book.offsets.fills, bounds) for name, book in self._books.items()}
+        since = {name: _resume_offset(PAPER_FILLS, book.offsets.fills, bounds) for name, book in self.books.items()}
         self._fills_end = start = min(since.values(), default=0)
-        produced: dict[str, list[Answer]] = {name: [] for name in self._books}
+        produced: dict[str, list[Answer]] = {name: [] for name in self.books}
         for message in read_back(self._kafka, PAPER_FILLS, self._partition, start):
             self._fills_end = cast("int", message.offset()) + 1
             answer = read_own(message, Event)
             if isinstance(answer, Answer) and answer.book in produced and self._fills_end > since[answer.book]:
                 produced[answer.book].append(answer)
-        for name, book in self._books.items():
+        for name, book in self.books.items():
             book.mark_produced(produced[name])
             log.info("book resumed", extra={"book": name, "seq": book.seq, "produced_since": len(produced[name])})
         self._next_offsets = {
             topic: min(
-                (_resume_offset(topic, getattr(book.offsets, topic), bounds) for book in self._books.values()),
+                (_resume_offset(topic, getattr(book.offsets, topic), bounds) for book in self.books.values()),
                 default=0,
             )
             for topic in self._topics.values()
@@ -138,10 +134,10 @@ class PaperExecutor:
 
     def _turn(self) -> None:
         """Process new records, and produce the answers that are due."""
-        due = min((book.due for book in self._books.values()), default=NEVER)
+        due = min((book.due for book in self.books.values()), default=NEVER)
         for message in self._reader.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S)):
             self._process(message)
-        for book in list(self._books.values()):
+        for book in list(self.books.values()):
             if book.has_unexpected_orders:
                 self._drop_unexpected_orders(book)
             try:
@@ -184,19 +180,19 @@ class PaperExecutor:
         name = event.book
         if name in self._retired:
             return None
-        if name not in self._books:
-            self._books[name] = self._new_book(name)
+        if name not in self.books:
+            self.books[name] = self._new_book(name)
             self._new_books.add(name)
         if topic == JOURNAL and name in self._new_books:
             self._new_books.remove(name)
             if event.seq > 1:
                 self._retire(name)
                 return None
-        return self._books[name]
+        return self.books[name]
 
     def _retire(self, name: str) -> None:
         self._retired.add(name)
-        self._books.pop(name, None)
+        self.books.pop(name, None)
 
     def _give_up(self, book: PaperBook, error: Exception) -> None:
         """Execute nothing more for a book whose records do not fit together. The next executor tries again."""
@@ -207,7 +203,7 @@ class PaperExecutor:
 
     def _resend_lost_orders(self) -> None:
         """Send orders again that their topic has lost, or give up their book if the journal produces none."""
-        incomplete = [book for book in self._books.values() if book.is_missing_orders]
+        incomplete = [book for book in self.books.values() if book.is_missing_orders]
         if not incomplete or self._next_offsets[ORDERS] != self._orders_read:
             self._orders_read, self._complete_at = self._next_offsets[ORDERS], time.monotonic()
         if time.monotonic() - self._complete_at < LOST_AFTER_S:
@@ -243,10 +239,7 @@ class PaperExecutor:
         """Yield the orders that the journal leads to, from at or before the first entry not yet processed."""
         name, host = book.name, BookHost(book.name, self._preset_books.get(book.name))
         at = book.resume_offsets(self._current_offsets()).journal
-        for message in read_back(
-            self._kafka, JOURNAL, self._partition, restore(self._kafka, self._partition, {name: host}, at)[name]
-        ):
-            entries = [entry for entry in entries_of(message) if entry.book == name]
+        for entries in read_journal(self._kafka, name, restore(self._kafka, self._partition, {name: host}, at)[name]):
             yield from (event for event in host.feed(entries) if isinstance(event, Order))
 
     def _sent_at(self, message: Message) -> int:
@@ -255,7 +248,7 @@ class PaperExecutor:
 
     def _release(self) -> None:
         now = self._clock()
-        ready = [answer for book in self._books.values() for answer in book.release(max(now, book.now))]
+        ready = [answer for book in self.books.values() for answer in book.release(max(now, book.now))]
         if ready:
             self._write(PAPER_FILLS, ready)
             self.fills += len(ready)
@@ -263,7 +256,7 @@ class PaperExecutor:
 
     def _reread(self) -> None:
         """Go back to the journal records that were skipped, once there is room for them."""
-        skipped = [book for book in self._books.values() if book.needs_reread]
+        skipped = [book for book in self.books.values() if book.needs_reread]
         if not skipped:
             return
         back = min(cast("int", book.reread_from) for book in skipped)
@@ -282,7 +275,7 @@ class PaperExecutor:
         restore they would be produced twice.
         """
         offsets = self._current_offsets()
-        for book in self._books.values():
+        for book in self.books.values():
             if book.seq:
                 self._snapshots.save(book.saved(offsets), book.resume_offsets(offsets).journal)
         self._snapshots.poll()
@@ -293,19 +286,11 @@ class PaperExecutor:
 
     def _write(self, topic: str, events: Sequence[Event]) -> None:
         """Write events in one transaction, which fails if another executor has taken over."""
-        producer = self._producer
-        producer.begin_transaction()
-        for event in events:
-            producer.produce(
-                self._kafka.name(topic),
-                partition=self._partition,
-                key=key_of(event),
-                value=encode(event),
-                headers=headers_of(event),
-                on_delivery=self._on_fill if topic == PAPER_FILLS else None,
-                timestamp=event.observed_at // NS_PER_MS if topic == ORDERS else 0,  # a lost order keeps its time
-            )
-        producer.commit_transaction(TIMEOUT_S)
+        name, report = self._kafka.name(topic), self._on_fill if topic == PAPER_FILLS else None
+        with transaction(self._producer) as producer:
+            for event in events:
+                at_ms = event.observed_at // NS_PER_MS if topic == ORDERS else 0  # a lost order keeps its time
+                produce(producer, name, event, self._partition, on_delivery=report, timestamp=at_ms)
 
     def _on_fill(self, error: object, message: Message) -> None:
         if error is None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import nullcontext
+from functools import partial
 from logging import getLogger
 
 import psycopg
@@ -15,41 +16,46 @@ from confluent_kafka import KafkaException, Message, TopicCollection
 
 from quorum.schemas.base import Event
 from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
-from quorum.schemas.topics import PARTITIONS
-from quorum.streams.kafka.admin import REQUEST_TIMEOUT_S, Cluster
+from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafka.wire import JOURNAL, places_of
+from quorum.streams.monitoring.health import Health
 from quorum.streams.postgres.database import connect
 from quorum.streams.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Partition, Tables
+from quorum.streams.supervision import Part, Turns, restart_on_failure
 
-ALL_PARTITIONS = [(topic, number) for topic in PROJECTED_TOPICS for number in range(PARTITIONS)]
+ALL_PARTITIONS = places_of(PROJECTED_TOPICS)
+PART = "projector"
 POLL_S = 0.5
-RETRY_S = 2.0
 CHECK_POLLS = 60
 """Number of polls between checks that the cluster answers and has the same topics. The client reports neither."""
 log = getLogger("quorum.postgres")
 
 
+class Following(Part):
+    """Projects the topics as they grow."""
+
+    def __init__(self, dsn: str, kafka: Kafka, health: Health, *, allow_gaps: bool) -> None:
+        self._dsn, self._kafka, self._health, self._allow_gaps = dsn, kafka, health, allow_gaps
+
+    def turns(self) -> Turns:
+        with connect(self._dsn) as connection:
+            projector = Projector(connection, self._kafka, allow_gaps=self._allow_gaps)
+            self._health.running(PART)
+            log.info("projecting", extra={"source": projector.tables.source})
+            yield from (0 for _ in projector.batches())
+
+
 def follow(dsn: str, kafka: Kafka, stopping: threading.Event, *, allow_gaps: bool) -> None:
     """Project until `stopping` is set. Once both servers have answered, wait out their failures."""
-    has_started = False
-    while not stopping.is_set():
-        try:
-            with connect(dsn) as connection:
-                projector = Projector(connection, kafka, allow_gaps=allow_gaps)
-                has_started = True
-                log.info("projecting", extra={"source": projector.tables.source})
-                for _ in projector.batches():
-                    if stopping.is_set():
-                        break
-        except (DatabaseError, KafkaError, KafkaException) as error:
-            if not has_started:
-                raise
-            log.warning("the tables are falling behind; trying again", extra={"reason": str(error)})
-            stopping.wait(RETRY_S)
+    with connect(dsn) as connection:
+        Projector(connection, kafka)
+    health = Health(PART)
+    work = partial(Following(dsn, kafka, health, allow_gaps=allow_gaps).run, stopping)
+    restart_on_failure(kafka, health, PART, work, stopping, only=(DatabaseError, KafkaError, KafkaException))
 
 
 class Projector:

@@ -26,17 +26,17 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.texts import SentimentMeasured
 from quorum.schemas.events.verdicts import NOTHING
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka import reading
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.models.limits import Circuit
 from quorum.streams.monitoring.metrics import COMPREHEND_HOURS, COMPREHEND_USD
 from quorum.streams.processing.windows import Windows, sentiment_windows
 
 HOUR_S = 20.0
 """Time limit for all calls for one hour of one key: the lexicons of the next one wait for them."""
-TIMEOUT_S = 30.0
 GROUP = "sentiment-comprehend"
 """Consumer group whose offset metadata stores what was spent."""
 TOPIC = TOPIC_OF[SentimentMeasured]
@@ -51,7 +51,7 @@ class Scorer(Protocol):
         """Return a score for each text. Raises CallError."""
 
 
-class Spent(msgspec.Struct, frozen=True):
+class DailySpending(msgspec.Struct, frozen=True):
     """Spending on a day, numbered from 1970 in UTC. Hours under way count at their worst-case cost."""
 
     day: int = 0
@@ -61,10 +61,10 @@ class Spent(msgspec.Struct, frozen=True):
 class Spending(Protocol):
     """Stores what was spent across restarts."""
 
-    def read(self) -> Spent:
+    def read(self) -> DailySpending:
         """Return the last value written."""
 
-    def write(self, spent: Spent) -> None:
+    def write(self, spending: DailySpending) -> None:
         """Store a value. It is durable on return."""
 
 
@@ -75,26 +75,28 @@ class KafkaSpending:
         """Open no connection yet."""
         self._kafka = kafka
 
-    def read(self) -> Spent:
+    def read(self) -> DailySpending:
         """Return the last value written, or nothing spent if there is none.
 
         Raises KafkaException if Kafka fails, KafkaError if the value is damaged.
         """
         with reading.Reader(self._kafka, group=GROUP) as reader:
-            (committed,) = reader.client.committed([TopicPartition(self._kafka.name(TOPIC), 0)], TIMEOUT_S)
+            committed = reader.committed([(TOPIC, 0)])[TOPIC, 0]
         if committed.error is not None:
             raise KafkaException(committed.error)
         try:
-            return msgspec.json.decode(committed.metadata, type=Spent) if committed.metadata else Spent()
+            return (
+                msgspec.json.decode(committed.metadata, type=DailySpending) if committed.metadata else DailySpending()
+            )
         except msgspec.MsgspecError:
             name = self._kafka.name(GROUP)
             raise KafkaError(
                 f"Comprehend's spending, kept in consumer group {name!r}, is unreadable; delete the group"
             ) from None
 
-    def write(self, spent: Spent) -> None:
+    def write(self, spending: DailySpending) -> None:
         """Store a value. Raises KafkaException if Kafka does not accept it."""
-        metadata = msgspec.json.encode(spent).decode()
+        metadata = msgspec.json.encode(spending).decode()
         with reading.Reader(self._kafka, group=GROUP) as reader:
             position = TopicPartition(self._kafka.name(TOPIC), 0, 0, metadata)
             (committed,) = reader.client.commit(offsets=[position], asynchronous=False)
@@ -109,8 +111,7 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
     an earlier hour.
     """
     found: dict[str, SentimentMeasured] = {}
-    partitions = next(topic.partitions for topic in TOPICS if topic.name == TOPIC)
-    for partition in range(partitions):
+    for partition in range(PARTITIONS_OF[TOPIC]):
         for block in reading.newest_first(kafka, TOPIC, partition):
             events = [event for each in block if (event := read_own(each, SentimentMeasured))]
             found |= {event.id: event for event in events if event.lexicon == NAME}
@@ -121,11 +122,11 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
 
 def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Windows:
     """Return windows that measure texts by the lexicons and by Comprehend, up to a daily cap."""
-    reader = Reader(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
-    return sentiment_windows(reader.measure)
+    comprehend = Comprehend(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
+    return sentiment_windows(comprehend.measure)
 
 
-class Reader:
+class Comprehend:
     """Measures hours by Comprehend. It belongs to one thread."""
 
     def __init__(
@@ -138,13 +139,8 @@ class Reader:
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """`published` returns, by id, the published results for hours that ended at a given time or later."""
-        self._scorer, self._cap, self._spending, self._published, self._clock = (
-            scorer,
-            per_day_usd,
-            spending,
-            published,
-            clock,
-        )
+        self._scorer, self._cap, self._spending = scorer, per_day_usd, spending
+        self._published, self._clock = published, clock
         self._circuit = Circuit(NAME)
         self._budget: CappedBudget | None = None
         self._known: Published = {}
@@ -192,7 +188,7 @@ class Reader:
         calls = [texts[n : n + MAX_TEXTS] for n in range(0, len(texts), MAX_TEXTS)]
         hold = budget.reserve(NAME, sum(map(cost, calls), NOTHING), now)
         day = next(cap.spent_usd for cap in budget.caps(now) if cap.model == ALL and cap.span == "day")
-        self._spending.write(Spent(now // NS_PER_DAY, day))
+        self._spending.write(DailySpending(now // NS_PER_DAY, day))
         self._circuit.began(id, now)
         until = time.monotonic() + HOUR_S
         scores: list[float] = []

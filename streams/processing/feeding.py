@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import random
-import threading
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from logging import getLogger
 from typing import Any
 from zlib import crc32
@@ -18,14 +17,16 @@ from quorum.connectors.feeds.protocol import Feed, Newest, Stream
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError, KafkaError, RefusedError
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
+from quorum.streams.supervision import Part, Turns, until_stopped
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events among which duplicates are recognized."""
@@ -114,7 +115,7 @@ class HostSink:
         log.warning("refused", extra={"reason": reason, "said": message[:LOGGED_CHARS]})
 
 
-class FeedHost:
+class FeedHost(Part):
     """A feed, run as part of a worker."""
 
     def __init__(
@@ -135,57 +136,50 @@ class FeedHost:
         self._sink = HostSink(self._send, self._meter, SteadyClock())
         health.probe(f"feed {name} is heard", self._silence)
 
-    def run(self, stopping: threading.Event) -> None:
-        """Publish the feed's events until `stopping` is set. Raises KafkaError if the broker does not accept them."""
+    def turns(self) -> Turns:
+        """Publish the feed's events. Raises KafkaError if the broker does not accept them."""
         self._sink.resume(*newest_events(self._kafka, self._feed.streams))
         try:
-            asyncio.run(self._run(stopping))
+            with asyncio.Runner() as runner, until_stopped():
+                while True:
+                    yield from self._call_source(runner)
         finally:
             self._meter.forget()
         self._publisher.confirm()
 
-    async def _run(self, stopping: threading.Event) -> None:
-        while not stopping.is_set():
-            self._sink.heartbeat()
-            call = asyncio.create_task(self._feed.run(self._sink, dict(self._sink.since)))
-            try:
-                await self._supervise(call, stopping)
-            except (FeedError, OSError) as error:
-                pause_s = self._pause_s(error)
-                log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
-                await self._pause(pause_s, stopping)
-                self._health.running(self._part)
-            finally:
-                await _cancel(call)
+    def _call_source(self, runner: asyncio.Runner) -> Turns:
+        """Run the feed until it fails or falls silent. Then wait: longer each time, and as long as the source asks."""
+        self._sink.heartbeat()
+        part, call = (
+            f"feed {self._name}",
+            runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since))),
+        )
+        try:
+            while not call.done():
+                if reason := self._silence():
+                    raise FeedError(reason)  # noqa: TRY301 - it is a failure like any other
+                yield 0
+                self._turn(runner, asyncio.wait([call], timeout=POLL_S))
+            call.result()
+            raise FeedError(f"{self._name}: run() returned, but a feed must run until it is canceled")  # noqa: TRY301
+        except (FeedError, OSError) as error:
+            self._meter.failed()
+            asked_s = getattr(error, "retry_after_s", 0.0)
+            pause_s = self._health.restarting(part, str(error), asked_s=asked_s, draw=self._jitter())
+            log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
+            until = time.monotonic() + pause_s
+            while time.monotonic() < until:
+                yield 0
+                self._turn(runner, asyncio.sleep(min(POLL_S, pause_s)))
+            self._health.running(part)
+        finally:
+            runner.run(_cancel(call))
 
-    @property
-    def _part(self) -> str:
-        return f"feed {self._name}"
-
-    async def _supervise(self, call: asyncio.Task[None], stopping: threading.Event) -> None:
-        """Wait until the feed fails, falls silent or has to stop, and handle the broker's answers meanwhile."""
-        while not stopping.is_set():
-            done, _ = await asyncio.wait([call], timeout=POLL_S)
-            self._publisher.poll()
-            self._meter.update_staleness(self._sink.now())
-            if done:
-                call.result()
-                raise FeedError(f"{self._name}: run() returned, but a feed must run until it is canceled")
-            if reason := self._silence():
-                raise FeedError(reason)
-
-    async def _pause(self, pause_s: float, stopping: threading.Event) -> None:
-        until = time.monotonic() + pause_s
-        while not stopping.is_set() and time.monotonic() < until:
-            await asyncio.sleep(min(POLL_S, pause_s))
-            self._publisher.poll()
-            self._meter.update_staleness(self._sink.now())
-
-    def _pause_s(self, error: Exception) -> float:
-        """Return how long to wait: longer each time, randomized, and never less than the source asks for."""
-        self._meter.failed()
-        asked_s = getattr(error, "retry_after_s", 0.0)
-        return self._health.restarting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
+    def _turn(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
+        """Run the feed's event loop during a wait, then handle the broker's answers."""
+        runner.run(wait)
+        self._publisher.poll()
+        self._meter.update_staleness(self._sink.now())
 
     def _silence(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""
@@ -217,15 +211,11 @@ def newest_events(kafka: Kafka, streams: Sequence[Stream]) -> tuple[dict[Stream,
     """
     found: dict[Stream, Newest] = {}
     ids: list[str] = []
-    for topic in TOPICS:
-        topic_streams = {stream for stream in streams if TOPIC_OF[stream[0]] == topic.name}
-        likely_partitions = {
-            crc32(key.encode()) % topic.partitions for _, key in topic_streams
-        }  # as librdkafka partitions keys
-        for partition in (
-            sorted(range(topic.partitions), key=lambda n: n not in likely_partitions) if topic_streams else ()
-        ):
-            _search_back(kafka, topic.name, partition, topic_streams, found, ids)
+    for topic, count in PARTITIONS_OF.items():
+        topic_streams = {stream for stream in streams if TOPIC_OF[stream[0]] == topic}
+        likely = {crc32(key.encode()) % count for _, key in topic_streams}  # as librdkafka partitions keys
+        for partition in sorted(range(count), key=lambda n: n not in likely) if topic_streams else ():
+            _search_back(kafka, topic, partition, topic_streams, found, ids)
             if topic_streams <= found.keys():
                 break
     ids.reverse()

@@ -7,9 +7,10 @@ stores the progress: a successor that continues from it publishes the same resul
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from hashlib import blake2b
 from struct import Struct
-from typing import Any, Protocol
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -20,61 +21,31 @@ from quorum.connectors.processed.sentiment import INTERVAL_NS, TEXT_COLUMNS, Row
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
+from quorum.streams.kafka.wire import Place
 
-Place = tuple[str, int]
-"""A topic and one of its partitions."""
 Measure = Callable[[pa.Table], Iterator[SentimentMeasured]]
 """Measures texts given in `TEXT_COLUMNS`, as `sentiment_of` does."""
 INT64_DIGITS = 18
 NEVER = 2**63 - 1
+_TRADE = np.dtype([("number", "i8"), ("occurred_at", "i8"), ("observed_at", "i8"), ("price", "f8"), ("size", "f8")])
+"""A trade as a numeric row of 40 bytes."""
 _pack_trade = Struct("=3q2d").pack
 
 
-class Window(Protocol):
-    """The records of one key and one interval."""
-
-    def add(self, row: Any) -> None:  # noqa: ANN401 - what its kind of window keeps of a record
-        """Add a record."""
-
-    def events(self, key: str, interval_ns: int) -> Iterator[Event]:
-        """Return the events that result from the records."""
+def _bars(packed: bytearray, key: str, interval_ns: int) -> Iterator[Event]:
+    """Build the bar of packed trades."""
+    rows = np.frombuffer(packed, _TRADE)
+    columns = {name: np.ascontiguousarray(rows[name]) for name in rows.dtype.names or ()}
+    trades = pa.table({"key": pa.array([key] * len(rows), pa.string()), **columns})
+    return bar_events(bars_of(trades, interval_ns).bars)
 
 
-class TradesWindow:
-    """Trades as numeric rows of 40 bytes each."""
-
-    COLUMNS = np.dtype(
-        [("number", "i8"), ("occurred_at", "i8"), ("observed_at", "i8"), ("price", "f8"), ("size", "f8")]
-    )
-
-    def __init__(self) -> None:
-        self._rows = bytearray()
-
-    def add(self, row: bytes) -> None:
-        self._rows += row
-
-    def events(self, key: str, interval_ns: int) -> Iterator[Event]:
-        rows = np.frombuffer(self._rows, self.COLUMNS)
-        columns = {name: np.ascontiguousarray(rows[name]) for name in rows.dtype.names or ()}
-        trades = pa.table({"key": pa.array([key] * len(rows), pa.string()), **columns})
-        return bar_events(bars_of(trades, interval_ns).bars)
-
-
-class TextsWindow:
-    """Texts as rows. `extra_measure` optionally measures them in another way, in addition to the lexicons."""
-
-    def __init__(self, extra_measure: Measure | None = None) -> None:
-        self._extra_measure = extra_measure
-        self._rows: list[Row] = []
-
-    def add(self, row: Row) -> None:
-        self._rows.append(row)
-
-    def events(self, key: str, interval_ns: int) -> Iterator[Event]:
-        texts = pa.Table.from_pylist(self._rows, schema=TEXT_COLUMNS)
-        yield from sentiment_of(texts)
-        if self._extra_measure is not None:
-            yield from self._extra_measure(texts)
+def _sentiment(extra_measure: Measure | None, rows: list[Row], _key: str, _interval_ns: int) -> Iterator[Event]:
+    """Measure texts by the lexicons, and then by `extra_measure`."""
+    texts = pa.Table.from_pylist(rows, schema=TEXT_COLUMNS)
+    yield from sentiment_of(texts)
+    if extra_measure is not None:
+        yield from extra_measure(texts)
 
 
 def _trade_row(event: TradeTicked) -> bytes:
@@ -92,18 +63,17 @@ def _number(id: str) -> int:
 class Mark(msgspec.Struct, frozen=True):
     """How far a stream has been processed."""
 
-    told: int = 0
+    finished_at: int = 0
     """Time in ns. Intervals that were over by then are finished."""
-    whole: int = 0
+    complete_from: int = 0
     """Time in ns. Intervals that began earlier are incomplete, and are not published."""
 
 
-class _Open:
-    """An interval that is not over, and the offset of its first record in each partition."""
+class _Open(NamedTuple):
+    """The records of one key in an interval that is not over, and the offset of the first one in each partition."""
 
-    def __init__(self, window: Window) -> None:
-        self.window = window
-        self.first: dict[Place, int] = {}
+    rows: Any
+    first: dict[Place, int]
 
 
 class Windows:
@@ -115,10 +85,16 @@ class Windows:
         kinds: tuple[type[Event], ...],
         time: str,
         row: Callable[[Any], Any],
-        make: Callable[[], Window],
+        empty: Callable[[], Any],
+        results: Callable[[Any, str, int], Iterator[Event]],
     ) -> None:
-        """Events of `kinds` are assigned by their field `time` and stored as a `row`. Others only advance the time."""
-        self._intervals, self._kinds, self._time, self._row, self._make = intervals, kinds, time, row, make
+        """Events of `kinds` are assigned to intervals by their field `time`. Others only advance the time.
+
+        An interval's rows begin `empty`, and are extended by what `row` keeps of each event. `results` receives them
+        with their key and the interval's length.
+        """
+        self._intervals, self._kinds, self._time = intervals, kinds, time
+        self._row, self._empty, self._results = row, empty, results
         self._open: dict[tuple[int, str, int], _Open] = {}
         self._next_end = NEVER
         self.mark = Mark()
@@ -134,28 +110,28 @@ class Windows:
         for interval_ns in self._intervals:
             opened = at - at % interval_ns
             end = opened + interval_ns
-            if end + LATENESS_NS <= self.mark.told:
+            if end + LATENESS_NS <= self.mark.finished_at:
                 self.late += 1
-            elif opened >= self.mark.whole:
+            elif opened >= self.mark.complete_from:
                 found = self._open.get((end, event.key, interval_ns))
                 if found is None:
-                    found = self._open[end, event.key, interval_ns] = _Open(self._make())
+                    found = self._open[end, event.key, interval_ns] = _Open(self._empty(), {})
                     self._next_end = min(self._next_end, end)
                 found.first.setdefault(place, offset)
-                found.window.add(row)
+                found.rows.extend(row)
 
     def emit(self, now: int) -> Iterator[Event]:
         """Yield the results of intervals that are over at the time `now`, by end, key and length."""
-        if now <= self.mark.told:
+        if now <= self.mark.finished_at:
             return
-        self.mark = msgspec.structs.replace(self.mark, told=now)
+        self.mark = msgspec.structs.replace(self.mark, finished_at=now)
         if self._next_end + LATENESS_NS > now:
             return
         complete = sorted(window for window in self._open if window[0] + LATENESS_NS <= now)
         for end, key, interval_ns in complete:
             found = self._open.pop((end, key, interval_ns))
-            if end - interval_ns >= self.mark.whole:
-                yield from found.window.events(key, interval_ns)
+            if end - interval_ns >= self.mark.complete_from:
+                yield from self._results(found.rows, key, interval_ns)
         self._next_end = min((end for end, _, _ in self._open), default=NEVER)
 
     def first_needed(self, place: Place, after: int) -> int:
@@ -165,11 +141,10 @@ class Windows:
 
 def bar_windows() -> Windows:
     """Return windows that build bars from trades, by the time at which they occurred."""
-    return Windows(tuple(INTERVALS.values()), (TradeTicked,), "occurred_at", _trade_row, TradesWindow)
+    return Windows(tuple(INTERVALS.values()), (TradeTicked,), "occurred_at", _trade_row, bytearray, _bars)
 
 
 def sentiment_windows(extra_measure: Measure | None = None) -> Windows:
     """Return windows that measure texts by the time at which they were observed. Those of `extra_measure` come last."""
-    return Windows(
-        (INTERVAL_NS,), (TweetPosted, NewsPublished), "observed_at", text_row, lambda: TextsWindow(extra_measure)
-    )
+    kinds, results = (TweetPosted, NewsPublished), partial(_sentiment, extra_measure)
+    return Windows((INTERVAL_NS,), kinds, "observed_at", lambda event: [text_row(event)], list, results)

@@ -8,7 +8,6 @@ they count once.
 from __future__ import annotations
 
 import asyncio
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -19,7 +18,6 @@ from typing import Any, Literal, NamedTuple, cast
 
 import faust
 import msgspec
-from confluent_kafka import TopicPartition
 from faust.assignor.partition_assignor import PartitionAssignor
 from faust.types import TP
 
@@ -29,13 +27,14 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka.faust.fetching import FetchConsumer, Fetched, FetchTransport, OneWorker
-from quorum.streams.kafka.faust.running import COMMIT_S, make_app, run_app
+from quorum.streams.kafka.faust.running import COMMIT_S, FaustPart, make_app
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import Place
 from quorum.streams.monitoring.metrics import PROCESSED, PROCESSED_LATE, PROCESSED_REFUSED
-from quorum.streams.processing.windows import Mark, Place, Windows, bar_windows, sentiment_windows
+from quorum.streams.processing.windows import Mark, Windows, bar_windows, sentiment_windows
 
 ProcessedRole = Literal["bars", "sentiment"]
 FETCH_RECORDS = 5_000
@@ -43,7 +42,6 @@ FETCH_RECORDS = 5_000
 FETCHES = 8
 """Number of turns fetched in advance."""
 COMMIT_EVERY_S = 1.0
-TIMEOUT_S = 30.0
 log = getLogger("quorum.processing")
 
 
@@ -84,14 +82,15 @@ class Processor:
     ) -> None:
         """Continue from the committed offsets; `start` applies to partitions without one."""
         self._role, self._windows, self._clock = role, windows, clock
-        self._next_offsets: dict[Place, int] = {}
+        self.next_offsets: dict[Place, int] = {}
+        """Next offset to read in each partition."""
         self._seen: dict[Place, int] = {}
         """When the newest record of each partition was observed, in ns."""
         self._at_end: set[Place] = set()
         """Partitions that are read to their end, and so delay no result."""
         self._truncated: set[Place] = set()
         """Partitions whose beginning is lost: intervals that began before their first record are incomplete."""
-        complete_from = max(state.mark.whole for state in states.values())
+        complete_from = max(state.mark.complete_from for state in states.values())
         for place, state in states.items():
             position = state.position
             if position < 0:
@@ -101,38 +100,33 @@ class Processor:
                     "records were deleted before they were read",
                     extra={"place": place, "wanted": position, "first_kept": state.low},
                 )
-            self._next_offsets[place] = max(position, state.low)
-            if state.position < self._next_offsets[place] and self._next_offsets[place] > 0:
-                if self._next_offsets[place] == state.high:
+            self.next_offsets[place] = max(position, state.low)
+            if state.position < self.next_offsets[place] and self.next_offsets[place] > 0:
+                if self.next_offsets[place] == state.high:
                     complete_from = max(complete_from, clock())
                 else:
                     self._truncated.add(place)
-        self._windows.mark = Mark(max(state.mark.told for state in states.values()), complete_from)
-
-    @property
-    def next_offsets(self) -> Mapping[Place, int]:
-        """Next offset to read in each partition."""
-        return self._next_offsets
+        self._windows.mark = Mark(max(state.mark.finished_at for state in states.values()), complete_from)
 
     def to_commit(self) -> tuple[dict[Place, int], Mark]:
         """Return the offsets at which a successor has to start, and the mark that it needs."""
         return {
-            place: self._windows.first_needed(place, after) for place, after in self._next_offsets.items()
+            place: self._windows.first_needed(place, after) for place, after in self.next_offsets.items()
         }, self._windows.mark
 
     def process(self, place: Place, fetched: Fetched) -> Iterator[Event]:
         """Process records, and yield the results that they complete. Raises KafkaError if records are missing."""
-        if fetched.start > self._next_offsets[place]:
-            raise KafkaError(f"{place}: records from offset {self._next_offsets[place]} to {fetched.start} are missing")
+        if fetched.start > self.next_offsets[place]:
+            raise KafkaError(f"{place}: records from offset {self.next_offsets[place]} to {fetched.start} are missing")
         late = self._windows.late
         for record in fetched.records:
-            if record.offset < self._next_offsets[place]:
+            if record.offset < self.next_offsets[place]:
                 continue  # after a rebalance, Faust may deliver records again that were being processed
-            self._next_offsets[place] = record.offset + 1
+            self.next_offsets[place] = record.offset + 1
             event = self._read(record.value)
             if event is not None:
                 yield from self._process_event(event, place, record.offset)
-        self._next_offsets[place] = max(self._next_offsets[place], fetched.end)
+        self.next_offsets[place] = max(self.next_offsets[place], fetched.end)
         if fetched.is_at_end:
             self._at_end.add(place)
             yield from self._windows.emit(self._time())
@@ -155,7 +149,7 @@ class Processor:
         if place in self._truncated:
             self._truncated.discard(place)
             mark = self._windows.mark
-            self._windows.mark = msgspec.structs.replace(mark, whole=max(mark.whole, event.observed_at))
+            self._windows.mark = msgspec.structs.replace(mark, complete_from=max(mark.complete_from, event.observed_at))
         self._at_end.discard(place)
         self._seen[place] = max(self._seen.get(place, 0), event.observed_at)
         yield from self._windows.emit(self._time())
@@ -163,11 +157,11 @@ class Processor:
 
     def _time(self) -> int:
         """Return the time up to which all was seen: the slowest partition's, or the newest if all are at their end."""
-        behind = [self._seen.get(place, 0) for place in self._next_offsets if place not in self._at_end]
+        behind = [self._seen.get(place, 0) for place in self.next_offsets if place not in self._at_end]
         return min(behind) if behind else max(self._seen.values(), default=0)
 
 
-class ProcessingPart:
+class ProcessingPart(FaustPart):
     """The Faust application of a role, run as part of a worker. It shares the work with other workers of the role."""
 
     def __init__(
@@ -192,9 +186,8 @@ class ProcessingPart:
         self._generation = 0
         self._clock = SteadyClock()
 
-    def run(self, stopping: threading.Event) -> None:
-        """Work until `stopping` is set. Raises KafkaError if the application ends by itself."""
-        run_app(self.make_app, stopping, close=self._publisher.close)
+    def close(self) -> None:
+        self._publisher.close()
 
     def make_app(self, data_dir: Path | None = None) -> faust.App:
         """Build the application: one agent that processes fetched records and commits its own offsets."""
@@ -274,11 +267,9 @@ class ProcessingPart:
             return {}
         bounds = bounds_of(self._kafka, places)
         with Reader(self._kafka, group=self._group) as reader:
-            queries = [TopicPartition(self._kafka.name(topic), n) for topic, n in places]
-            committed = {(each.topic, each.partition): each for each in reader.client.committed(queries, TIMEOUT_S)}
+            committed = reader.committed(places)
         found = {}
-        for place in places:
-            position = committed[self._kafka.name(place[0]), place[1]]
+        for place, position in committed.items():
             mark = msgspec.json.decode(position.metadata or "{}", type=Mark) if position.offset >= 0 else Mark()
             found[place] = PartitionState(position.offset, mark, *bounds[place])
         return found

@@ -5,8 +5,7 @@ from __future__ import annotations
 import secrets
 import threading
 from collections.abc import Callable
-from logging import getLogger
-from pathlib import Path
+from contextlib import ExitStack
 
 from msgspec import structs
 
@@ -24,10 +23,9 @@ from quorum.streams.lake.export import Exported, export
 from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
-from quorum.streams.supervision import Part
+from quorum.streams.supervision import Part, Threads
 
 END_S = 30.0
-log = getLogger("quorum.rehearsal")
 
 
 def rehearse(
@@ -44,28 +42,17 @@ def rehearse(
     """
     if code := model_of(book):
         raise BookError(f"{code.file}: a @model cannot be rehearsed; omit --engine, or run `quorum live`")
-    with new_run(settings.out) as out:
-        return _rehearse(kafka, book, settings, out, on_progress, stopping)
+    with new_run(settings.out) as out, ExitStack() as stack:
+        source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
+        recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
+        replayed = settings.replayed()
+        stage = structs.replace(kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}.")
+        create_topics(stage)
+        stack.callback(delete_topics, stage)
 
+        def show(now: int, entries: int) -> None:
+            on_progress(Progress(*source.span, now, entries))
 
-def _rehearse(
-    kafka: Kafka,
-    book: Book,
-    settings: Settings,
-    out: Path,
-    on_progress: Callable[[Progress], None],
-    stopping: threading.Event,
-) -> Exported:
-    source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
-    recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
-    replayed = settings.replayed()
-    stage = structs.replace(kafka, namespace=f"{kafka.namespace}rehearsal-{book.name}-{secrets.token_hex(4)}.")
-    create_topics(stage)
-
-    def show(now: int, entries: int) -> None:
-        on_progress(Progress(*source.span, now, entries))
-
-    try:
         sequencer = RehearsalSequencer(stage, book, source, on_progress=show)
         if settings.speed is not None:
             sequencer.pacer = WallPacer(settings.speed, lambda: None)
@@ -79,28 +66,14 @@ def _rehearse(
         exported = export(stage, book.name, out, book=book, market_data=False)
         replayed.write(out)
         return exported
-    finally:
-        delete_topics(stage)
 
 
 def _run(parts: dict[str, Part], done: threading.Event, stopping: threading.Event) -> None:
     """Run all parts until the archive is finished or one of them fails."""
-    failures: dict[str, BaseException] = {}
-    end = threading.Event()
-
-    def run_part(name: str, part: Part) -> None:
-        try:
-            part.run(end)
-        except BaseException as error:  # noqa: BLE001 - any error ends the rehearsal and is raised below
-            failures[name] = error
-
-    threads = [threading.Thread(target=run_part, args=each, name=each[0], daemon=True) for each in parts.items()]
-    for thread in threads:
-        thread.start()
-    while not (done.is_set() or stopping.is_set() or failures):
-        done.wait(0.1)
-    end.set()
-    for thread in threads:
-        thread.join(END_S)
-    for name, error in failures.items():
+    with Threads(END_S) as threads:
+        for name, part in parts.items():
+            threads.run_once(name, part)
+        while not (done.is_set() or stopping.is_set() or threads.failures):
+            done.wait(0.1)
+    for name, error in threads.failures.items():
         raise KafkaError(f"the rehearsal's {name} failed: {type(error).__name__}: {error}") from error

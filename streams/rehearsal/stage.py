@@ -36,12 +36,14 @@ from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.letters import Record
+from quorum.streams.kafka.publisher import ANY_PARTITION, produce
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import FILLS, PROGRESS, REQUESTS, headers_of, key_of
+from quorum.streams.kafka.wire import FILLS, PROGRESS, REQUESTS, places_of
 from quorum.streams.paper.account import PaperBook, snapshot_key
 from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.supervision import Part, Turns
 
 PART = "sequencer"
 ORDINAL = "ordinal"
@@ -99,7 +101,7 @@ class RehearsalExecutor(PaperExecutor):
             super()._process(message)
 
 
-class RehearsalSequencer:
+class RehearsalSequencer(Part):
     """Publishes an archive and sequences it on archive time, for one book."""
 
     def __init__(self, kafka: Kafka, book: Book, source: Archive, *, on_progress: Callable[[int, int], None]) -> None:
@@ -109,7 +111,7 @@ class RehearsalSequencer:
         self._intake = Intake([replace(book, accounts={})], stale_ns=LATEST_NS)  # always on paper
         self._refused: list[RecordRefused] = []
         self._name, self._on_progress = book.name, on_progress
-        self._places = [(topic.name, n) for topic in INPUTS for n in range(topic.partitions)]
+        self._places = places_of(topic.name for topic in INPUTS)
         self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
         self._publisher = Producer(kafka.producer() | {"linger.ms": 5})
         self._archive = _in_order(source, book.mark_every_min * NS_PER_MIN)
@@ -132,12 +134,13 @@ class RehearsalSequencer:
         self.done = threading.Event()
         """Set when the archive is finished."""
 
-    def run(self, stopping: threading.Event) -> None:
-        """Sequence until `stopping` is set. Raises KafkaError or KafkaException if the cluster fails."""
+    def turns(self) -> Turns:
+        """Sequence. Raises KafkaError or KafkaException if the cluster fails."""
         self._journal.open()
         self._journal.seqs[self._name] = 0
         with Reader(self._kafka, dict.fromkeys(self._places, 0), group="sequencer-inputs") as self._reader:
-            while not stopping.is_set():
+            while True:
+                yield 0
                 self._turn()
 
     # One turn
@@ -226,13 +229,8 @@ class RehearsalSequencer:
         shown = derived_id(self._name, PART, self._shown)
         passed = processed(shown, self._name, self._journal.seqs[self._name], now, part=PART)
         self._last_shown = passed.id
-        self._publisher.produce(
-            self._kafka.name(PROGRESS),
-            partition=self._partition,
-            key=key_of(passed),
-            value=encode(passed),
-            headers=[(ROW, encode(row))] if row is not None else [],
-        )
+        headers = [] if row is None else [(ROW, encode(row))]
+        produce(self._publisher, self._kafka.name(PROGRESS), passed, self._partition, *headers)
         self._publisher.flush()
 
     def _wait_for_pace(self, now: int) -> None:
@@ -248,12 +246,8 @@ class RehearsalSequencer:
             if event is None:
                 self._is_exhausted = True
                 break
-            self._publisher.produce(
-                self._kafka.name(TOPIC_OF[type(event)]),
-                key=key_of(event),
-                value=encode(event),
-                headers=[*headers_of(event), (ORDINAL, b"%d" % self._published)],
-            )
+            topic = self._kafka.name(TOPIC_OF[type(event)])
+            produce(self._publisher, topic, event, ANY_PARTITION, (ORDINAL, b"%d" % self._published))
             self._published += 1
         self._publisher.poll(0)
 

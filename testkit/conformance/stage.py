@@ -23,24 +23,14 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.topics import PARTITIONS, TOPIC_OF
+from quorum.schemas.wire import headers_of, key_of
 from quorum.strategies.runtime import live
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.publisher import CONFIRM_S
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import (
-    BOOKS,
-    FILL_TOPICS,
-    JOURNAL,
-    ORDERS,
-    PROGRESS,
-    Position,
-    frame_headers,
-    headers_of,
-    key_of,
-    pack,
-)
+from quorum.streams.kafka.wire import BOOKS, FILL_TOPICS, JOURNAL, ORDERS, PROGRESS, Position, frame_headers, pack
 from quorum.streams.ops.changes import change_request
 from quorum.testkit.conformance.transcript import Reply, Transcript
 

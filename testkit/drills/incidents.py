@@ -16,7 +16,8 @@ from quorum.schemas.events.control import BookResumed, TradeConfirmed, TradeDecl
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.streams.kafka.admin import Cluster, create_topics
+from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import JOURNAL

@@ -23,10 +23,10 @@ from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import bounds, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
-from quorum.streams.kafka.wire import headers_of, key_of
 from quorum.streams.lake.archiver import Archiver
 from quorum.streams.lake.restore import record_of
 from quorum.streams.monitoring.health import Health

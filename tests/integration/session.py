@@ -25,12 +25,13 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import TOPIC_OF, TOPICS, TOPICS_OF
+from quorum.schemas.wire import key_of
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafka.wire import FILL_TOPICS, key_of
+from quorum.streams.kafka.wire import FILL_TOPICS
 from quorum.streams.ops.changes import request_changes
 from tests.patience import PATIENCE_S, is_reached
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.streams.kafka.admin import Cluster
+from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.settings import Kafka
 from quorum.testkit.drills.incidents import DRILLS
 from tests.integration.session import ROOT, settings_of

@@ -19,10 +19,10 @@ from quorum.schemas.events.execution import OrderCanceled, OrderFilled, OrderReq
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.topics import TOPICS_OF
+from quorum.schemas.wire import key_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import key_of
 from tests.agents.builders import make_book
 from tests.api.assistant import connected, in_process
 from tests.api.serving import Server, serving

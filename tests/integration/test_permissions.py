@@ -32,9 +32,10 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, Role
+from quorum.schemas.wire import key_of
 from quorum.streams.kafka.acl import Differences, change, compare, rule_of, users_of
 from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.denials import explain_failure, missing_rights
+from quorum.streams.kafka.denials import missing_rights
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import (
     GROUP,
@@ -43,13 +44,13 @@ from quorum.streams.kafka.permissions import (
     TRANSACTION,
     TRANSACTIONS,
     Right,
+    explain_failure,
     rights_of,
     written_by,
 )
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import key_of
 from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.overview import Watcher

@@ -28,7 +28,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.storage.rundir import RunDir
-from quorum.streams.kafka.admin import Cluster
+from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.postgres.database import connect

@@ -19,12 +19,13 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.wire import key_of
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import DEAD_LETTERS, JOURNAL, key_of, unpack
+from quorum.streams.kafka.wire import DEAD_LETTERS, JOURNAL, unpack
 from quorum.streams.monitoring.metrics import REGISTRY
 from tests.agents.builders import make_book
 from tests.integration.commits import wait_for_commits

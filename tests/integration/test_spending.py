@@ -32,10 +32,11 @@ from quorum.schemas.events.verdicts import (
     VerdictRequested,
 )
 from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.alerts.events import kind_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CALLS, REQUESTS, headers_of, key_of
+from quorum.streams.kafka.wire import CALLS, REQUESTS
 from quorum.streams.models.calls import CallLog
 from quorum.streams.models.gateway import GROUP, Gateway
 from quorum.streams.models.limits import FAILURES_IN_A_ROW

@@ -56,11 +56,11 @@ def test_a_closed_account_blocks_model_calls() -> None:
 def test_counts_calls_of_other_gateways_and_unfinished_ones_at_worst_cost() -> None:
     scene = Scene(per_day_usd="1.1")
     for event in (*scene.call(0, T0 - NS_PER_S), scene.call(1, T0)[0]):
-        scene.account.apply(event)
+        scene.account.budget.apply(event)
     assert Decimal("1.1") - COST - WORST < WORST
     with pytest.raises(OverBudgetError, match="all models per day"):
-        scene.account.reserve("a", WORST, T0)
-    scene.account.reserve("a", WORST, T0 + NS_PER_DAY)
+        scene.account.budget.reserve("a", WORST, T0)
+    scene.account.budget.reserve("a", WORST, T0 + NS_PER_DAY)
 
 
 def test_a_cap_raises_alerts_with_stable_ids_near_and_at_its_limit() -> None:
@@ -70,9 +70,9 @@ def test_a_cap_raises_alerts_with_stable_ids_near_and_at_its_limit() -> None:
         scene.account.book = scene.book = msgspec.structs.replace(scene.book, name="b")
         for number in range(3):
             for event in scene.call(number, T0):
-                scene.account.apply(event)
+                scene.account.budget.apply(event)
         with pytest.raises(OverBudgetError):
-            scene.account.reserve("a", WORST, T0)
+            scene.account.budget.reserve("a", WORST, T0)
         assert [alert.severity for alert in scene.alerts] == ["warning", "critical"]
         assert {alert.book for alert in scene.alerts} == {"b"}
         ids.append([alert.id for alert in scene.alerts])
@@ -82,15 +82,15 @@ def test_a_cap_raises_alerts_with_stable_ids_near_and_at_its_limit() -> None:
 def test_yesterdays_spending_raises_no_alert_today() -> None:
     scene = Scene(per_day_usd="0.2", per_hour_usd="0.2")
     for event in scene.call(0, T0 - NS_PER_DAY):
-        scene.account.apply(event)
+        scene.account.budget.apply(event)
     assert scene.alerts == []
 
 
 def test_exports_the_spent_share_of_each_cap() -> None:
     scene = Scene(per_day_usd="2", per_run_usd="0")
-    scene.account.reserve("a", Decimal(0), T0)
+    scene.account.budget.reserve("a", Decimal(0), T0)
     started, ended = scene.call(0, T0)
-    scene.account.apply(started)
+    scene.account.budget.apply(started)
     scene.account.update_metrics()
 
     def share(span: str) -> float | None:
@@ -98,10 +98,10 @@ def test_exports_the_spent_share_of_each_cap() -> None:
         return metrics.REGISTRY.get_sample_value("quorum_cap_spent_share", labels)
 
     assert (share("day"), share("run"), share("hour")) == (0.25, 1.0, None)
-    scene.account.apply(ended)
+    scene.account.budget.apply(ended)
     scene.account.update_metrics()
     assert share("day") == 0.1
-    metrics.unspent([scene.book.name])
+    metrics.remove_series(metrics.CAP_USED, {scene.book.name})
     assert share("day") is None
 
 

@@ -16,7 +16,7 @@ from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.streams.models.limits import FAILURES_IN_A_ROW, OPEN_NS
 from quorum.streams.monitoring import metrics
-from quorum.streams.processing.comprehend import Reader, Spent
+from quorum.streams.processing.comprehend import Comprehend, DailySpending
 from quorum.streams.processing.windows import sentiment_windows
 from tests.connectors.processed.trades import AT
 
@@ -46,14 +46,14 @@ class Scores:
 class Memory:
     """In-memory store of spending that counts its writes."""
 
-    def __init__(self, spent: Spent = Spent()) -> None:  # noqa: B008 - it is frozen
-        self.spent, self.written = spent, 0
+    def __init__(self, spending: DailySpending = DailySpending()) -> None:  # noqa: B008 - it is frozen
+        self.stored, self.written = spending, 0
 
-    def read(self) -> Spent:
-        return self.spent
+    def read(self) -> DailySpending:
+        return self.stored
 
-    def write(self, spent: Spent) -> None:
-        self.spent = spent
+    def write(self, spending: DailySpending) -> None:
+        self.stored = spending
         self.written += 1
 
 
@@ -70,7 +70,7 @@ class Worker:
         self.service, self.spending, self.now = service, spending or Memory(), AT
         self.asked: list[int] = []
         self.recorded = {event.id: event for event in published if isinstance(event, SentimentMeasured)}
-        self.reader = Reader(service, Decimal(cap), self.spending, self.recall, clock=lambda: self.now)
+        self.reader = Comprehend(service, Decimal(cap), self.spending, self.recall, clock=lambda: self.now)
 
     def recall(self, occurred_at: int) -> dict[str, SentimentMeasured]:
         self.asked.append(occurred_at)
@@ -122,7 +122,7 @@ def test_measures_an_hour_alongside_the_lexicons() -> None:
     assert "Up. Far up." in worker.service.calls[0]
     assert measured.mean_score == pytest.approx((25 * 0.5 - 5 * 0.7) / 30, abs=1e-4)
     assert (measured.positive_share, measured.negative_share) == (0.8333, 0.1667)
-    assert worker.spending.spent == Spent(AT // NS_PER_DAY, 30 * TEXT_USD)
+    assert worker.spending.stored == DailySpending(AT // NS_PER_DAY, 30 * TEXT_USD)
     assert events[0].occurred_at == measured.occurred_at
     assert events[0].observed_at == measured.observed_at
 
@@ -166,7 +166,7 @@ def test_spending_before_a_restart_counts_toward_the_cap() -> None:
 def test_saves_the_cost_before_the_call() -> None:
     class Watching(Scores):
         def scores(self, texts: Sequence[str], within_s: float) -> list[float]:
-            seen.append(spending.spent.usd)
+            seen.append(spending.stored.usd)
             return super().scores(texts, within_s)
 
     seen: list[Decimal] = []
@@ -200,5 +200,5 @@ def test_pauses_calls_after_repeated_failures() -> None:
 
 
 def test_spending_round_trips_through_json() -> None:
-    spent = Spent(20_000, Decimal("0.0123"))
-    assert msgspec.json.decode(msgspec.json.encode(spent), type=Spent) == spent
+    spending = DailySpending(20_000, Decimal("0.0123"))
+    assert msgspec.json.decode(msgspec.json.encode(spending), type=DailySpending) == spending

@@ -18,8 +18,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.operations import StateSaved
 from quorum.streams.paper import account as paper
-from quorum.streams.paper.account import Answer, Order, PaperBook
-from quorum.streams.paper.state import Offsets
+from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
 from tests.replay.test_exchange_properties import Case, cases
 from tests.streams.accounts import with_account
 from tests.streams.papers import History, kinds, replayed, simulate

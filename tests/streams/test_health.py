@@ -151,7 +151,7 @@ def test_a_part_that_recovers_from_an_outage_is_healthy(port: int) -> None:
 
 
 def test_serves_metrics_in_prometheus_format(health: Health, port: int) -> None:
-    metrics.restarted("for-the-page")
+    metrics.RESTARTS.labels("for-the-page").inc()
     status, body = get(port, "/metrics")
     assert status == 200
     assert 'quorum_part_restarts_total{part="for-the-page"} 1.0' in body.splitlines()

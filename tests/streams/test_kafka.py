@@ -19,8 +19,8 @@ from deploy.kafka.broker import free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.admin import create_topics, delete_topics
+from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, kafka_from, partition_of
-from quorum.streams.kafka.unreachable import AdminConnection
 from tests.cli.commands import quorum
 
 SECRET = "hunter2-Zq9"
@@ -176,7 +176,7 @@ def test_every_book_name_has_a_valid_partition(book: str) -> None:
 def test_an_admin_client_ends_with_its_last_use_and_not_in_the_garbage_collector() -> None:
     gc.disable()
     try:
-        client = weakref.ref(AdminConnection(Kafka(bootstrap=f"127.0.0.1:{free_port()}")).admin)
+        client = weakref.ref(Cluster(Kafka(bootstrap=f"127.0.0.1:{free_port()}")).admin)
         assert client() is None
     finally:
         gc.enable()

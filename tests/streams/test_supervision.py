@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 import threading
 from asyncio import CancelledError
+from collections.abc import Callable
+from itertools import count
 from unittest.mock import Mock
 
 import pytest
@@ -14,8 +17,10 @@ from quorum import crashes
 from quorum.schemas.errors import KafkaError
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.live import Worker
+from quorum.streams.live import FollowingPart, Worker
 from quorum.streams.monitoring.health import Health
+from quorum.streams.supervision import Part, Threads, Turns, until_stopped
+from tests.architecture.tree import ROOT
 from tests.patience import PATIENCE_S, wait_for
 
 COMMAND = """
@@ -66,6 +71,68 @@ def test_a_failing_role_is_restarted_while_the_others_run(
     stopping.set()
     thread.join(PATIENCE_S)
     assert bool(crashes.CRASHES) != isinstance(error, KafkaError)
+
+
+class Counting(Part):
+    """Takes three turns, and is then stopped or fails."""
+
+    def __init__(self, end: Callable[[], None]) -> None:
+        self._end, self.steps = end, list[object]()
+
+    def turns(self) -> Turns:
+        try:
+            with until_stopped():
+                for turn in count():
+                    yield 0
+                    self.steps.append(turn)
+                    if turn == 2:
+                        self._end()
+            self.steps.append("saved")
+        finally:
+            self.steps.append("closed")
+
+
+def test_a_part_stops_between_two_turns_and_then_saves() -> None:
+    stopping = threading.Event()
+    part = Counting(stopping.set)
+    part.run(stopping)
+    assert part.steps == [0, 1, 2, "saved", "closed"]
+
+
+def test_a_part_that_fails_saves_nothing_and_its_owner_gets_the_error() -> None:
+    part = Counting(Mock(side_effect=(error := KafkaError("gone"))))
+    with Threads() as threads:
+        threads.run_once("a", part)
+        wait_for(lambda: bool(threads.failures))
+    assert (threads.failures, part.steps) == ({"a": error}, [0, 1, 2, "closed"])
+
+
+def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes() -> None:
+    asking, plain, made = Mock(asked=("m",)), Mock(asked=()), list[Counting]()
+    registry = Mock(books=(asking,))
+
+    def make(_books: object) -> Part:
+        made.append(Counting(lambda: None))
+        return made[-1]
+
+    turns = FollowingPart(registry, make).turns()
+    for books, parts in (((asking,), 1), ((asking, plain), 1), ((plain,), 2)):
+        registry.books = books
+        next(turns)
+        assert len(made) == parts
+    assert made[0].steps == [0, "saved", "closed"]
+
+
+def test_no_worker_has_a_loop_or_a_restart_of_its_own() -> None:
+    own = re.compile(r"def run\(self, stopping|while not stopping")
+    found = {
+        path.relative_to(ROOT).as_posix()
+        for path in ROOT.glob("streams/**/*.py")
+        if own.search(path.read_text("utf-8"))
+    }
+    assert found == {"streams/supervision.py", "streams/executor/worker.py"}, (
+        "the executor checks its book before the loop"
+    )
 
 
 @pytest.mark.slow

@@ -95,7 +95,7 @@ def test_a_successor_publishes_exactly_the_remaining_bars(
 
 def test_omits_an_interval_not_observed_from_its_start() -> None:
     windows = bar_windows()
-    windows.mark = Mark(whole=AT + 30 * NS_PER_S)
+    windows.mark = Mark(complete_from=AT + 30 * NS_PER_S)
     emitted = feed(
         windows, [tick(trade(KEY, 1, 40 * NS_PER_S)), tick(trade(KEY, 2, 70 * NS_PER_S)), quote(AT + 10**13)]
     )

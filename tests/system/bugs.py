@@ -46,14 +46,14 @@ BUGS = {
         "desk", "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
     ),
     "misses-gap": Bug("desk", "streams.desk.worker", "has_new_trust or self._has_gaps(by_book)", "has_new_trust"),
-    "snapshot-ahead-of-state": Bug("desk", "streams.desk.worker", "self._resume_at.get(name, 0)", "self._offset or 0"),
+    "snapshot-ahead-of-state": Bug("desk", "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"),
     "applies-redelivered-entry": Bug(
         "desk", "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
     ),
     "commits-past-open-request": Bug(
         "gateway", "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
     ),
-    "forgets-spending": Bug("gateway", "streams.models.accounts", "            account.apply(call)\n", ""),
+    "forgets-spending": Bug("gateway", "streams.models.accounts", "            account.budget.apply(call)\n", ""),
     "calls-before-logging": Bug(
         "gateway", "streams.models.calls", "if isinstance(event, ModelCallStarted):", "if self.failure:"
     ),

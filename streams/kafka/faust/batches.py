@@ -16,8 +16,8 @@ from aiokafka.consumer import fetcher
 from aiokafka.record.memory_records import MemoryRecords
 from aiokafka.record.util import decode_varint
 
+from quorum.schemas.wire import Headers
 from quorum.streams.kafka.records import LOST_HEADERS
-from quorum.streams.kafka.wire import Headers
 from quorum.streams.monitoring.logs import Repeats
 
 _LENGTH = struct.Struct(">8xi")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ssl
 import threading
+from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -23,6 +24,7 @@ from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.faust import batches
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.shutdown import end_process
+from quorum.streams.supervision import Part, Threads, Turns, until_stopped
 
 START_S = 60.0
 COMMIT_S = 5.0
@@ -113,52 +115,60 @@ def make_app(
     return app
 
 
-def run_app(
-    make: Callable[[Path], faust.App],
-    stopping: threading.Event,
-    *,
-    close: Callable[[], None],
-    started: Callable[[faust.App], None] = lambda _: None,
-) -> None:
-    """Run an application until `stopping` is set. Raises KafkaError if it ends by itself.
+class FaustPart(Part):
+    """A Faust application as a part of a worker. Each turn runs its event loop for a moment."""
 
-    `make` receives a temporary folder for Faust's files. `started` receives the application once it runs. `close` is
-    called if the application does not end in time, and must stop all its output. If that does not help, the process
-    exits, because nothing else ends the threads that Faust waits for.
-    """
-    ended = threading.Event()
+    app: faust.App | None = None
+    """The application while it runs. Any thread may read it."""
 
-    def force_end() -> None:
-        if not ended.wait(FINISH_S):
-            close()
-        if not ended.wait(FINISH_S):
-            end_process("a Faust application hangs, so this process exits; its supervisor has to restart it")
+    @abstractmethod
+    def make_app(self, data_dir: Path | None = None) -> faust.App:
+        """Build the application. `data_dir` is a temporary folder for Faust's files."""
 
-    async def run(data_dir: Path) -> None:
-        app = make(data_dir)
-        app.in_worker = True
-        app.loop = asyncio.get_running_loop()
-        app.finalize()
+    @abstractmethod
+    def close(self) -> None:
+        """Stop all output. Another thread calls this if the application does not end in time."""
+
+    def save(self) -> None:
+        """Save what the next worker needs, after the application was stopped without a failure."""
+
+    def turns(self) -> Turns:
+        """Run the application. Raises KafkaError if it ends by itself."""
+        ended = threading.Event()
         try:
-            async with asyncio.timeout(START_S):
-                await app.start()
-            started(app)
-            while not stopping.is_set() and not app.crashed:  # noqa: ASYNC110 - set by threads, which cannot wake the loop
-                await asyncio.sleep(POLL_S)
-        except TimeoutError:
-            raise KafkaError(f"{app.conf.id} has not started within {START_S:g} s; check the broker") from None
+            with TemporaryDirectory(prefix="quorum-faust-") as folder, asyncio.Runner() as runner:
+                app = runner.run(self._build(Path(folder)))
+                try:
+                    runner.run(asyncio.wait_for(app.start(), START_S))
+                    self.app = app
+                    with until_stopped():
+                        while not app.crashed:
+                            yield 0
+                            runner.run(asyncio.sleep(POLL_S))
+                except TimeoutError:
+                    raise KafkaError(f"{app.conf.id} has not started within {START_S:g} s; check the broker") from None
+                finally:
+                    self.app, reason = None, app.crash_reason
+                    Threads().start("faust-end", self._force_end, ended)
+                    runner.run(app.stop())
         finally:
-            reason = app.crash_reason
-            threading.Thread(target=force_end, name="faust-end", daemon=True).start()
-            await app.stop()
+            ended.set()
         if reason is not None:
             raise KafkaError(f"{app.conf.id} has stopped: {type(reason).__name__}: {reason}")
+        self.save()
 
-    try:
-        with TemporaryDirectory(prefix="quorum-faust-") as folder:
-            asyncio.run(run(Path(folder)))
-    finally:
-        ended.set()
+    async def _build(self, data_dir: Path) -> faust.App:
+        app = self.make_app(data_dir)
+        app.in_worker, app.loop = True, asyncio.get_running_loop()
+        app.finalize()
+        return app
+
+    def _force_end(self, ended: threading.Event) -> None:
+        """If `close` does not help, exit the process: nothing else ends the threads that Faust waits for."""
+        if not ended.wait(FINISH_S):
+            self.close()
+        if not ended.wait(FINISH_S):
+            end_process("a Faust application hangs, so this process exits; its supervisor has to restart it")
 
 
 def _credentials(kafka: Kafka) -> faust.auth.Credentials | None:

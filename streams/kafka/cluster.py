@@ -1,0 +1,147 @@
+"""Requests to the brokers: their failures in one sentence that names the setting to correct, and waits for changes."""
+
+from __future__ import annotations
+
+import re
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, TypeVar
+
+from confluent_kafka import KafkaError as ClientError
+from confluent_kafka import KafkaException, TopicCollection
+from confluent_kafka.admin import AdminClient, ClusterMetadata
+
+from quorum.schemas.errors import KafkaError
+from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+
+REQUEST_TIMEOUT_S = 15.0
+DESCRIBE_TIMEOUT_S = 10.0
+CHANGE_TIMEOUT_S = 60.0
+PAUSE_S = 0.1
+T = TypeVar("T")
+_NO_LEADER = frozenset("LEADER_NOT_AVAILABLE NOT_LEADER_FOR_PARTITION FENCED_LEADER_EPOCH UNKNOWN_LEADER_EPOCH".split())
+"""Errors that brokers return while a partition gets a leader: after its creation, or when another broker takes over."""
+_CAUSES: tuple[tuple[re.Pattern[str], str], ...] = (
+    (
+        re.compile("Unsupported SASL mechanism"),
+        f"does not support {{mechanism}}; set {ENVIRONMENT}SASL_MECHANISM to one that it supports",
+    ),
+    (
+        re.compile("SASL authentication error"),
+        f"rejects the login of user {{username!r}}; check {ENVIRONMENT}USERNAME and {ENVIRONMENT}PASSWORD",
+    ),
+    (
+        re.compile("certificate verify failed"),
+        f"has a certificate that cannot be verified; set {ENVIRONMENT}CA_FILE to its CA, and use its host name",
+    ),
+    (
+        re.compile("alert (bad certificate|certificate required|unknown ca)"),
+        f"rejects the client's certificate, or requires one; check {ENVIRONMENT}CERTIFICATE_FILE and _KEY_FILE",
+    ),
+)
+"""Patterns of librdkafka's errors, each with what it means for the settings."""
+
+
+class Cluster:
+    """An admin client that remembers its connection errors.
+
+    The client must not be part of a reference cycle. The garbage collector would destroy it in whichever thread
+    happens to run, and librdkafka aborts the process if that is the client's own.
+    """
+
+    def __init__(self, kafka: Kafka) -> None:
+        """Create the client. Raises KafkaError if the settings contradict each other."""
+        self._kafka = kafka
+        self._errors: list[str] = []
+        settings: dict[str, Any] = {"log_level": 0, "error_cb": partial(_remember, self._errors)}
+        try:
+            self.admin = AdminClient(kafka.client() | settings)
+        except KafkaException as error:
+            raise KafkaError(f"invalid Kafka settings: {error.args[0].str()}") from None
+
+    def refusal(self) -> str:
+        """Return what the cluster refuses and which setting to correct; empty if it has refused nothing."""
+        self.admin.poll(0)  # delivers the client's pending errors
+        login = {"mechanism": self._kafka.sasl_mechanism, "username": self._kafka.username}
+        for message in self._errors:
+            for pattern, meaning in _CAUSES:
+                if pattern.search(message):
+                    return f"Kafka at {self._kafka.bootstrap} {meaning.format(**login)}"
+        return ""
+
+    def hidden(self, topics: Iterable[str]) -> list[str]:
+        """Return the topics that this user may not see, whether or not they exist."""
+        answers = self.admin.describe_topics(TopicCollection(sorted(set(topics))), request_timeout=DESCRIBE_TIMEOUT_S)
+        errors = {name: answer.exception() for name, answer in answers.items()}
+        return [
+            name
+            for name, error in errors.items()
+            if isinstance(error, KafkaException) and error.args[0].code() == ClientError.TOPIC_AUTHORIZATION_FAILED
+        ]
+
+    def partitions(self) -> tuple[dict[str, int], int]:
+        """Return the number of partitions of each topic, and the number of brokers."""
+        found = self.metadata()
+        return {name: len(topic.partitions) for name, topic in found.topics.items()}, len(found.brokers)
+
+    def metadata(self) -> ClusterMetadata:
+        """Return the cluster's metadata. Raises KafkaError if the cluster does not answer or refuses."""
+        try:
+            return self.admin.list_topics(timeout=REQUEST_TIMEOUT_S)
+        except KafkaException as error:
+            if refusal := self.refusal():
+                raise KafkaError(refusal) from None
+            reason = self._errors[0] if self._errors else error.args[0].str()  # the first explains more than the last
+            raise KafkaError(
+                f"no Kafka broker answers at {self._kafka.bootstrap} ({reason}); start one (`make kafka`), or check "
+                "QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
+            ) from None
+
+    def confirm(self, change: str, answer: Future[Any], **meanings: str) -> bool:
+        """Wait until a change is confirmed, and return whether it was made. Raises KafkaError if it is refused.
+
+        `meanings` has the sentence to raise for some of Kafka's errors, by name; an empty one for a harmless error.
+        """
+        try:
+            answer.result()
+        except KafkaException as error:
+            usual = f"Kafka at {self._kafka.bootstrap} did not {change}: {error.args[0].str()}"
+            if sentence := meanings.get(error.args[0].name(), usual):
+                raise KafkaError(sentence) from None
+            return False
+        return True
+
+    def await_change(self, what: str, is_done: Callable[[], bool]) -> None:
+        """Wait until the brokers show what the controller has confirmed. Raises KafkaError if they do not in time."""
+        if not wait_until(is_done, CHANGE_TIMEOUT_S, PAUSE_S / 2):
+            where = f"Kafka at {self._kafka.bootstrap}"
+            raise KafkaError(f"{where} did not finish changing {what} in {CHANGE_TIMEOUT_S:g} s")
+
+
+def _remember(errors: list[str], error: ClientError) -> None:
+    if error.code() != ClientError._ALL_BROKERS_DOWN:  # noqa: SLF001 - the binding's own name for it
+        errors.append(error.str())
+
+
+def wait_until(is_done: Callable[[], bool], timeout_s: float, pause_s: float = PAUSE_S) -> bool:
+    """Ask until something is done. Return False if it is not done in time."""
+    until = time.monotonic() + timeout_s
+    while not is_done():
+        if time.monotonic() > until:
+            return False
+        time.sleep(pause_s)
+    return True
+
+
+def once_led(request: Callable[[], T], timeout_s: float, *also: str) -> T:
+    """Repeat a request while its partition has no leader, as in a new topic, or while it fails with one of `also`."""
+    until = time.monotonic() + timeout_s
+    while True:
+        try:
+            return request()
+        except KafkaException as error:
+            if error.args[0].name() not in _NO_LEADER.union(also) or time.monotonic() > until:
+                raise
+        time.sleep(PAUSE_S)

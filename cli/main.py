@@ -85,6 +85,7 @@ EXTRAS = {
     "pydantic": "web",
     "ray": "ray",
     "starlette": "web",
+    "tenacity": "lake",
     "torch": "train",
     "transformers": "train",
     "uvicorn": "web",

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
 
-from quorum.connectors.lake.compact import compactions_folder
+from quorum.connectors.lake.compact import after_merge, compactions_folder
 from quorum.connectors.lake.layout import chain_folder
 from quorum.connectors.lake.links import Compaction, File, Head, Manifest, Merge, Plan, digest_of, encode, read_link
 from quorum.connectors.store.protocol import Store, get_all
@@ -250,14 +250,8 @@ class _Reader:
             except StoreError as error:
                 self._add_fault(str(error))
                 continue
-            identity = (
-                compaction.topic,
-                compaction.partition,
-                compaction.number,
-                compaction.previous,
-                encode(compaction),
-            )
-            if identity != (self._found.topic, self._found.partition, number, previous, data):
+            is_ours = (compaction.topic, compaction.partition) == (self._found.topic, self._found.partition)
+            if not is_ours or (compaction.number, compaction.previous, encode(compaction)) != (number, previous, data):
                 self._add_fault(f"{key} does not follow the previous merge: one of the two was changed or is missing")
             previous, number = digest_of(data), number + 1
             self._apply_merge(key, compaction)
@@ -270,11 +264,7 @@ class _Reader:
             self._add_fault(f"{key} replaces files with one that has a different number of rows")
         segments = dict.fromkeys(found[1] for found in merged if found)
         self._found.files[compaction.into.name] = (compaction.into, ", ".join(segments) or self._found.name)
-        replaced = {file.name for file in compaction.replaced}
-        moved = {
-            name: compaction.into.name if place in replaced else place for name, place in self._found.moved.items()
-        }
-        self._found.moved = moved | dict.fromkeys(sorted(replaced), compaction.into.name)
+        self._found.moved = after_merge(self._found.moved, compaction)
 
 
 def _head_of(folder: str, links: Sequence[Link]) -> Head | None:

@@ -6,6 +6,7 @@ The columns are those of an archive, so a replay reads a lake like an archive.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -50,22 +51,9 @@ def kind_of(event: type[Event], topic: str) -> str:
     return _KINDS.get(event, topic)
 
 
-def envelope(events: Sequence[Event]) -> dict[str, list[Any]]:
+def envelope(events: Sequence[Event]) -> dict[str, Sequence[Any]]:
     """Return the columns that are stored besides the bytes of whole events."""
-    return {
-        "id": [event.id for event in events],
-        "key": [event.key for event in events],
-        "occurred_at": [event.occurred_at for event in events],
-        "observed_at": [event.observed_at for event in events],
-    }
-
-
-def _times(events: Sequence[Event]) -> dict[str, list[Any]]:
-    return {
-        "key": [event.key for event in events],
-        "occurred_at": [event.occurred_at for event in events],
-        "observed_at": [event.observed_at for event in events],
-    }
+    return _fields(events, "id key occurred_at observed_at")
 
 
 def _is_plain(event: Event) -> bool:
@@ -95,33 +83,17 @@ def _numbered(events: Sequence[Event], marks: Iterable[str]) -> tuple[list[int],
     return numbers, exact
 
 
-def _trade_columns(events: Sequence[TradeTicked]) -> EventColumns:
-    numbers, exact = _numbered(events, ["trade"] * len(events))
-    return EventColumns(
-        _times(events)
-        | {
-            "number": numbers,
-            "price": [event.price for event in events],
-            "size": [event.size for event in events],
-            "side": [SIDES[event.side] for event in events],
-        },
-        exact,
-    )
-
-
-def _quote_columns(events: Sequence[QuoteTicked]) -> EventColumns:
-    numbers, exact = _numbered(events, ["quote"] * len(events))
-    return EventColumns(_times(events) | {"number": numbers} | _fields(events, "bid ask bid_size ask_size"), exact)
+def _market_columns(kind: str, mark: Callable[[Any], str], events: Sequence[Any]) -> EventColumns:
+    """Return the columns of trades, quotes or bars. `mark` returns the middle part of an event's id."""
+    numbers, exact = _numbered(events, map(mark, events))
+    columns = _fields(events, " ".join(name for name in SCHEMAS[kind].names if name != "number"))
+    if "side" in columns:
+        columns["side"] = [SIDES[side] for side in columns["side"]]
+    return EventColumns(columns | {"number": numbers}, exact)
 
 
 def _bar_mark(interval_ns: int) -> str:
     return f"bar{interval_ns // NS_PER_S}"
-
-
-def _bar_columns(events: Sequence[BarClosed]) -> EventColumns:
-    numbers, exact = _numbered(events, [_bar_mark(event.interval_ns) for event in events])
-    values = _fields(events, "open high low close volume interval_ns")
-    return EventColumns(_times(events) | {"number": numbers} | values, exact)
 
 
 def _of_bars(table: pa.Table) -> Rebuilt:
@@ -131,11 +103,11 @@ def _of_bars(table: pa.Table) -> Rebuilt:
     )
 
 
-def _flat_columns(events: Sequence[Event], kind: str) -> EventColumns:
+def _flat_columns(kind: str, events: Sequence[Event]) -> EventColumns:
     return EventColumns(_fields(events, " ".join(SCHEMAS[kind].names)), [_is_plain(event) for event in events])
 
 
-def _of_flat(table: pa.Table, kind: str, event: type[Event]) -> Rebuilt:
+def _of_flat(kind: str, event: type[Event], table: pa.Table) -> Rebuilt:
     return of_events(event(**row) for row in table.select(SCHEMAS[kind].names).to_pylist())
 
 
@@ -150,17 +122,16 @@ def _fields(events: Sequence[Event], names: str) -> dict[str, Sequence[Any]]:
 
 _FLAT: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished, "funding": FundingSettled}
 """Kinds whose columns are the fields of their event."""
-_FORMS: dict[str, Form] = {
-    "trades": Form("trades", SCHEMAS["trades"], _trade_columns, of_trades),
-    "quotes": Form("quotes", SCHEMAS["quotes"], _quote_columns, of_quotes),
-    "bars": Form("bars", SCHEMAS["bars"], _bar_columns, _of_bars),
+_MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] = {
+    "trades": (lambda _: "trade", of_trades),
+    "quotes": (lambda _: "quote", of_quotes),
+    "bars": (lambda bar: _bar_mark(bar.interval_ns), _of_bars),
+}
+_FORMS = {
+    kind: Form(kind, SCHEMAS[kind], partial(_market_columns, kind, mark), to_records)
+    for kind, (mark, to_records) in _MARKET.items()
 } | {
-    kind: Form(
-        kind,
-        SCHEMAS[kind],
-        lambda events, kind=kind: _flat_columns(events, kind),  # type: ignore[misc]
-        lambda table, kind=kind: _of_flat(table, kind, _FLAT[kind]),  # type: ignore[misc]
-    )
-    for kind in _FLAT
+    kind: Form(kind, SCHEMAS[kind], partial(_flat_columns, kind), partial(_of_flat, kind, event))
+    for kind, event in _FLAT.items()
 }
 _KINDS: dict[type[Event], str] = {TradeTicked: "trades", QuoteTicked: "quotes", BarClosed: "bars"}

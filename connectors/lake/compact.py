@@ -52,11 +52,15 @@ def moved(store: Store, topic: str, partition: int) -> dict[str, str]:
     """Return, for each merged file, the file that contains its rows now. Raises StoreError if a merge is invalid."""
     found: dict[str, str] = {}
     for key, data in compactions(store, topic, partition):
-        compaction = read_link(store, key, data, Compaction)
-        replaced = {file.name for file in compaction.replaced}
-        found = {name: compaction.into.name if place in replaced else place for name, place in found.items()}
-        found |= dict.fromkeys(sorted(replaced), compaction.into.name)
+        found = after_merge(found, read_link(store, key, data, Compaction))
     return found
+
+
+def after_merge(moved: Mapping[str, str], compaction: Compaction) -> dict[str, str]:
+    """Return `moved` as it is after one more merge."""
+    replaced, into = {file.name for file in compaction.replaced}, compaction.into.name
+    found = {name: into if place in replaced else place for name, place in moved.items()}
+    return found | dict.fromkeys(sorted(replaced), into)
 
 
 def compact(

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -29,14 +28,13 @@ from quorum.connectors.lake.layout import (
     table_of,
 )
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import UNREADABLE, decode_own
 from quorum.schemas.fields import BOOK_NAME
 
 TOPIC = "journal"
 RECORDS = "records"
-_UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-_RECORDS = RECORD_COLUMNS.append(pa.field("entries", pa.int32()))
-_ENTRIES = pa.schema([*EVENTS, ("partition", pa.int32()), ("offset", pa.int64()), ("entry", pa.int32())])
+FRAME_COLUMNS = RECORD_COLUMNS.append(pa.field("entries", pa.int32()))
+ENTRY_COLUMNS = pa.schema([*EVENTS, ("partition", pa.int32()), ("offset", pa.int64()), ("entry", pa.int32())])
 """`offset` is the record's, and `entry` is the position in it."""
 LINE_COLUMNS = ("offset", "entry", "event")
 """Columns of entries from which records are restored."""
@@ -62,7 +60,7 @@ def files(partition: int, first: int, records: Sequence[KafkaRecord]) -> Iterato
             books.setdefault(entry.event.book, []).append(entry)
         counts.append(len(entries or ()))
         stripped.append(record if entries is None else replace(record, value=b""))
-    table = raw_table(partition, stripped).append_column("entries", pa.array(counts, pa.int32()))
+    table = raw_table(partition, stripped).append_column(FRAME_COLUMNS[-1], pa.array(counts, pa.int32()))
     yield from by_timestamp(f"raw/{TOPIC}", name_of(RECORDS, partition, first), table)
     for book, found in books.items():
         rows = _table(partition, found)
@@ -90,7 +88,7 @@ def _entries(record: KafkaRecord) -> list[_Entry] | None:
     for position, line in enumerate(record.value.split(b"\n")):
         try:
             event = decode_own(line)
-        except _UNREADABLE:
+        except UNREADABLE:
             return None
         if not BOOK_NAME.fullmatch(event.book):
             return None
@@ -106,4 +104,6 @@ def _table(partition: int, entries: Sequence[_Entry]) -> pa.Table:
         "offset": [entry.offset for entry in entries],
         "entry": [entry.position for entry in entries],
     }
-    return table_of(columns, _ENTRIES).sort_by([(name, "ascending") for name in ("observed_at", "offset", "entry")])
+    return table_of(columns, ENTRY_COLUMNS).sort_by(
+        [(name, "ascending") for name in ("observed_at", "offset", "entry")]
+    )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from datetime import UTC, date, datetime, timedelta
+from datetime import UTC, date, datetime
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -87,9 +87,7 @@ def _bars(raw: _Raw, day: date, late: Counter[str]) -> Iterator[tuple[str, str, 
                 late_trades = is_late(seen["occurred_at"].to_numpy(), seen["observed_at"].to_numpy(), interval_ns)
                 late[name] += int(late_trades.sum())
     for name, tables in built.items():
-        bars = pa.concat_tables(
-            tables
-        ).unify_dictionaries()  # already sorted: each hour is sorted, and hours are in order
+        bars = pa.concat_tables(tables).unify_dictionaries()  # each hour is sorted, and hours are in order
         yield f"bars of {name}", f"processed/bars/interval={name}/{day_folder(day)}/bars.parquet", bars
 
 
@@ -184,7 +182,7 @@ class _Raw:
 
 
 def _day(ns: int) -> date:
-    return (datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=ns // NS_PER_S)).date()
+    return datetime.fromtimestamp(ns // NS_PER_S, UTC).date()
 
 
 def _hours(store: Store, topic: str) -> list[int]:

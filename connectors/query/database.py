@@ -56,9 +56,7 @@ class Answer:
     def batches(self) -> pa.RecordBatchReader:
         """Return all rows in columns."""
         with catch_warnings():
-            simplefilter(
-                "ignore", UserWarning
-            )  # the warning that rows are copied once more, which writing a file needs anyway
+            simplefilter("ignore", UserWarning)  # that rows are copied once more, which writing a file needs anyway
             return _run_interruptible(self._connection, self._connection.to_arrow_reader, ROWS)
 
 

@@ -9,7 +9,8 @@ import re
 
 import pyarrow as pa
 
-from quorum.connectors.query.tables import FOLDER_TYPES, INTERVALS, Table, folder_tables, sql_name
+from quorum.connectors.processed.bars import INTERVALS
+from quorum.connectors.query.tables import FOLDER_TYPES, Table, folder_tables, sql_name
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.errors import StoreError
 

@@ -5,12 +5,10 @@ read, and DuckDB itself opens no file.
 from __future__ import annotations
 
 import io
-from collections.abc import Sequence
 from datetime import UTC, datetime
 from functools import reduce
 from operator import and_
 from pathlib import Path
-from typing import NoReturn
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -31,13 +29,18 @@ def dataset(store: Store, table: Table) -> ds.Dataset:
     schema = scanned_schema(table)
     if not listed:
         return ds.dataset(schema.empty_table())
-    return ds.FileSystemDataset.from_paths(
-        [each.key for each in listed],
-        schema=schema,
-        format=ds.ParquetFileFormat(),
-        filesystem=_filesystem(store, listed),
-        partitions=[_partition(store, table, each.key) for each in listed],
-    )
+    parquet, files = ds.ParquetFileFormat(), None
+    if isinstance(store, FolderStore):
+        files = fs.SubTreeFileSystem(str(Path(store.where).resolve()), fs.LocalFileSystem())
+    fragments = [
+        parquet.make_fragment(
+            pa.PythonFile(_Ranged(store, each), mode="r") if files is None else each.key,
+            files,
+            _partition(store, table, each.key),
+        )
+        for each in listed
+    ]
+    return ds.FileSystemDataset(fragments, schema, parquet, files)
 
 
 def empty_dataset(table: Table) -> ds.Dataset:
@@ -81,76 +84,18 @@ def _partition(store: Store, table: Table, key: str) -> pc.Expression:
     return reduce(and_, filters)
 
 
-def _filesystem(store: Store, listed: Sequence[Listed]) -> fs.FileSystem:
-    if isinstance(store, FolderStore):
-        return fs.SubTreeFileSystem(str(Path(store.where).resolve()), fs.LocalFileSystem())
-    return fs.PyFileSystem(_StoreFiles(store, {each.key: each.size for each in listed}))
-
-
 class _Ranged(io.RawIOBase):
-    """A store's object as a file that is read by ranges."""
+    """A store's object as a file that is read by ranges. Arrow seeks and reads under a lock."""
 
-    def __init__(self, store: Store, key: str, size: int) -> None:
-        self._store, self._key, self._size, self._at = store, key, size, 0
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def tell(self) -> int:
-        return self._at
+    def __init__(self, store: Store, listed: Listed) -> None:
+        self._store, self._key, self._size, self._at = store, listed.key, listed.size, 0
 
     def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
         self._at = offset + {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self._size}[whence]
         return self._at
-
-    def size(self) -> int:
-        return self._size
 
     def read(self, size: int = -1) -> bytes:
         count = max(0, self._size - self._at) if size < 0 else min(size, max(0, self._size - self._at))
         data = self._store.read(self._key, self._at, count) if count else b""
         self._at += len(data)
         return data
-
-
-class _StoreFiles(fs.FileSystemHandler):  # type: ignore[misc]
-    """A read-only pyarrow file system on top of a store."""
-
-    def __init__(self, store: Store, sizes: dict[str, int]) -> None:
-        self._store, self._sizes = store, sizes
-
-    def __eq__(self, other: object) -> bool:
-        return self is other
-
-    def __ne__(self, other: object) -> bool:
-        return self is not other
-
-    __hash__ = object.__hash__
-
-    def get_type_name(self) -> str:
-        return "quorum-store"
-
-    def normalize_path(self, path: str) -> str:
-        return path
-
-    def get_file_info(self, paths: Sequence[str]) -> list[fs.FileInfo]:
-        return [
-            fs.FileInfo(path, fs.FileType.File, size=self._sizes[path])
-            if path in self._sizes
-            else fs.FileInfo(path, fs.FileType.NotFound)
-            for path in paths
-        ]
-
-    def open_input_file(self, path: str) -> pa.PythonFile:
-        return pa.PythonFile(_Ranged(self._store, path, self._sizes[path]), mode="r")
-
-    open_input_stream = open_input_file
-
-    def _refused(self, *_: object, **__: object) -> NoReturn:
-        raise PermissionError("queries cannot change a lake")
-
-    get_file_info_selector = create_dir = delete_dir = delete_dir_contents = delete_root_dir_contents = _refused
-    delete_file = move = copy_file = open_output_stream = open_append_stream = _refused

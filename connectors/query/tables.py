@@ -11,8 +11,8 @@ from typing import NamedTuple
 import pyarrow as pa
 
 from quorum.connectors.archive.folders import EVENTS, SCHEMAS, TOPIC_FOLDERS
+from quorum.connectors.lake import journal
 from quorum.connectors.lake.layout import RECORD_COLUMNS
-from quorum.connectors.processed.bars import INTERVALS
 from quorum.connectors.processed.indicators import SCHEMA as INDICATORS
 from quorum.connectors.processed.sentiment import SCHEMA as SENTIMENT
 from quorum.schemas.topics import TOPICS
@@ -46,11 +46,10 @@ def _raw(topic: str) -> list[Table]:
     ]
 
 
-_ENTRY = pa.schema([*EVENTS, ("partition", pa.int32()), ("offset", pa.int64()), ("entry", pa.int32())])
 TABLES: tuple[Table, ...] = (
     *(table for topic in TOPICS if topic.name != JOURNAL for table in _raw(topic.name)),
-    Table(JOURNAL, "journal/", JOURNAL, _ENTRY, ("book", *HOURLY)),
-    Table("journal-records", "raw/journal/", "records", RECORD_COLUMNS.append(pa.field("entries", pa.int32())), HOURLY),
+    Table(JOURNAL, "journal/", JOURNAL, journal.ENTRY_COLUMNS, ("book", *HOURLY)),
+    Table("journal-records", "raw/journal/", "records", journal.FRAME_COLUMNS, HOURLY),
     Table("processed-bars", "processed/bars/", "bars", SCHEMAS["bars"], ("interval", *DAILY)),
     Table("processed-indicators", "processed/indicators/", "indicators", INDICATORS, ("interval", *DAILY)),
     Table("processed-sentiment", "processed/sentiment/", "sentiment", SENTIMENT, DAILY),
@@ -72,6 +71,3 @@ def folder_tables() -> list[Table]:
 def sql_name(name: str) -> str:
     """Return the name of a topic or table in a form that needs no quotes in SQL."""
     return name.replace("-", "_")
-
-
-__all__ = ["DAILY", "FOLDER_TYPES", "HOURLY", "INTERVALS", "JOURNAL", "TABLES", "Table", "folder_tables", "sql_name"]

@@ -88,7 +88,7 @@ class Mirror:
         """
         self.store = store
         self.folder = folder or cache_folder()
-        self._room = _SpaceLimit(self.folder, bound_bytes or _bound_bytes())
+        self.space = _SpaceLimit(self.folder, bound_bytes or _bound_bytes())
 
     def object(self, listed: Listed) -> Mirrored:
         """Return the cached object. Reads nothing yet."""
@@ -99,12 +99,6 @@ class Mirror:
         if len(data) != hi - lo:
             raise StoreError(f"{self.store.where}/{listed.key}: is shorter than listed; run this again")
         return data
-
-    @contextmanager
-    def reserved(self, size: int) -> Iterator[None]:
-        """Reserve space for bytes that are written within the block."""
-        with self._room.reserved(size):
-            yield
 
 
 class Mirrored:
@@ -179,12 +173,12 @@ class Mirrored:
             raise self._failed(error) from None
 
     def _download(self, fd: int, missing: Ranges) -> None:
-        pieces = [piece for lo, hi in missing for piece in _cut(lo, hi)]
+        pieces = [(at, min(at + PIECE_BYTES, hi)) for lo, hi in missing for at in range(lo, hi, PIECE_BYTES)]
 
         def fetch_piece(piece: tuple[int, int]) -> None:
             self._put(fd, self._mirror.fetch(self._listed, *piece), piece[0])
 
-        with self._mirror.reserved(sum(hi - lo for lo, hi in pieces)):
+        with self._mirror.space.reserved(sum(hi - lo for lo, hi in pieces)):
             if len(pieces) == 1:
                 fetch_piece(pieces[0])
             else:
@@ -215,7 +209,7 @@ class Mirrored:
     def _fetch_whole(self) -> None:
         """Fetch the whole object at once, under the lock. A file that appears complete needs no sidecar."""
         self._clear()
-        with self._mirror.reserved(self.size):
+        with self._mirror.space.reserved(self.size):
             data = self._mirror.fetch(self._listed, 0, self.size) if self.size else b""
             with self._part.open("xb", buffering=0) as file:
                 self._put(file.fileno(), data, 0)
@@ -312,6 +306,7 @@ class _SpaceLimit:
 
     @contextmanager
     def reserved(self, size: int) -> Iterator[None]:
+        """Reserve space for bytes that are written within the block."""
         limit = int(self._bound * FILL_SHARE)
         if size > limit:
             raise StoreError(
@@ -355,16 +350,9 @@ class _SpaceLimit:
                 lock_file(lock)
             except BlockingIOError:
                 return False
-            path.with_suffix(".ranges").unlink(
-                missing_ok=True
-            )  # first, because a data file without a sidecar counts as empty
+            path.with_suffix(".ranges").unlink(missing_ok=True)  # first: a data file without one counts as empty
             path.unlink(missing_ok=True)
         return True
-
-
-def _cut(lo: int, hi: int) -> Iterator[tuple[int, int]]:
-    for start in range(lo, hi, PIECE_BYTES):
-        yield start, min(start + PIECE_BYTES, hi)
 
 
 def in_background(call: Callable[[Argument], None], argument: Argument) -> Future[None]:

@@ -10,7 +10,7 @@ import os
 import secrets
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import ExitStack, contextmanager, suppress
 from io import FileIO
 from pathlib import Path
 from stat import S_ISREG
@@ -119,56 +119,32 @@ class FolderStore:
         self._root = root
 
     def get(self, key: str) -> bytes | None:
-        try:
-            with self._opened(key) as file:
-                return file.read()
-        except FileNotFoundError:
-            return None
-        except OSError as error:
-            raise self._failed(key, "read", error) from None
+        with self._failing(key, "read"), suppress(FileNotFoundError), self._opened(key) as file:
+            return file.read()
+        return None
 
     def read(self, key: str, start: int, size: int) -> bytes:
-        try:
-            with self._opened(key) as file:
-                file.seek(start)
-                return file.read(size)
-        except OSError as error:
-            raise self._failed(key, "read", error) from None
+        with self._failing(key, "read"), self._opened(key) as file:
+            file.seek(start)
+            return file.read(size)
 
     def put(self, key: str, data: bytes) -> None:
-        part = self._write(key, data)
-        try:
+        with self._staged(key, data) as part:
             part.replace(self._path(key))
-        except OSError as error:
-            raise self._failed(key, "written", error) from None
 
     def put_all(self, objects: Sequence[tuple[str, bytes]]) -> None:
         """Write several objects. None appears before all are written."""
-        staged: list[tuple[Path, str]] = []
-        try:
-            for key, data in objects:
-                staged.append((self._part(key), key))
-                self._fill(staged[-1][0], key, data, synced=False)
-            for part, key in staged:
-                part.replace(self._path(key))
-        except OSError as error:
-            raise self._failed(key, "written", error) from None
-        finally:
-            for part, _ in staged:
-                with suppress(OSError):
-                    part.unlink()
+        with ExitStack() as stack:
+            parts = [(stack.enter_context(self._staged(key, data, synced=False)), key) for key, data in objects]
+            for part, key in parts:
+                with self._failing(key, "written"):
+                    part.replace(self._path(key))
 
     def create(self, key: str, data: bytes) -> bool:
-        part = self._write(key, data)
-        try:
+        with self._staged(key, data) as part, suppress(FileExistsError):
             self._path(key).hardlink_to(part)  # fails if the object exists, unlike a rename
-        except FileExistsError:
-            return False
-        except OSError as error:
-            raise self._failed(key, "written", error) from None
-        finally:
-            part.unlink()
-        return True
+            return True
+        return False
 
     def list(self, prefix: str, after: str = "") -> Iterator[Listed]:
         found = self._below(prefix[: prefix.rfind("/") + 1])
@@ -185,10 +161,8 @@ class FolderStore:
         return names, [listed for entry in below if (listed := self._listed(prefix, entry))]
 
     def delete(self, key: str) -> None:
-        try:
+        with self._failing(key, "removed"):
             self._path(key).unlink(missing_ok=True)
-        except OSError as error:
-            raise self._failed(key, "removed", error) from None
 
     def _path(self, key: str) -> Path:
         """Return an object's path. Raises StoreError if a link leads out of the store."""
@@ -216,13 +190,10 @@ class FolderStore:
 
     def _entries(self, folder: str) -> Sequence[os.DirEntry[str]]:
         """Return what is in a folder, whose name ends with `/` or is empty; nothing if it does not exist."""
-        try:
-            with os.scandir(f"{self.where}/{folder}") as entries:
-                return [*entries]
-        except (FileNotFoundError, NotADirectoryError):
-            return []
-        except OSError as error:
-            raise self._failed(folder, "listed", error) from None
+        absent = suppress(FileNotFoundError, NotADirectoryError)
+        with self._failing(folder, "listed"), absent, os.scandir(f"{self.where}/{folder}") as entries:
+            return [*entries]
+        return []
 
     def _below(self, folder: str) -> Iterator[Listed]:
         """Yield the objects at any depth below a folder. Links to folders are not followed."""
@@ -242,27 +213,27 @@ class FolderStore:
             return None
         return Listed(folder + entry.name, state.st_size, f"{state.st_mtime_ns}-{state.st_size}")
 
-    def _part(self, key: str) -> Path:
+    @contextmanager
+    def _staged(self, key: str, data: bytes, *, synced: bool = True) -> Iterator[Path]:
+        """Write an object's content under a temporary name, which is gone when the block ends."""
         path = self._path(key)
-        return path.with_name(f".{path.name}.{secrets.token_hex(4)}.part")
-
-    def _write(self, key: str, data: bytes) -> Path:
-        part = self._part(key)
-        self._fill(part, key, data, synced=True)
-        return part
-
-    def _fill(self, part: Path, key: str, data: bytes, *, synced: bool) -> None:
+        part = path.with_name(f".{path.name}.{secrets.token_hex(4)}.part")
         try:
-            part.parent.mkdir(parents=True, exist_ok=True)
-            with part.open("wb") as file:
-                file.write(data)
-                if synced:
-                    file.flush()
-                    os.fsync(file.fileno())
-        except OSError as error:
+            with self._failing(key, "written"):
+                part.parent.mkdir(parents=True, exist_ok=True)
+                with part.open("wb") as file:
+                    file.write(data)
+                    if synced:
+                        file.flush()
+                        os.fsync(file.fileno())
+                yield part
+        finally:
             with suppress(OSError):
                 part.unlink()
-            raise self._failed(key, "written", error) from None
 
-    def _failed(self, key: str, what: str, error: OSError) -> StoreError:
-        return StoreError(f"{self.where}/{key}: cannot be {what}: {error.strerror or error}")
+    @contextmanager
+    def _failing(self, key: str, what: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            raise StoreError(f"{self.where}/{key}: cannot be {what}: {error.strerror or error}") from None

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import math
 import re
-import time
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from functools import cached_property
 from hashlib import sha256
@@ -22,6 +20,7 @@ from boto3 import __version__ as boto_version
 from botocore import exceptions as failures
 from botocore.config import Config
 from botocore.response import URLLib3ProtocolError, URLLib3ReadTimeoutError
+from tenacity import RetryError, Retrying, retry_if_exception_type, stop_after_attempt
 
 from quorum.connectors.boto import new_session
 from quorum.connectors.retries import backoff_s
@@ -255,11 +254,16 @@ class S3Store:
                     raise _BodyCutError from error
             return data
 
-        for attempts in range(ATTEMPTS):
-            with suppress(_BodyCutError):
-                return self._call(key, attempt)
-            time.sleep(backoff_s(attempts + 1, PAUSE_S, math.inf))
-        raise StoreError(f"{self.where}/{key}: {self.endpoint} broke the connection {ATTEMPTS} times; try again later")
+        retrying = Retrying(
+            retry=retry_if_exception_type(_BodyCutError),
+            stop=stop_after_attempt(ATTEMPTS),
+            wait=lambda state: backoff_s(state.attempt_number, PAUSE_S, math.inf),
+        )
+        try:
+            return retrying(self._call, key, attempt)
+        except RetryError:
+            reason = f"{self.endpoint} broke the connection {ATTEMPTS} times; try again later"
+            raise StoreError(f"{self.where}/{key}: {reason}") from None
 
     def _call(self, key: str, call: Callable[[], Answer]) -> Answer:
         try:

@@ -130,7 +130,7 @@ class FeedHost(Part):
     ) -> None:
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
         self._kafka, self._name, self._feed, self._health = kafka, name, feed, health
-        self._stale_s, self._jitter = stale_s, jitter
+        self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
         self._meter = FeedMeter(name, feed.streams)
         self._publisher = Publisher(kafka)
         self._sink = HostSink(self._send, self._meter, SteadyClock())
@@ -148,12 +148,9 @@ class FeedHost(Part):
         self._publisher.confirm()
 
     def _call_source(self, runner: asyncio.Runner) -> Turns:
-        """Run the feed until it fails or falls silent. Then wait: longer each time, and as long as the source asks."""
+        """Run the feed until it fails or falls silent. Then wait before the next call."""
         self._sink.heartbeat()
-        part, call = (
-            f"feed {self._name}",
-            runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since))),
-        )
+        call = runner.get_loop().create_task(self._feed.run(self._sink, dict(self._sink.since)))
         try:
             while not call.done():
                 if reason := self._silence():
@@ -163,15 +160,13 @@ class FeedHost(Part):
             call.result()
             raise FeedError(f"{self._name}: run() returned, but a feed must run until it is canceled")  # noqa: TRY301
         except (FeedError, OSError) as error:
-            self._meter.failed()
-            asked_s = getattr(error, "retry_after_s", 0.0)
-            pause_s = self._health.restarting(part, str(error), asked_s=asked_s, draw=self._jitter())
+            pause_s = self._pause_s(error)
             log.warning("source failed", extra={"feed": self._name, "error": str(error), "pause_s": pause_s})
             until = time.monotonic() + pause_s
             while time.monotonic() < until:
                 yield 0
                 self._turn(runner, asyncio.sleep(min(POLL_S, pause_s)))
-            self._health.running(part)
+            self._health.running(self._part)
         finally:
             runner.run(_cancel(call))
 
@@ -180,6 +175,12 @@ class FeedHost(Part):
         runner.run(wait)
         self._publisher.poll()
         self._meter.update_staleness(self._sink.now())
+
+    def _pause_s(self, error: Exception) -> float:
+        """Return how long to wait: longer each time, randomized, and never less than the source asks for."""
+        self._meter.failed()
+        asked_s = getattr(error, "retry_after_s", 0.0)
+        return self._health.restarting(self._part, str(error), asked_s=asked_s, draw=self._jitter())
 
     def _silence(self) -> str:
         """Return a message if the source is silent, otherwise an empty string."""

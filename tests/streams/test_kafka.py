@@ -146,7 +146,7 @@ def test_the_kafka_client_accepts_every_setting() -> None:
 
 
 def test_reports_an_unreachable_broker(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.kafka.admin.REQUEST_TIMEOUT_S", 0.5)
+    monkeypatch.setattr("quorum.streams.kafka.cluster.REQUEST_TIMEOUT_S", 0.5)
     port = free_port()
     with pytest.raises(KafkaError, match=rf"^no Kafka broker answers at 127.0.0.1:{port} .*; start one .*BOOTSTRAP"):
         create_topics(Kafka(bootstrap=f"127.0.0.1:{port}"))

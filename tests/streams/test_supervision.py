@@ -130,9 +130,9 @@ def test_no_worker_has_a_loop_or_a_restart_of_its_own() -> None:
         for path in ROOT.glob("streams/**/*.py")
         if own.search(path.read_text("utf-8"))
     }
-    assert found == {"streams/supervision.py", "streams/executor/worker.py"}, (
-        "the executor checks its book before the loop"
-    )
+    starters = {"streams/live.py", "streams/executor/worker.py"}  # they start parts under the loop
+    assert found - starters == {"streams/supervision.py"}
+    assert not any("while not stopping" in (ROOT / path).read_text("utf-8") for path in starters)
 
 
 @pytest.mark.slow

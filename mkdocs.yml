@@ -114,3 +114,4 @@ nav:
           - decisions/0017-no-index-for-similar-trades.md
           - decisions/0018-a-candidate-replaces-a-voter.md
           - decisions/0019-six-owners.md
+          - decisions/0020-retries-and-object-storage.md

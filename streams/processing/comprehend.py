@@ -122,11 +122,11 @@ def published_since(kafka: Kafka, occurred_at: int) -> dict[str, SentimentMeasur
 
 def comprehend_windows(kafka: Kafka, scorer: Scorer, per_day_usd: Decimal) -> Windows:
     """Return windows that measure texts by the lexicons and by Comprehend, up to a daily cap."""
-    comprehend = Comprehend(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
-    return sentiment_windows(comprehend.measure)
+    measurer = Measurer(scorer, per_day_usd, KafkaSpending(kafka), partial(published_since, kafka))
+    return sentiment_windows(measurer.measure)
 
 
-class Comprehend:
+class Measurer:
     """Measures hours by Comprehend. It belongs to one thread."""
 
     def __init__(

@@ -20,7 +20,7 @@ from deploy.kafka.broker import Broker, free_port
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPICS
 from quorum.streams.desk import app as application
-from quorum.streams.kafka import admin, unreachable
+from quorum.streams.kafka import cluster
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
@@ -174,10 +174,10 @@ def test_a_rejected_client_learns_which_setting_is_wrong(
     kafka = structs.replace(kafka_from(secured.login("admin")), **changes)
     if not kafka.bootstrap:
         kafka = structs.replace(kafka, bootstrap=secured.by_certificate)
-    for ask in (create_topics, lambda kafka: bounds_of(kafka, [("journal", 0)], admin.REQUEST_TIMEOUT_S)):
+    for ask in (create_topics, lambda kafka: bounds_of(kafka, [("journal", 0)], cluster.REQUEST_TIMEOUT_S)):
         for timeout_s in (1.0, 4.0, 16.0, 64.0):  # a client waits it out, and a busy broker may not have refused yet
-            for module in (admin, unreachable):
-                monkeypatch.setattr(module, "REQUEST_TIMEOUT_S", timeout_s)
+            for name in ("REQUEST_TIMEOUT_S", "DESCRIBE_TIMEOUT_S"):
+                monkeypatch.setattr(cluster, name, timeout_s)
             with pytest.raises(KafkaError) as refused:
                 ask(kafka)
             if message in str(refused.value):

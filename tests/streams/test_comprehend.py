@@ -16,7 +16,7 @@ from quorum.schemas.checks import check
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.streams.models.limits import FAILURES_IN_A_ROW, OPEN_NS
 from quorum.streams.monitoring import metrics
-from quorum.streams.processing.comprehend import Comprehend, DailySpending
+from quorum.streams.processing.comprehend import DailySpending, Measurer
 from quorum.streams.processing.windows import sentiment_windows
 from tests.connectors.processed.trades import AT
 
@@ -70,7 +70,7 @@ class Worker:
         self.service, self.spending, self.now = service, spending or Memory(), AT
         self.asked: list[int] = []
         self.recorded = {event.id: event for event in published if isinstance(event, SentimentMeasured)}
-        self.reader = Comprehend(service, Decimal(cap), self.spending, self.recall, clock=lambda: self.now)
+        self.reader = Measurer(service, Decimal(cap), self.spending, self.recall, clock=lambda: self.now)
 
     def recall(self, occurred_at: int) -> dict[str, SentimentMeasured]:
         self.asked.append(occurred_at)

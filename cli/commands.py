@@ -12,14 +12,16 @@ from importlib import import_module
 from typing import TYPE_CHECKING, NamedTuple
 
 import typer
+from typer._click.core import Command, Parameter, ParameterSource
 from typer._click.shell_completion import CompletionItem
-from typer.core import TyperGroup
+from typer._coercion import build_runtime_param
+from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from quorum.cli.guesses import GUESSES
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from typer._click import Command, Context, HelpFormatter
+    from typer._click import Context, HelpFormatter
 
 
 class Entry(NamedTuple):
@@ -69,7 +71,28 @@ ALIASES = {"backtest": "replay"}
 _TYPO_LIKENESS = 0.7
 
 
-class Root(TyperGroup):
+class _PlainDefaults(Command):
+    """Leaves defaults as they are. To convert a value, typer imports pydantic, which takes 0.15 s."""
+
+    def get_params(self, ctx: Context) -> list[Parameter]:
+        """Return the parameters, each with `coerce` as its converter."""
+        parameters = super().get_params(ctx)
+        for each in parameters:
+            vars(each)["_runtime_param"] = self
+        return parameters
+
+    def coerce(self, value: object, param: TyperOption, ctx: Context) -> object:
+        """Return a default as it is, and convert any other value."""
+        if ctx.get_parameter_source(param.name) is ParameterSource.DEFAULT and not (param.multiple or param.nargs < 0):
+            return value
+        return build_runtime_param(param.type_descriptor).coerce(value, param, ctx)
+
+
+class _Leaf(TyperCommand, _PlainDefaults):
+    """A top-level command that is not a group."""
+
+
+class Root(TyperGroup, _PlainDefaults):
     """The `quorum` group. It answers a name that is not a command, at any depth, with the right one."""
 
     def list_commands(self, ctx: Context) -> list[str]:
@@ -116,7 +139,7 @@ def _load(name: str) -> Command:
     if isinstance(target, typer.Typer):
         parent.add_typer(target, name=name, no_args_is_help=True)
     else:
-        parent.command(name, epilog=getattr(loaded, "EXAMPLES", None))(target)
+        parent.command(name, cls=_Leaf, epilog=getattr(loaded, "EXAMPLES", None))(target)
     command = typer.main.get_group(parent).commands[name]
     _tidy_help(command)
     return command

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from quorum.cli.backtest.matrixfile import load_plan
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
 from quorum.console import Bar
 from quorum.formats import measured, short_labels
@@ -27,6 +26,7 @@ from quorum.research.matrix.experiment import (
 from quorum.research.matrix.folds import Folds, folds_of
 from quorum.research.matrix.outputs import PAGE, shown_metrics, write_outputs
 from quorum.research.matrix.plan import Plan
+from quorum.research.matrix.reading import load_plan
 from quorum.research.matrix.runner import Advance, Runner
 from quorum.research.matrix.store import Store
 from quorum.research.matrix.summary import HOW_RANKED, Summary, summarize

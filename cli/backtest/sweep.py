@@ -56,14 +56,18 @@ def sweep(
 
     Example: quorum sweep examples/matrix.yaml
     """
+    from quorum.connectors.files.strictyaml import read_yaml
     from quorum.connectors.store.protocol import place_of
     from quorum.replay.settings import Sources
     from quorum.replay.sweep import settings_of
     from quorum.research.sweeping import PAGE, run_sweep
     from quorum.storage.book.files import archive_of, build_book, read_settings
+    from quorum.storage.book.reading import reading
     from quorum.storage.span import parse_span
 
-    if _is_matrix(file):
+    with reading(file):
+        written = read_yaml(file)
+    if isinstance(written, dict) and "books" in written:  # no book has that setting
         from quorum.cli.backtest.matrix import run_matrix
 
         refuse_options(ctx, "a matrix, whose file sets it", "vary", "archive", "start", "end", "verdicts", "cassette")
@@ -90,17 +94,6 @@ def sweep(
     say(folder / PAGE)
     if len(outcomes) < len(settings):
         fail(f"interrupted; {len(outcomes)} of {len(settings)} settings are complete", code=INTERRUPTED)
-
-
-def _is_matrix(file: Path) -> bool:
-    """Return whether a file names `books`, which no book does. Raises BookError if it is not YAML."""
-    from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
-
-    try:
-        data = read_yaml(file)
-    except UnfitFileError as error:
-        raise BookError(f"{file}: {error}") from None
-    return isinstance(data, dict) and "books" in data
 
 
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:

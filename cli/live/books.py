@@ -17,20 +17,14 @@ from quorum.envelope import envelope
 from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
-    from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
 
 FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to apply.")
-MAX_SHOWN = 80
-"""Maximum length of a displayed setting, in characters."""
-LIMITS = ("risk", "breakers", "rag", "accounts")
-"""Sections whose change needs a reason."""
-
 commands = typer.Typer(
     help="Start, change, export or retire running books. `quorum status` lists them.", rich_markup_mode=None
 )
@@ -56,6 +50,7 @@ def apply(
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
     from quorum.storage.book.files import load_book, trust_books
+    from quorum.streams.ops.effects import changed_limits
 
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
@@ -65,23 +60,12 @@ def apply(
     changed = changes_of(kafka, registry, books)
     if dry_run:
         return
-    if not reason.strip() and (limit := next(_changed_limits(registry, changed), "")):
+    if not reason.strip() and (limit := next(changed_limits(registry, changed), "")):
         raise QuorumError(f"{limit} would change; say why with --reason")
     confirm_changes(changed, yes=yes)
     trust_books(books)
     for book in changed:
         request(book, operator, reason, wait_s)
-
-
-def _changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
-    """Yield the book's name and the path of each limit that differs from the running book's."""
-    from quorum.agents.common.changes import differences
-
-    running = {book.name: book for book in registry.books}
-    for book in books:
-        for path, _, _ in differences(running.get(book.name, book), book):
-            if path.partition(".")[0] in LIMITS:
-                yield f"{book.name}: {path}"
 
 
 @commands.command("show")
@@ -212,6 +196,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
     Sends nothing. Raises BookError if one of them cannot be applied.
     """
     from quorum.agents.common.changes import sharing_refusal
+    from quorum.streams.ops.effects import effects
 
     names = [book.name for book in books]
     twice = sorted({name for name in names if names.count(name) > 1})
@@ -226,7 +211,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
             raise BookError(refusal)
         before = running.get(book.name)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
-        lines = [f"  new book; it will start{files}"] if before is None else list(_effects(kafka, before, book))
+        lines = [f"  new book; it will start{files}"] if before is None else list(effects(kafka, before, book))
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = (
@@ -237,70 +222,6 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends
     return changed
-
-
-def _effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
-    """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
-    from quorum.agents.common.changes import Held, change_refusal, differences
-    from quorum.agents.risk.checks.room import withdrawable
-    from quorum.agents.running import held_by
-    from quorum.streams.ops.changes import present_state
-
-    found = list(differences(before, after))
-    if not found:
-        return
-    for path, old, new in found:
-        yield f"  {path}: {_shown(old)} -> {_shown(new)}"
-    if after.accounts and (before.accounts, before.instruments) != (after.accounts, after.instruments):
-        yield "  a running executor obeys lower limits; for other changes of accounts or instruments, restart it"
-    try:
-        host = present_state(kafka, before.name, after.code)
-    except BookError as error:
-        yield f"  its positions cannot be shown, and a desk on this machine cannot continue it: {error}"
-        return
-    desk = host.running.desk
-    if desk is None:
-        return
-    held = {name: what for name, what in held_by(desk).items() if what != Held()}
-    refusal = change_refusal(before, after, held, withdrawable(desk.view))
-    if refusal:
-        raise BookError(f"{before.name} cannot be changed now: {refusal}")
-    for name, what in held.items():
-        yield f"  keeps {what} in {name}"
-    if after.cash != before.cash:
-        way = "in" if after.cash > before.cash else "out"
-        yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"
-    yield "  entry orders that are still working are canceled and decided again under the new settings"
-    yield from rule_effects(desk, after, host.now)
-
-
-def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
-    """Yield lines that describe how a book's rule continues under new settings."""
-    from quorum.agents.running import bars_needed_by, continued
-    from quorum.strategies.runtime import live
-
-    new = continued(desk, after, live(after.code))
-    if after.strategy.rule != desk.book.strategy.rule:
-        if new.strategy.ahead is None:
-            yield "  the new rule takes over open positions; they keep their stops and targets"
-        elif any(side is not None for side in new.view.strategy.rule.sides):
-            yield "  the new rule continues from the position that the old one wanted; stops and targets stay"
-        else:
-            yield "  the new rule starts with `last` = FLAT: its first answer closes positions that it does not want"
-    if needed := bars_needed_by(new, now):
-        yield (
-            f"  the rule needs about {needed:,} more bars, and gives no signal to enter or exit where they are missing;"
-            " `quorum live --warm-up` skips the wait"
-        )
-    if new.view.risk.constraint("rule"):
-        yield f"  the rule has failed, so nothing is opened until `quorum control resume {after.name}`"
-
-
-def _shown(value: object) -> str:
-    if value is None:
-        return "(none)"
-    text = ", ".join(f"{name} {item}" for name, item in value.items()) if isinstance(value, dict) else str(value)
-    return text if len(text) <= MAX_SHOWN else f"{text[:MAX_SHOWN]}…"
 
 
 def confirm_changes(books: Sequence[Book], *, yes: bool) -> None:

@@ -4,9 +4,6 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from decimal import Decimal
-from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -24,9 +21,6 @@ if TYPE_CHECKING:
     from quorum.schemas.events.verdicts import VerdictRequested
 
 _FAILED = "failed: "
-ATTEMPTS = 2
-"""Maximum number of calls per question."""
-INSTRUCTION = "This is a test of the connection. Vote HOLD with confidence 0 and say in three words that you are there."
 
 
 def listed(
@@ -101,6 +95,7 @@ def try_each(
 
     Example: quorum models test examples/btc.yaml --model words
     """
+    from quorum.connectors.models.probe import question_of, voters_of, worst_of
     from quorum.storage.book.files import inspect_book
 
     read = inspect_book(book, overrides)
@@ -109,7 +104,7 @@ def try_each(
     names = [one_of(sorted(read.models), model, "model")] if model else list(read.models)
     question = question_of(read, within_s)
     worst = worst_of(read, names, question)
-    voters = _voters(read, names)
+    voters = voters_of(read, names)
     if worst:
         sys.stderr.write(f"this costs at most {dollars(worst)}, and usually much less\n")
         confirm("Make these calls?", "this test costs money and", yes=yes)
@@ -136,65 +131,3 @@ def _test_model(name: str, voter: Voter, question: VerdictRequested, within_s: f
         result = f"{_FAILED}{reply.reason}{f': {reply.detail}' if reply.detail else ''}"
     tokens = f"{answer.prompt_tokens:,}/{answer.reply_tokens:,}"
     return name, result, elapsed, tokens, dollars(answer.cost_usd), answer.model_version or "-"
-
-
-def question_of(book: Book, within_s: float) -> VerdictRequested:
-    """Build a test question in the format of a live one, with a made-up price."""
-    from quorum.schemas.base import NS_PER_S
-    from quorum.schemas.codec import encode
-    from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
-
-    now = time.time_ns()
-    instrument = book.instruments[0].id
-    price = PricePart(
-        cites="test",
-        observed_at=now,
-        instrument=instrument,
-        close=100.0,
-        return_since_ask=0.0,
-        ema_fast=100.0,
-        ema_slow=100.0,
-        rsi=50.0,
-        atr=1.0,
-        volatility=0.001,
-        drawdown=0.0,
-        bars=100,
-    )
-    prompt = (InstructionPart(text=INSTRUCTION), price)
-    return VerdictRequested(
-        id=f"test-{now}",
-        key=instrument,
-        occurred_at=now,
-        observed_at=now,
-        book=book.name,
-        question=f"test-{now}",
-        instrument=instrument,
-        model="test",
-        prompt=prompt,
-        prompt_version=book.analysts.prompt_version,
-        prompt_sha256=sha256(b"\n".join(map(encode, prompt))).hexdigest(),
-        deadline_at=now + round(within_s * NS_PER_S),
-        trigger="cadence",
-    )
-
-
-def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> Decimal:
-    """Return the worst-case cost of a question to these models, in USD. Raises BookError if a price is unknown."""
-    from quorum.connectors.models.prices import price_of, worst_cost
-    from quorum.connectors.models.prompts import render, sent_bytes
-
-    size = sent_bytes(render(question))
-    outside = [book.models[name] for name in names if book.models[name].is_outside]
-    calls = [ATTEMPTS * worst_cost(price_of(model), size, model.most_reply_tokens) for model in outside]
-    return sum(calls, Decimal(0))
-
-
-def _voters(book: Book, names: Sequence[str]) -> Mapping[str, Voter]:
-    from msgspec.structs import replace
-
-    from quorum.connectors.models import own_book_clients
-    from quorum.connectors.models.budget import CappedBudget
-    from quorum.connectors.voters import offline_voters
-
-    tried = replace(book, analysts=replace(book.analysts, models=tuple(names), screen=""))
-    return offline_voters(book) | own_book_clients(tried, CappedBudget(book.budget), lambda _: None, time.time_ns)

@@ -83,7 +83,7 @@ def accept(
 
     Example: quorum models accept smol-3fa9c2d1 btc.yaml --replaces finance
     """
-    from quorum.cli.models.candidate import add_candidate
+    from quorum.research.learning.candidate import add_candidate
     from quorum.research.learning.registry import version
 
     add_candidate(book, version(registry, name), replaces)

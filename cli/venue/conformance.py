@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import os
 import shlex
-import signal
 import subprocess
 import sys
-import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
-from types import TracebackType
-from typing import TYPE_CHECKING, Annotated, Self
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -25,8 +22,6 @@ if TYPE_CHECKING:
     from quorum.streams.kafka.settings import Kafka
     from quorum.testkit.conformance.requirements import Finding
 
-PAUSE_S = 0.5
-"""Delay before a stopped executor is restarted."""
 SHOWN_BREACHES = 5
 """Maximum number of breaches printed per requirement; --json prints all."""
 
@@ -96,6 +91,8 @@ def _topics() -> Iterator[Kafka]:
 @contextmanager
 def _executor(kafka: Kafka, run: str, restart_command: str) -> Iterator[Callable[[], None] | None]:
     """Start the executor, or ask for it, and yield a function that restarts it, or None if nobody can."""
+    from quorum.testkit.conformance.supervised import Supervised
+
     environment = os.environ | {"QUORUM_KAFKA_BOOTSTRAP": kafka.bootstrap, "QUORUM_KAFKA_NAMESPACE": kafka.namespace}
     environment.pop("PYTHONSAFEPATH", None)  # the user's own script may import its neighbours
     if run:
@@ -124,49 +121,6 @@ def _call(command: Sequence[str], environment: dict[str, str]) -> None:
         subprocess.run(command, env=environment, check=True, stdout=sys.stderr)  # noqa: S603 - the user's own command
     except (OSError, subprocess.CalledProcessError) as error:
         raise QuorumError(f"--restart-command {shlex.join(command)}: {error}") from None
-
-
-class Supervised:
-    """Runs the executor in its own process group, and restarts it whenever it ends."""
-
-    def __init__(self, command: Sequence[str], environment: dict[str, str]) -> None:
-        self._command, self._environment = command, environment
-        self._process = self._start()
-        self._closing = threading.Event()
-        self._thread = threading.Thread(target=self._run_forever, daemon=True)
-
-    def __enter__(self) -> Self:
-        self._thread.start()
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self._closing.set()
-        self.kill()
-        self._thread.join()
-        self.kill()  # the thread may have restarted it meanwhile
-        self._process.wait()
-
-    def kill(self) -> None:
-        """Kill the executor and its children, as a crash would."""
-        with suppress(ProcessLookupError):
-            os.killpg(self._process.pid, signal.SIGKILL)
-
-    def _start(self) -> subprocess.Popen[bytes]:
-        try:
-            return subprocess.Popen(  # noqa: S603 - the user's own command
-                self._command, env=self._environment, stdout=sys.stderr, start_new_session=True
-            )
-        except OSError as error:
-            raise QuorumError(f"--run {shlex.join(self._command)}: {error}") from None
-
-    def _run_forever(self) -> None:
-        while not self._closing.is_set():
-            status = self._process.wait()
-            if not self._closing.wait(PAUSE_S):
-                typer.echo(f"the executor ended with status {status}; restarting it", err=True)
-                self._process = self._start()
 
 
 def print_findings(findings: Sequence[Finding]) -> None:

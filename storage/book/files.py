@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 from quorum.connectors.files.code import read_code
-from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.files.strictyaml import read_yaml
 from quorum.connectors.files.trust import trust
 from quorum.connectors.files.weights import read_weights
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
@@ -20,6 +20,7 @@ from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.promptfile import prompt_of
+from quorum.storage.book.reading import reading
 from quorum.strategies.library import library
 
 MAX_FOLDER_CHARS = 120
@@ -61,12 +62,10 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[st
     """
     if path.suffix == ".py":
         raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
-    try:
-        data = _read(path)
-    except FileNotFoundError:
-        other = path.with_suffix(".yaml")
-        advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
-        raise BookError(f"{path}: no such file; {advice}") from None
+    other = path.with_suffix(".yaml")
+    advice = f"did you mean {other}?" if other.is_file() else "`quorum new BOOK.yaml` creates a book"
+    with reading(path, f"no such file; {advice}"):
+        data = read_yaml(path)
     if data is None:
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
     if not isinstance(data, dict):
@@ -78,21 +77,10 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[st
     return with_values(data, assignments(overrides)) if overrides else data
 
 
-def _read(path: Path) -> object:
-    """Return the contents of a YAML file. Raises FileNotFoundError, or BookError if it cannot be read."""
-    try:
-        return read_yaml(path)
-    except FileNotFoundError:
-        raise
-    except OSError as error:
-        raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except UnfitFileError as error:
-        raise BookError(f"{path}: {error}") from None
-
-
 def _instruments_in(file: Path, book: Path) -> list[object]:
     """Return the list in the file that a book names as its `instruments`."""
-    listed = _read(file) if file.is_file() else None
+    with reading(file):
+        listed = read_yaml(file) if file.is_file() else None
     if not isinstance(listed, list):
         raise BookError(f"{book}: instruments must be a list, or name a YAML file with one, which {file} is not")
     return listed

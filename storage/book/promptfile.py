@@ -1,6 +1,6 @@
 """Reads prompt files: front matter with name, version and digest, then the text that the model reads.
 
-Prompts in `cli/book/prompts` ship with Quorum and are referred to by name. See docs/prompts.md.
+Prompts in `storage/book/prompts` ship with Quorum and are referred to by name. See docs/prompts.md.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import msgspec
 from quorum.connectors.files.strictyaml import UnfitFileError, parse_yaml, read_text
 from quorum.schemas.errors import BookError
 from quorum.schemas.prompts import Prompt
+from quorum.storage.book.reading import reading
 
 SHIPPED = Path(__file__).parent / "prompts"
 DRAFT = "draft"
@@ -48,16 +49,10 @@ def prompt_of(reference: str, folder: Path) -> dict[str, Any]:
 
 
 def _read(path: Path, shipped: str) -> Prompt:
-    try:
+    with reading(path, f"no such prompt; create the file, or use a built-in prompt: {shipped}"):
         if path.exists() and not path.is_file():
             raise BookError(f"{path}: cannot be read: not a file")
         content = read_text(path)
-    except FileNotFoundError:
-        raise BookError(f"{path}: no such prompt; create the file, or use a built-in prompt: {shipped}") from None
-    except OSError as error:
-        raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except UnfitFileError as error:
-        raise BookError(f"{path}: {error}") from None
     found = _FRONT.fullmatch(content)
     if found is None:
         raise BookError(

@@ -22,6 +22,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.jsonschema import Schema
 from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.reading import reading
 
 SCHEMA_FILE = "book.schema.json"
 """Written beside the book, so that editors find it offline and wherever the folder is moved."""
@@ -70,7 +71,8 @@ def book_yaml(
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
         *_limits(fitted),
     )
-    written = parse_yaml(text)
+    with reading(Path(file)):  # it may have too many instruments
+        written = parse_yaml(text)
     book = parse_book(written | {"strategy": written["strategy"] | {"rule": "ema_cross"}})
     if full:
         values = msgspec.to_builtins(book, builtin_types=(Decimal,))

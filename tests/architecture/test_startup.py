@@ -74,3 +74,9 @@ def test_detects_slow_packages_that_are_loaded() -> None:
 
 def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:
     assert "numba" not in loaded("--version", prints=str(this_software()))
+
+
+def test_a_command_without_arguments_converts_no_value() -> None:
+    probe = "from quorum.cli.commands import all_commands as a; a()['demo',].make_context('demo', []); import sys"
+    command = [sys.executable, "-c", f"{probe}; sys.exit('pydantic' in sys.modules)"]
+    assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0

@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.venue.conformance import Supervised, print_findings
+from quorum.cli.venue.conformance import print_findings
 from quorum.schemas.errors import QuorumError
 from quorum.testkit.conformance.requirements import judge
+from quorum.testkit.conformance.supervised import Supervised
 from tests.cli.commands import EXAMPLES, refusal
 from tests.patience import wait_for
 from tests.streams.executors import CancelsWhatIsFilled, Forgets, Honest, Unreadable, played_to

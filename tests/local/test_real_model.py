@@ -11,7 +11,7 @@ from statistics import median
 import pytest
 from msgspec.structs import replace
 
-from quorum.cli.models.configured import question_of
+from quorum.connectors.models.probe import question_of
 from quorum.connectors.voters import Failure
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven
 from quorum.storage.book.files import load_book

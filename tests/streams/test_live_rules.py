@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from quorum.agents.common.changes import differences
 from quorum.agents.desk import Desk
-from quorum.cli.live.books import rule_effects
 from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book, settings_of
@@ -25,6 +24,7 @@ from quorum.strategies.runtime import live
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake, alert_about
 from quorum.streams.kafka.letters import Record
+from quorum.streams.ops.effects import rule_effects
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input
 from tests.agents.scene import all_of, only
 from tests.replay import archives

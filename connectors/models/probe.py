@@ -1,0 +1,74 @@
+"""A tiny question that tests whether a book's models answer, and what it may cost."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping, Sequence
+from decimal import Decimal
+from hashlib import sha256
+
+from msgspec.structs import replace
+
+from quorum.connectors.models import own_book_clients
+from quorum.connectors.models.budget import CappedBudget
+from quorum.connectors.models.prices import price_of, worst_cost
+from quorum.connectors.models.prompts import render, sent_bytes
+from quorum.connectors.voters import Voter, offline_voters
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
+
+ATTEMPTS = 2
+"""Maximum number of calls per question."""
+INSTRUCTION = "This is a test of the connection. Vote HOLD with confidence 0 and say in three words that you are there."
+
+
+def question_of(book: Book, within_s: float) -> VerdictRequested:
+    """Build a test question in the format of a live one, with a made-up price."""
+    now = time.time_ns()
+    instrument = book.instruments[0].id
+    price = PricePart(
+        cites="test",
+        observed_at=now,
+        instrument=instrument,
+        close=100.0,
+        return_since_ask=0.0,
+        ema_fast=100.0,
+        ema_slow=100.0,
+        rsi=50.0,
+        atr=1.0,
+        volatility=0.001,
+        drawdown=0.0,
+        bars=100,
+    )
+    prompt = (InstructionPart(text=INSTRUCTION), price)
+    return VerdictRequested(
+        id=f"test-{now}",
+        key=instrument,
+        occurred_at=now,
+        observed_at=now,
+        book=book.name,
+        question=f"test-{now}",
+        instrument=instrument,
+        model="test",
+        prompt=prompt,
+        prompt_version=book.analysts.prompt_version,
+        prompt_sha256=sha256(b"\n".join(map(encode, prompt))).hexdigest(),
+        deadline_at=now + round(within_s * NS_PER_S),
+        trigger="cadence",
+    )
+
+
+def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> Decimal:
+    """Return the worst-case cost of a question to these models, in USD. Raises BookError if a price is unknown."""
+    size = sent_bytes(render(question))
+    outside = [book.models[name] for name in names if book.models[name].is_outside]
+    calls = [ATTEMPTS * worst_cost(price_of(model), size, model.most_reply_tokens) for model in outside]
+    return sum(calls, Decimal(0))
+
+
+def voters_of(book: Book, names: Sequence[str]) -> Mapping[str, Voter]:
+    """Return the voters of these models, within the book's budget, whether or not the book asks them."""
+    tried = replace(book, analysts=replace(book.analysts, models=tuple(names), screen=""))
+    return offline_voters(book) | own_book_clients(tried, CappedBudget(book.budget), lambda _: None, time.time_ns)

@@ -1,0 +1,71 @@
+"""The folder of a boosted rule: its source, its models and their card, and the book that trades it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import numpy as np
+
+from quorum.connectors.files.code import read_source
+from quorum.research.learning.boost.train import Examples, Period, hit_rate
+from quorum.research.learning.card import CARD, Card, Metric, file_sha256, training_software, write_card
+from quorum.research.learning.data.votes import round_trip_bps
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+from quorum.storage.newfolder import NewFolder
+
+RULE, MODELS = "boost.py", "boost.json"
+VOTING = ("analysts", "consensus", "rollout", "models", "budget")
+"""Sections of a book that are about votes."""
+
+
+def untrained_rule(out: Path) -> Code:
+    """Return the rule in a folder, or else the template, without models. Raises BookError if it loads none."""
+    code = read_source(out / RULE if (out / RULE).exists() else Path(__file__).with_name("rule.py"))
+    if MODELS not in code.source:
+        raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @model line, or choose another --out")
+    return msgspec.structs.replace(code, files=())
+
+
+def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:
+    """Return a book's settings with this rule, without its voters and without the parameters of its own rule."""
+    kept = {name: each for name, each in settings.items() if name not in VOTING}
+    strategy = kept.get("strategy")
+    own = {name: each for name, each in strategy.items() if name != "with"} if isinstance(strategy, dict) else {}
+    return kept | {"strategy": own | {"mode": "advisory", "rule": rule}}
+
+
+def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:
+    """Write the rule, its models and their card, replacing earlier ones and their backtest."""
+    cost_bps = max(round_trip_bps(book, each.id) for each in book.instruments)
+    models = [{"since": each.since, "trees": each.trees} for each in periods]
+    accuracy, always_up = hit_rates(examples, periods[:-1])
+    with NewFolder(out, (RULE, MODELS, CARD, "run")) as new:
+        (new.path / RULE).write_bytes(source.encode())
+        saved = {"cost_bps": cost_bps, "models": models}
+        (new.path / MODELS).write_bytes(msgspec.json.encode(saved))
+        card = Card(
+            file=MODELS,
+            sha256=file_sha256(new.path / MODELS),
+            base="lightgbm",
+            data_sha256=examples.sha256,
+            data_until=int(examples.known_at.max()) * NS_PER_S,
+            software=training_software(),
+            seed=seed,
+            settings={"bar_s": book.features.bar_s, "horizon_bars": examples.horizon_bars, "folds": len(periods) - 1},
+            metrics={"direction": accuracy, "always_up": always_up},
+        )
+        write_card(new.path, card)
+        new.publish()
+
+
+def hit_rates(examples: Examples, periods: Sequence[Period]) -> tuple[Metric, Metric]:
+    """Return the accuracy of the models in consecutive periods, and that of always predicting a rise."""
+    rows = slice(periods[0].rows.start, periods[-1].rows.stop)
+    predicted = np.concatenate([each.predicted_bps for each in periods])
+    return hit_rate(examples, rows, predicted), hit_rate(examples, rows, np.ones_like(predicted))

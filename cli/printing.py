@@ -13,6 +13,7 @@ from typing import IO, TYPE_CHECKING, NoReturn
 import typer
 
 from quorum.interrupt import INTERRUPTED
+from quorum.output import json_text
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -27,6 +28,11 @@ _FIGURE = re.compile(r"$|[-+$\N{MINUS SIGN}\N{EN DASH}]*(\d|$)")
 def say(*lines: object) -> None:
     """Print lines on standard output."""
     sys.stdout.writelines(f"{line}\n" for line in lines)
+
+
+def print_json(document: object) -> None:
+    """Print the result of a command with --json."""
+    sys.stdout.write(json_text(document))
 
 
 def tell(*sentences: str) -> None:

@@ -62,17 +62,10 @@ def data_output() -> IO[str]:
 
 
 def json_text(document: object) -> str:
-    """Return indented JSON that ends with a line break."""
-    import orjson  # few commands print JSON
+    """Return indented JSON that ends with a line break. The document may contain structs and decimals."""
+    import msgspec  # few commands print JSON
 
-    return orjson.dumps(document, option=orjson.OPT_INDENT_2 | orjson.OPT_APPEND_NEWLINE).decode()
-
-
-def print_json(document: object) -> None:
-    """Print indented JSON. The document may contain structs and decimals."""
-    import msgspec
-
-    sys.stdout.write(msgspec.json.format(msgspec.json.encode(document)).decode() + "\n")
+    return msgspec.json.format(msgspec.json.encode(document)).decode() + "\n"
 
 
 class _Guarded:

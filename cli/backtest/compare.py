@@ -9,9 +9,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, pairs, refuse_options
-from quorum.cli.printing import print_caveats, print_table, say
+from quorum.cli.printing import print_caveats, print_json, print_table, say
 from quorum.collector import gc_paused
-from quorum.output import print_json
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:

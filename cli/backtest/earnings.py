@@ -5,8 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from quorum.cli.printing import print_columns, print_table, say
-from quorum.output import print_json
+from quorum.cli.printing import print_columns, print_json, print_table, say
 
 if TYPE_CHECKING:
     from quorum.reports.pages.earnings import VoterEarnings

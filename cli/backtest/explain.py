@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, one_of, refuse_options
-from quorum.cli.printing import emphasize, print_caveats, print_table, say
-from quorum.output import print_json
+from quorum.cli.printing import emphasize, print_caveats, print_json, print_table, say
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorum.cli.printing import say
+from quorum.cli.printing import print_json, say
 from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
 from quorum.console import fetch_progress
 from quorum.formats import moment
-from quorum.output import print_json
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import headline, remarks, rows, write_gap
 from quorum.research.gap.steps import Step

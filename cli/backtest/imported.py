@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorum.cli.printing import print_caveats, print_table, say
+from quorum.cli.printing import print_caveats, print_json, print_table, say
 from quorum.formats import NOTHING, measured, moment, price, signed
-from quorum.output import print_json
 from quorum.research.imported.compare import MEASURES, compare_trades
 from quorum.research.imported.trades import Trade
 

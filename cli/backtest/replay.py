@@ -10,10 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
-from quorum.cli.printing import say, tell
+from quorum.cli.printing import print_json, say, tell
 from quorum.collector import gc_paused
 from quorum.interrupt import INTERRUPTED
-from quorum.output import print_json
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span
 

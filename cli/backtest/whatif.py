@@ -10,11 +10,10 @@ from msgspec.structs import replace
 from quorum.cli.backtest.compare import print_comparison
 from quorum.cli.backtest.replay import completed
 from quorum.cli.options import one_of
-from quorum.cli.printing import say
+from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
 from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
-from quorum.output import print_json
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs

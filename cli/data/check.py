@@ -10,8 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from quorum.cli.printing import emphasize, fail, print_table, say
-from quorum.output import print_json
+from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:

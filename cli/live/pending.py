@@ -14,10 +14,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.cli.cluster import cluster, loaded_registry, running_book
-from quorum.cli.printing import say
+from quorum.cli.printing import print_json, say
 from quorum.envelope import envelope
 from quorum.formats import moment
-from quorum.output import print_json
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control, lessons

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.output import print_json
+from quorum.cli.printing import print_json
 
 if TYPE_CHECKING:
     from quorum.streams.ops.bookview import BookView

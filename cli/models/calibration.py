@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.printing import print_table, say
-from quorum.output import print_json
+from quorum.cli.printing import print_json, print_table, say
 from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:

@@ -8,8 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import one_of, pairs
-from quorum.cli.printing import print_columns, say
-from quorum.output import print_json
+from quorum.cli.printing import print_columns, print_json, say
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

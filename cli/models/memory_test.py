@@ -11,10 +11,9 @@ import typer
 
 from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, AsJson, End, Overrides, Start
-from quorum.cli.printing import emphasize, print_table, say, tell
+from quorum.cli.printing import emphasize, print_json, print_table, say, tell
 from quorum.collector import gc_paused
 from quorum.interrupt import stopped_by_interrupt
-from quorum.output import print_json
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span, parse_time
 

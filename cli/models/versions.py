@@ -10,9 +10,8 @@ import typer
 
 from quorum.cli.cluster import running_desk, send
 from quorum.cli.options import AsJson, BookName, BookOrRun, Operator, Reason, Wait, is_path
-from quorum.cli.printing import print_columns, say
+from quorum.cli.printing import print_columns, print_json, say
 from quorum.envelope import envelope
-from quorum.output import print_json
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:

@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, Overrides, amount, refuse_options
-from quorum.cli.printing import emphasize, fail, print_table, say
-from quorum.output import print_json
+from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:

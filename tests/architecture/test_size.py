@@ -10,7 +10,7 @@ BUDGETS = {
     "agents": 18_800,
     "api": 4_280,
     "benchmarks": 12_100,
-    "cli": 8_800,
+    "cli": 7_690,
     "connectors": 20_160,
     "deploy": 910,
     "examples": 740,

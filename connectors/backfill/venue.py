@@ -55,8 +55,9 @@ class Venue:
         """`exchange` comes from `connect`. Sends no request yet."""
         self.name: str = exchange.id
         self.symbol, self._exchange, self._history = symbol, exchange, TRAITS.get(self.name, Traits()).history
-        self._calls, self._not_before = asyncio.Semaphore(CALLS), 0.0
-        """`_not_before` is the earliest monotonic time of the next request. One rate limit delays all requests."""
+        self._calls = asyncio.Semaphore(CALLS)
+        self._not_before = 0.0
+        """Earliest monotonic time of the next request. One rate limit delays all requests."""
 
     async def __aenter__(self) -> Self:
         """Load the exchange's markets. Raises VenueError if the symbol is unknown."""

@@ -22,8 +22,8 @@ from quorum.schemas.errors import FeedError
 MAX_BODY_BYTES = 8_000_000
 REFUSED_S = 300.0
 """Pause after a failure that only a corrected key or setting can end, in seconds."""
-Failure = Literal["network", "denied", "limited", "broken", "unfit", "refused"]
-"""`unfit`: the service does not take the request. `refused`: the feed does not take the response."""
+Failure = Literal["network", "denied", "limited", "broken", "bad_request", "bad_content"]
+"""`bad_request`: the service does not take the request. `bad_content`: the feed does not take the response."""
 _TIMEOUT = aiohttp.ClientTimeout(total=30.0, sock_connect=10.0)
 T = TypeVar("T")
 
@@ -48,7 +48,7 @@ class HttpFeed:
 
     SERVICE: ClassVar[str] = "the server"
     FAILURES: ClassVar[Mapping[int | str, Failure]] = {401: "denied", 403: "denied", 429: "limited"}
-    """Kind of failure by the service's error code or by status. Other statuses mean `unfit`, or from 500 `broken`."""
+    """Kind of failure by the service's error code or by status. Others are `bad_request`, from 500 `broken`."""
     WAITS_S: ClassVar[Mapping[Failure, float]] = {"network": 0.0, "limited": 30.0, "broken": 30.0}
     """Wait if the response asks for none. After other failures it is at least `REFUSED_S`."""
     ADVICE: ClassVar[Mapping[int, str]] = {}
@@ -112,7 +112,7 @@ class HttpFeed:
                 raise self._refusal(sink, response, body)
             return value
 
-    def error(self, reason: str, failure: Failure = "refused", asked_s: float = 0.0) -> FeedError:
+    def error(self, reason: str, failure: Failure = "bad_content", asked_s: float = 0.0) -> FeedError:
         """Return a FeedError with the service's address and the wait that fits this kind of failure."""
         usual_s = self.wait_s(failure)
         wait_s = (asked_s or usual_s) if failure in self.WAITS_S else max(asked_s, usual_s)
@@ -138,7 +138,7 @@ class HttpFeed:
             return self.error(f"{self.SERVICE} denied access ({said}); {self._if_denied}", failure, asked_s)
         if failure is None and status < HTTPStatus.MULTIPLE_CHOICES:
             return self.error(f"{self.SERVICE} returned an unexpected response", "broken")
-        failure = failure or ("broken" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "unfit")
+        failure = failure or ("broken" if status >= HTTPStatus.INTERNAL_SERVER_ERROR else "bad_request")
         advice = f"; {self.ADVICE[status]}" if status in self.ADVICE else ""
         return self.error(f"{self.SERVICE} returned HTTP {said}{advice}", failure, asked_s)
 

@@ -38,7 +38,7 @@ def converted(sink: Sink, what: str, original: object, convert: Callable[[], E])
 def trade_of(trade: Fields, key: str, now: int) -> TradeTicked:
     """Return the event of a ccxt trade received at `now`."""
     envelope = _envelope(key, "trade", number_of(trade.get("id")), _ns(trade.get("timestamp")), now)
-    side = trade["side"] if trade.get("side") in ("buy", "sell") else "unknown"
+    side: Any = trade["side"] if trade.get("side") in ("buy", "sell") else "unknown"
     return TradeTicked(**envelope, price=_float(trade, "price"), size=_float(trade, "amount"), side=side)
 
 
@@ -51,7 +51,7 @@ def quote_of(ticker: Fields, key: str, now: int, traits: Traits, unnumbered: int
     time_ms = info.get(traits.quote_ms) or ticker.get("timestamp")
     number = number_of(info.get(traits.quote_number) or ticker.get("nonce") or unnumbered)
     envelope = _envelope(key, "quote", number, int(time_ms) * NS_PER_MS if time_ms else now, now)
-    sizes = {f"{side}_size": float(ticker.get(f"{side}Volume") or 0) for side in ("bid", "ask")}
+    sizes: Fields = {f"{side}_size": float(ticker.get(f"{side}Volume") or 0) for side in ("bid", "ask")}
     return QuoteTicked(**envelope, bid=_float(ticker, "bid"), ask=_float(ticker, "ask"), **sizes)
 
 
@@ -59,7 +59,7 @@ def bar_of(candle: Sequence[Any], key: str, interval_ns: int, now: int) -> BarCl
     """Return the event of a ccxt candle: opening time in ms, open, high, low, close, volume."""
     opened_at, named = _ns(candle[0]), dict(zip((*_OHLC, "volume"), candle[1:], strict=False))
     envelope = _envelope(key, f"bar{interval_ns // NS_PER_S}", opened_at, opened_at + interval_ns, now)
-    prices = {name: _float(named, name) for name in _OHLC}
+    prices: Fields = {name: _float(named, name) for name in _OHLC}
     return BarClosed(**envelope, interval_ns=interval_ns, **prices, volume=float(named.get("volume") or 0))
 
 

@@ -30,9 +30,9 @@ class Tail:
         self._reset()
 
     def _reset(self) -> None:
-        self.offset, self._preceding, self._is_overlong = 0, b"", False
-        """`offset` is the number of bytes read."""
-        self.line = 0
+        self.offset = self.line = 0
+        """Number of bytes and of lines read."""
+        self._preceding, self._is_overlong = b"", False
         self.header: list[str] = []
         self.separator = ","
 

@@ -17,6 +17,7 @@ import msgspec
 
 from quorum.connectors.archive.tidy import LIMITS, keyed_id, tidied
 from quorum.connectors.feeds.protocol import Since, Sink, Stream
+from quorum.connectors.importers.report import utc
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.fields import EARLIEST_NS, MAX_TEXT_CHARS
@@ -146,7 +147,7 @@ def iso_ns(text: str) -> int | None:
 
 def iso(at_ns: int) -> str:
     """Format a time in ns as the services' APIs expect it: ISO 8601 in UTC, to the second."""
-    return datetime.fromtimestamp(at_ns // NS_PER_S, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return utc(at_ns - at_ns % NS_PER_S)
 
 
 def plain_text(markup: str) -> str:

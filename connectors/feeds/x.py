@@ -59,7 +59,7 @@ class X(HttpFeed):
 
     def wait_s(self, failure: Failure) -> float:
         """Count a failure, and return the wait that X documents for so many in a row."""
-        failure = "broken" if failure == "unfit" else failure
+        failure = "broken" if failure == "bad_request" else failure
         self._failures[failure] += 1
         if failure == "network":
             return min(_NETWORK_STEP_S * (self._failures[failure] - 1), _NETWORK_MOST_S)

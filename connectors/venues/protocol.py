@@ -36,6 +36,7 @@ class Venue(Protocol):
 
     def prepare(self, instrument: Instrument) -> None:
         """Set the leverage and margin mode that the book names. By default, the venue offers no choice."""
+        return
 
     def quote(self, instrument: str) -> Quote:
         """Return the best bid and ask."""
@@ -66,4 +67,5 @@ class Venue(Protocol):
         """Return balances and positions. A delisted instrument is no reason to fail."""
 
     def close(self) -> None:
-        """Close the connection. Resting orders stay."""
+        """Close the connection. Resting orders stay. By default, no connection is kept."""
+        return

@@ -35,7 +35,7 @@ class DirectVenue:
 
     def __init__(self, engine: Engine, faults: Faults | None = None) -> None:
         self.engine, self.faults = engine, faults or Faults(engine)
-        self.instruments = [
+        self.instruments: Sequence[Instrument] = [
             Instrument(id=key, kind="spot" if market.kind == "margin" else market.kind, multiplier=market.multiplier)
             for key, market in engine.markets.items()
         ]

@@ -10,7 +10,6 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from timeit import repeat, timeit
-from typing import NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -50,28 +49,23 @@ MAX_CPU_S, MAX_CPU_S_PER_BAR = 3.0, 0.002
 MAX_MODEL_CPU_S = 30.0
 """Replaces MAX_CPU_S for a model, whose libraries may take long to import."""
 MAX_MEMORY = 1 << 30
-
-
-class Finding(NamedTuple):
-    """A check that passed, and what it found."""
-
-    check: str
-    result: str
+Finding = tuple[str, str]
+"""A check that passed, and what it found."""
 
 
 def check_book(book: Book, code: Code, market: Frame, texts: Sequence[Event]) -> Iterator[str]:
     """Yield a line for each check of a book's rule or model. It runs their code, so call it through `confined`."""
     with bounded(MAX_CPU_S, MAX_MEMORY):
         check_code(book)
-    for finding in check_model(book, code, market) if model_of(book) else check_rule(book, code, market, texts):
-        yield f"{finding.check:<13} {finding.result}"
+    for check, result in check_model(book, code, market) if model_of(book) else check_rule(book, code, market, texts):
+        yield f"{check:<13} {result}"
 
 
 def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) -> Iterator[Finding]:
     """Yield each check of a rule as it passes. Raises BookError or DivergedError at the first problem."""
     with bounded(MAX_CPU_S, MAX_MEMORY):
         graph = graph_of(book, code, load(code))
-    yield Finding("purity", f"no clock, files, network or randomness; state: {graph.initial().size:,} numbers")
+    yield "purity", f"no clock, files, network or randomness; state: {graph.initial().size:,} numbers"
     book = _without_voters(book)
     plain = _Trial(book, texts, Interpreter)
     whole = plain.replayed([market])
@@ -86,20 +80,20 @@ def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) ->
     for at, cut in zip(times, cuts, strict=True):
         for frame in (market.cut(0, cut), _altered(market.cut(0, cut + FUTURE_EVENTS), cut)):
             _compare(code, _until(whole, at), _until(plain.replayed([frame]), at), "if later prices change")
-    yield Finding("look-ahead", f"none: {2 * len(cuts)} truncated and altered futures left the past unchanged")
+    yield "look-ahead", f"none: {2 * len(cuts)} truncated and altered futures left the past unchanged"
     first = max(0, cuts[0] - SINGLE_STEPS // 2)
     edges = sorted({0, *range(first, min(first + SINGLE_STEPS, len(market))), len(market)})
     _compare(code, whole, plain.replayed(market.cut(*each) for each in pairwise(edges)), "one event at a time")
-    yield Finding("single steps", f"equal to the whole replay, across {len(edges) - 2:,} snapshots and restarts")
+    yield "single steps", f"equal to the whole replay, across {len(edges) - 2:,} snapshots and restarts"
     speed = f"{plain_rate:,.0f} bars/s in plain Python"
     if reason := Compiled(graph).compile():
-        yield Finding("compiled", f"no: {reason}")
+        yield "compiled", f"no: {reason}"
     else:
         compiled = _Trial(book, texts, Compiled)
         _compare(code, whole, compiled.replayed([market]), "when compiled")
-        yield Finding("compiled", "yes, with the same results")
+        yield "compiled", "yes, with the same results"
         speed += f", {compiled.bars_per_s():,.0f} compiled"
-    yield Finding("speed", f"{speed} (the rule and its indicators alone)")
+    yield "speed", f"{speed} (the rule and its indicators alone)"
 
 
 def check_model(book: Book, code: Code, market: Frame) -> Iterator[Finding]:
@@ -107,7 +101,7 @@ def check_model(book: Book, code: Code, market: Frame) -> Iterator[Finding]:
     with bounded(MAX_MODEL_CPU_S):
         BatchPredictor(book, code, 1).answers(market.cut(0, min(len(market), FIRST_EVENTS)))  # ends a hang early
     predictor = BatchPredictor(book, code, SINGLE_ROWS)
-    yield Finding("model", f"loaded; its features are: {', '.join(predictor.features.names) or 'only the bar'}")
+    yield "model", f"loaded; its features are: {', '.join(predictor.features.names) or 'only the bar'}"
     whole = _Trial(_without_voters(book), (), Interpreter).replayed([market], predictor)
     turns = [event for event in whole if type(event) is PositionWanted]
     if not turns:
@@ -116,13 +110,13 @@ def check_model(book: Book, code: Code, market: Frame) -> Iterator[Finding]:
     rows, again = (complete(FeatureRows(book, code, may_compile=True).advance(market)) for _ in range(2))
     if not np.array_equal(rows, again):
         raise DivergedError(f"{code.file}: its features differ the second time; keep an indicator's state in `last`")
-    yield Finding("look-ahead", f"none found: {len(rows):,} rows got the same answer in other batches, a sample alone")
+    yield "look-ahead", f"none found: {len(rows):,} rows got the same answer in other batches, a sample alone"
     batch_s = timeit(lambda: predictor.fitted.positions(rows), number=1)
     row_ms = 1e3 * np.median(repeat(lambda: predictor.fitted.positions(rows[-1:]), number=1, repeat=21))
-    yield Finding("speed", f"{len(rows) / batch_s:,.0f} rows/s in a batch, {row_ms:.2f} ms for one (the model alone)")
+    yield "speed", f"{len(rows) / batch_s:,.0f} rows/s in a batch, {row_ms:.2f} ms for one (the model alone)"
     if row_ms * len(book.instruments) > (assumed_ms := LATENCY_NS // NS_PER_MS):
-        yield Finding("note", f"Live answers will come later than the {assumed_ms} ms that a replay assumes.")
-    yield Finding("note", "No check can tell whether the model was trained on the period that you replay.")
+        yield "note", f"Live answers will come later than the {assumed_ms} ms that a replay assumes."
+    yield "note", "No check can tell whether the model was trained on the period that you replay."
 
 
 def _without_voters(book: Book) -> Book:
@@ -141,12 +135,12 @@ def _behavior(events: Sequence[Event], turns: Sequence[PositionWanted], market: 
     first, sides = turns[0].observed_at, Counter(sign(turn.position) for turn in turns)
     warm_up = int(np.searchsorted(market.observed_at, first, "right"))
     entries = sum(type(event) is OrderRequested and event.role == "entry" for event in events)
-    yield Finding("warm-up", f"first answer at {moment(first)} UTC, after {warm_up:,} of {len(market):,} market events")
-    yield Finding("signals", f"{sides[1]:,} long and {sides[-1]:,} short, which led to {entries:,} entry orders")
+    yield "warm-up", f"first answer at {moment(first)} UTC, after {warm_up:,} of {len(market):,} market events"
+    yield "signals", f"{sides[1]:,} long and {sides[-1]:,} short, which led to {entries:,} entry orders"
     if not sides[1] and not sides[-1]:
-        yield Finding("note", "The rule never wanted a position here, so the checks below prove little.")
+        yield "note", "The rule never wanted a position here, so the checks below prove little."
     if any(type(event) is AlertRaised and event.text == NOT_AMENDED for event in events):
-        yield Finding("note", NOT_AMENDED)
+        yield "note", NOT_AMENDED
 
 
 class _Trial:

@@ -24,7 +24,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
 from quorum.storage.log import JOURNAL, log_sha256_of
-from quorum.storage.newfolder import WRITING, NewFolder
+from quorum.storage.newfolder import NewFolder, check_new
 from quorum.storage.rundir import RunDir
 
 TRAIN, VALIDATION, MANIFEST = "train.jsonl", "validation.jsonl", "manifest.json"
@@ -231,8 +231,7 @@ def export(
     runs: Sequence[Path], out: Path, form: Format, share: float, at: int | None, only: str, model: str
 ) -> Manifest:
     """Write a dataset into a new folder. Raises ArchiveError, and writes nothing, if there is nothing to export."""
-    if out.exists() and (not out.is_dir() or any(path.name != WRITING for path in out.iterdir())):
-        raise ArchiveError(f"{out}: already exists and is not empty; choose another folder")
+    check_new(out)
     examples = [example for example in read_examples(runs, model) if only == "all" or example.label == "correct"]
     if not examples:
         raise ArchiveError("no answer in the runs turned out correct, so there is nothing to export; use --only all")

@@ -125,3 +125,9 @@ class NewFolder:
 
     def _named(self, text: str) -> str:
         return text.replace(str(self.path), str(self.out))
+
+
+def check_new(out: Path) -> None:
+    """Raise ArchiveError unless a folder is new or empty."""
+    if out.exists() and (not out.is_dir() or any(path.name != WRITING for path in out.iterdir())):
+        raise ArchiveError(f"{out}: already exists and is not empty; choose another folder")

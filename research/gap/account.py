@@ -13,7 +13,7 @@ import msgspec
 
 from quorum.agents.common.money import ZERO, plain
 from quorum.agents.desk import Desk
-from quorum.research.gap.session import Counterparts
+from quorum.research.gap.session import ORDER_KIND, Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.decisions import RuleFailed
@@ -137,12 +137,12 @@ def changes(before: Account, after: Account, units: Mapping[str, Decimal], withi
 
 def _pairs(before: Account, after: Account, within_ns: int) -> Iterator[tuple[Traded | None, Traded | None]]:
     left = dict(before.traded)
-    others = Counterparts((order for order in before.orders.values() if order.id in left), within_ns)
+    others = Counterparts((order for order in before.orders.values() if order.id in left), *ORDER_KIND)
     for name, traded in sorted(after.traded.items(), key=lambda item: item[0] not in left):  # equal ids first
         if not traded.order:
             yield left.pop(name, None), traded
         else:
-            twin = others.take(after.orders[name])
+            twin = others.take(after.orders[name], within_ns)
             yield left.pop(twin.id) if twin else None, traded
     for traded in left.values():
         yield traded, None

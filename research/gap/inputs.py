@@ -16,7 +16,16 @@ from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered, as_answer_to, failed
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.engine import RANK_OF
-from quorum.research.gap.session import Compared, Market, Session, Timed, live_rank, nearest, on_time, ranked
+from quorum.research.gap.session import (
+    Compared,
+    Counterparts,
+    Market,
+    Session,
+    Timed,
+    live_rank,
+    on_time,
+    ranked,
+)
 from quorum.research.gap.steps import Step
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -98,11 +107,8 @@ class Voters:
     def __init__(self, session: Session) -> None:
         """Index the session's questions, and the first verdict on each."""
         self._end = session.end
-        self._requests = {request.id: request for request in session.derived(VerdictRequested)}
+        self._requests = Counterparts(session.derived(VerdictRequested), "model", "instrument", "trigger")
         self._verdicts = {each.cause: each for each in reversed(session.entries) if isinstance(each, Verdict)}
-        self._alike: dict[tuple[str, ...], list[VerdictRequested]] = {}
-        for request in self._requests.values():
-            self._alike.setdefault(_kind(request), []).append(request)
         self.borrowed: Counter[Step] = Counter()
         """Questions to outside models that got the answer to a prompt with other contents."""
         self.unanswered: Counter[Step] = Counter()
@@ -110,7 +116,7 @@ class Voters:
 
     def answer(self, request: VerdictRequested, book: Book, step: Step) -> list[Timed]:
         """Return the verdict on a request, or nothing if it never arrives."""
-        asked = self._counterpart(request)
+        asked = self._requests.find(request, request.deadline_at - request.observed_at)
         live = self._verdicts.get(asked.id) if asked else None
         is_same = asked is not None and _contents(asked) == _contents(request)
         voter, latency_ms = offline_voters(book).get(request.model), book.models[request.model].latency_ms
@@ -127,19 +133,6 @@ class Voters:
         if asked is None or step < Step.VERDICT_DELAYS:
             return [(request.observed_at + latency_ms * NS_PER_MS, RANK_OF[type(verdict)], verdict)]
         return [(request.observed_at + live.observed_at - asked.observed_at, live_rank(live), verdict)] if live else []
-
-    def _counterpart(self, request: VerdictRequested) -> VerdictRequested | None:
-        """Return the session's request with the same cause, or else one that is at most a deadline away."""
-        found = self._requests.get(request.id)
-        if found is not None and _kind(found) == _kind(request):
-            return found
-        at = request.observed_at
-        found = nearest(self._alike.get(_kind(request), []), at)
-        return found if found and abs(found.observed_at - at) <= request.deadline_at - at else None
-
-
-def _kind(request: VerdictRequested) -> tuple[str, ...]:
-    return request.model, request.instrument, request.trigger
 
 
 def _first_step(verdict: Verdict) -> Step:

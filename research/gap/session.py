@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 from pathlib import Path
-from typing import NamedTuple
+from typing import Generic, NamedTuple
 
 import msgspec
 import numpy as np
@@ -91,6 +92,7 @@ def _identities(frame: Frame) -> Ints:
 
 Timed = tuple[int, int, Event]
 """When a replay journals an event, its rank among the events of that time, and the event."""
+ORDER_KIND = "instrument", "side", "role"
 NOT_LIVE = "is not a live session from `quorum books export`; to compare two backtests, name both"
 
 
@@ -162,27 +164,27 @@ def nearest(events: Sequence[E], at: int) -> E | None:
     return min(events[max(0, after - 1) : after + 1], key=lambda each: abs(each.observed_at - at), default=None)
 
 
-class Counterparts:
-    """Pairs orders with those of another replay, each once. Ids differ as soon as an order has another cause."""
+class Counterparts(Generic[E]):
+    """Pairs orders or questions with those of another replay. Ids differ as soon as an event has another cause."""
 
-    def __init__(self, orders: Iterable[OrderRequested], within_ns: int) -> None:
-        """Offer these orders, which are in order of time."""
-        self._within_ns = within_ns
-        self._by_id = {order.id: order for order in orders}
-        self._by_kind: dict[tuple[str, ...], list[OrderRequested]] = {}
-        for order in self._by_id.values():
-            self._by_kind.setdefault(_kind(order), []).append(order)
+    def __init__(self, events: Iterable[E], *fields: str) -> None:
+        """Offer these events, which are in order of time. A counterpart must have the same values in `fields`."""
+        self._kind = attrgetter(*fields)
+        self._by_id = {event.id: event for event in events}
+        self._by_kind: dict[object, list[E]] = defaultdict(list)
+        for event in self._by_id.values():
+            self._by_kind[self._kind(event)].append(event)
 
-    def take(self, order: OrderRequested) -> OrderRequested | None:
-        """Return the order of the same instrument, side and role that has the same id, or else is near in time."""
-        alike, found = self._by_kind.get(_kind(order), []), self._by_id.get(order.id)
-        if found is None or _kind(found) != _kind(order):
-            found = nearest(alike, order.observed_at)
-            if found is None or abs(found.observed_at - order.observed_at) > self._within_ns:
-                return None
-        alike.remove(found)
-        return self._by_id.pop(found.id)
+    def find(self, event: E, within_ns: int) -> E | None:
+        """Return the event of the same kind that has the same id, or else is nearest in time."""
+        found = self._by_id.get(event.id)
+        if found is not None and self._kind(found) == self._kind(event):
+            return found
+        found = nearest(self._by_kind[self._kind(event)], event.observed_at)
+        return found if found and abs(found.observed_at - event.observed_at) <= within_ns else None
 
-
-def _kind(order: OrderRequested) -> tuple[str, ...]:
-    return order.instrument, order.side, order.role
+    def take(self, event: E, within_ns: int) -> E | None:
+        """Like `find`, but each event is returned only once."""
+        if found := self.find(event, within_ns):
+            self._by_kind[self._kind(found)].remove(self._by_id.pop(found.id))
+        return found

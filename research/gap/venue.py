@@ -15,7 +15,7 @@ from quorum.replay.exchange.listing import WOULD_TAKE, Listing
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.exchange.state import Working
-from quorum.research.gap.session import Counterparts, Session, Timed, live_rank, nearest
+from quorum.research.gap.session import ORDER_KIND, Counterparts, Session, Timed, live_rank, nearest
 from quorum.research.gap.steps import Step
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
@@ -50,8 +50,8 @@ class Reports:
 
     def __init__(self, session: Session) -> None:
         """Index the reports by order."""
-        self._end = session.end
-        self._counterparts = Counterparts(session.orders, session.book.features.bar_s * NS_PER_S)
+        self._end, self._bar_ns = session.end, session.book.features.bar_s * NS_PER_S
+        self._counterparts = Counterparts(session.orders, *ORDER_KIND)
         self._twins: dict[str, str] = {}
         self._ways_back: dict[str, int] = {}
         self._cancels = {cancel.order: cancel for cancel in reversed(session.derived(CancelRequested))}
@@ -85,7 +85,7 @@ class Reports:
 
     def order_delay(self, order: OrderRequested, assumed_ns: int) -> int:
         """Pair a new order, and return how long its counterpart, or else the nearest order, took to the venue."""
-        twin = self._counterparts.take(order)
+        twin = self._counterparts.take(order, self._bar_ns)
         if twin:
             self._twins[order.id] = twin.id
         delay, self._ways_back[order.id] = self._delays(twin or nearest(self._answered, order.observed_at), assumed_ns)

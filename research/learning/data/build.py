@@ -12,7 +12,7 @@ from quorum import formats
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.research.learning.card import file_sha256
 from quorum.research.learning.data.concepts import concept_examples
-from quorum.research.learning.data.examples import SPLITS, Example, Manifest, check_new, write_examples
+from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.research.learning.data.explanations import explanation_examples
 from quorum.research.learning.data.headlines import headline_examples
 from quorum.research.learning.data.splitting import default_starts, split_examples
@@ -21,6 +21,7 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.log import log_sha256_of
+from quorum.storage.newfolder import check_new
 from quorum.storage.replayed import Replayed, local_places
 from quorum.storage.rundir import RunDir
 

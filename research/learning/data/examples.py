@@ -13,7 +13,7 @@ import msgspec
 from quorum.connectors.models.own.short import FORM, VOTES
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.verdicts import Action, VerdictRequested
-from quorum.storage.newfolder import WRITING, NewFolder
+from quorum.storage.newfolder import NewFolder
 
 Kind = Literal["headline", "outcome", "teacher", "concept", "explanation"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
@@ -75,12 +75,6 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     def digest(self) -> str:
         """Digest of the manifest, and so of all examples."""
         return sha256(msgspec.json.encode(self)).hexdigest()
-
-
-def check_new(out: Path) -> None:
-    """Raise ArchiveError unless a folder is new or empty."""
-    if out.exists() and (not out.is_dir() or any(path.name != WRITING for path in out.iterdir())):
-        raise ArchiveError(f"{out}: already exists and is not empty; choose another folder")
 
 
 def write_examples(out: Path, splits: Mapping[Split, Sequence[Example]], manifest: Manifest) -> Manifest:

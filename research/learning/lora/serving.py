@@ -8,11 +8,10 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.weights import read_weights
 from quorum.research.learning.card import CARD, Card, file_sha256, read_card, write_card
-from quorum.research.learning.data.examples import check_new
 from quorum.research.learning.lora.convert import Quantization, write_gguf
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.newfolder import NewFolder
+from quorum.storage.newfolder import NewFolder, check_new
 
 MERGED, GGUF, MODELFILE = "merged", "model.gguf", "Modelfile"
 _MODELFILE = f'FROM ./{GGUF}\nTEMPLATE "{{{{ .Prompt }}}}"\nPARAMETER temperature 0\n'

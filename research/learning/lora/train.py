@@ -16,7 +16,7 @@ from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.models.own.short import FORM
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
-from quorum.research.learning.data.examples import KINDS, VOTING, Example, check_new, read_manifest, read_split, sample
+from quorum.research.learning.data.examples import KINDS, VOTING, Example, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws
 from quorum.research.learning.lora.base import find_base
 from quorum.research.learning.lora.convert import Quantization, is_convertible
@@ -27,6 +27,7 @@ from quorum.research.learning.lora.serving import GGUF, MERGED, write_served
 from quorum.research.learning.lora.settings import Check, Settings
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.newfolder import check_new
 
 PLAN, CHECKPOINT, ADAPTER = "training.json", "checkpoint.pt", "adapter"
 QUANTIZATION: Quantization = "Q8_0"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import re
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
@@ -13,6 +12,7 @@ import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS
 from quorum.connectors.store.protocol import Store
+from quorum.connectors.store.ranges import RangedFile
 from quorum.schemas.errors import ArchiveError
 
 WHOLE_BYTES = 1 << 20
@@ -87,35 +87,8 @@ def read_series(
 
 def _open(store: Store, file: ArchiveFile) -> pa.NativeFile:
     if file.size > WHOLE_BYTES:
-        return pa.PythonFile(_Ranges(store, file), mode="r")
+        return pa.PythonFile(RangedFile(store, file.key, file.size), mode="r")
     data = store.get(file.key)
     if data is None:
         raise ArchiveError(f"{store.where}/{file.key}: was removed while it was read")
     return pa.BufferReader(data)
-
-
-class _Ranges(io.RawIOBase):
-    """A file whose bytes are fetched from a store on demand."""
-
-    def __init__(self, store: Store, file: ArchiveFile) -> None:
-        self._store, self._file, self._at = store, file, 0
-
-    def readable(self) -> bool:
-        return True
-
-    def seekable(self) -> bool:
-        return True
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        base = {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self._file.size}[whence]
-        self._at = base + offset
-        return self._at
-
-    def tell(self) -> int:
-        return self._at
-
-    def read(self, size: int = -1) -> bytes:
-        left = self._file.size - self._at
-        data = self._store.read(self._file.key, self._at, left if size < 0 else min(size, left)) if left > 0 else b""
-        self._at += len(data)
-        return data

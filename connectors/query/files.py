@@ -4,7 +4,6 @@ read, and DuckDB itself opens no file.
 
 from __future__ import annotations
 
-import io
 from datetime import UTC, datetime
 from functools import reduce
 from operator import and_
@@ -18,7 +17,8 @@ from pyarrow import fs
 from quorum.connectors.archive.folders import NS_PER_HOUR
 from quorum.connectors.lake.layout import kind_of_file
 from quorum.connectors.query.tables import DAILY, FOLDER_TYPES, HOURLY, Table
-from quorum.connectors.store.protocol import FolderStore, Listed, Store
+from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.connectors.store.ranges import RangedFile
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import StoreError
 
@@ -34,7 +34,7 @@ def dataset(store: Store, table: Table) -> ds.Dataset:
         files = fs.SubTreeFileSystem(str(Path(store.where).resolve()), fs.LocalFileSystem())
     fragments = [
         parquet.make_fragment(
-            pa.PythonFile(_Ranged(store, each), mode="r") if files is None else each.key,
+            pa.PythonFile(RangedFile(store, each.key, each.size), mode="r") if files is None else each.key,
             files,
             _partition(store, table, each.key),
         )
@@ -82,20 +82,3 @@ def _partition(store: Store, table: Table, key: str) -> pc.Expression:
         hi = lo + (NS_PER_HOUR if table.folders[-4:] == HOURLY else NS_PER_DAY)
         filters += [pc.field("observed_at") >= lo, pc.field("observed_at") < hi]
     return reduce(and_, filters)
-
-
-class _Ranged(io.RawIOBase):
-    """A store's object as a file that is read by ranges. Arrow seeks and reads under a lock."""
-
-    def __init__(self, store: Store, listed: Listed) -> None:
-        self._store, self._key, self._size, self._at = store, listed.key, listed.size, 0
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        self._at = offset + {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self._size}[whence]
-        return self._at
-
-    def read(self, size: int = -1) -> bytes:
-        count = max(0, self._size - self._at) if size < 0 else min(size, max(0, self._size - self._at))
-        data = self._store.read(self._key, self._at, count) if count else b""
-        self._at += len(data)
-        return data

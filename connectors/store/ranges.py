@@ -1,9 +1,12 @@
-"""Arithmetic on byte ranges of an object."""
+"""Byte ranges of an object: their arithmetic, and a file that fetches them on demand."""
 
 from __future__ import annotations
 
+import io
 from collections.abc import Sequence
 from typing import TypeAlias
+
+from quorum.connectors.store.protocol import Store
 
 GAP_BYTES = 256 << 10
 """Ranges at most this far apart are fetched as one."""
@@ -38,3 +41,23 @@ def missing_ranges(wanted: Ranges, available: Ranges) -> list[tuple[int, int]]:
         if at < hi:
             found.append((at, hi))
     return found
+
+
+class RangedFile(io.RawIOBase):
+    """A store's object as a file that is read by ranges. Arrow seeks and reads under a lock."""
+
+    def __init__(self, store: Store, key: str, size: int) -> None:
+        self._store, self._key, self._size, self._at = store, key, size, 0
+
+    def readable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        self._at = offset + {io.SEEK_SET: 0, io.SEEK_CUR: self._at, io.SEEK_END: self._size}[whence]
+        return self._at
+
+    def read(self, size: int = -1) -> bytes:
+        count = max(0, self._size - self._at) if size < 0 else min(size, max(0, self._size - self._at))
+        data = self._store.read(self._key, self._at, count) if count else b""
+        self._at += len(data)
+        return data

@@ -11,7 +11,7 @@ BUDGETS = {
     "api": 4_280,
     "benchmarks": 12_100,
     "cli": 7_690,
-    "connectors": 20_160,
+    "connectors": 18_930,
     "deploy": 910,
     "examples": 740,
     "quorum": 790,

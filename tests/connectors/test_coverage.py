@@ -78,3 +78,10 @@ def test_cells_are_at_least_as_long_as_a_bar() -> None:
 )
 def test_the_name_of_a_series_includes_its_bar_interval(interval_ns: int, name: str) -> None:
     assert series_name("BTC", "bars", interval_ns) == name
+
+
+def test_a_file_that_is_read_by_ranges_has_the_same_rows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.connectors.archive.held.WHOLE_BYTES", 0)
+    write(tmp_path, "bars", table("bars", [bar(minute=minute) for minute in range(70)]), "one")
+    (found,) = coverage(FolderStore(tmp_path))
+    assert found.rows.tolist() == [60, 10]

@@ -66,11 +66,7 @@ def write_archive(root: Path, scenario: Scenario) -> int:
             written[kind] += archive.write(root, kind, table, source)
             rows += table.num_rows
         for kind, keys in written.items():
-            for path in list(
-                root.glob(f"{archive.TOPIC_FOLDERS[kind]}/**/{kind}-{archive.source_digest(source)}.parquet")
-            ):
-                if path.relative_to(root).as_posix() not in keys:  # left by an earlier, larger market
-                    path.unlink()
+            archive.discard(root, kind, source, keys)
     return rows
 
 

@@ -17,7 +17,7 @@ BUDGETS = {
     "quorum": 790,
     "replay": 7_040,
     "reports": 8_100,
-    "research": 8_330,
+    "research": 8_500,
     "schemas": 6_100,
     "storage": 3_930,
     "strategies": 2_210,

@@ -22,7 +22,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import PricePart, VerdictRequested
+from quorum.schemas.events.verdicts import PricePart, PromptPart, VerdictRequested
 
 Trigger = Literal["cadence", "news"]
 MAX_SEEN_TEXTS = 512
@@ -111,7 +111,7 @@ def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Eve
     price = _price_part(voting, index, now)
     state.asked_at[index], state.asked_price[index] = price.observed_at, price.close
     instrument = price.instrument
-    prompt = (voting.instruction, price, *voting.view.text_parts(instrument, now))
+    prompt: tuple[PromptPart, ...] = (voting.instruction, price, *voting.view.text_parts(instrument, now))
     draft = VerdictRequested(
         id="",
         key=instrument,

@@ -46,10 +46,10 @@ class TextVoter(ABC):
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         newest, texts = 0, []
         for part in request.prompt:
+            if not isinstance(part, InstructionPart) and part.observed_at > newest:
+                newest = part.observed_at
             if type(part) is TextPart:
                 texts.append(part)
-            if type(part) is not InstructionPart and part.observed_at > newest:
-                newest = part.observed_at
         if not texts:
             return NO_TEXT
         weights, weighted, strongest, most = [], [], texts[0], 0.0

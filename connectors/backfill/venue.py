@@ -16,6 +16,7 @@ from typing import Any, Self, TypeAlias
 
 import aiohttp
 import ccxt.async_support as ccxt
+from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
 
 from quorum.connectors.feeds.venue import TRAITS, Traits, asked_wait_s, check_responses, rates_between, why_no_rates
 from quorum.connectors.importers.report import printable
@@ -180,19 +181,24 @@ class Venue:
 
     async def _request(self, call: Callable[..., Any], *arguments: Any) -> Any:  # noqa: ANN401 - ccxt's own types
         """Send a request, with retries where they may help. Raises VenueError."""
-        for tried in range(1, TRIES + 1):
-            try:
-                async with self._calls:
-                    await self._wait()
-                    return await call(*arguments)
-            except ccxt.BaseError as error:
-                passing = isinstance(error, ccxt.OperationFailed) or isinstance(error.__cause__, aiohttp.ClientError)
-                if not passing or tried == TRIES:
-                    message = printable(str(error).removeprefix(f"{self.name} "))
-                    times = f" after {tried} tries" if tried > 1 else ""
-                    raise VenueError(f"{self.name}: {type(error).__name__}{times}: {message}") from None
-                self._back_off(tried)
-        raise AssertionError
+
+        async def attempt() -> object:
+            async with self._calls:
+                await self._wait()
+                return await call(*arguments)
+
+        retrying = AsyncRetrying(
+            retry=retry_if_exception(_may_pass),
+            stop=stop_after_attempt(TRIES),
+            before_sleep=lambda state: self._back_off(state.attempt_number),
+            reraise=True,
+        )
+        try:
+            return await retrying(attempt)
+        except ccxt.BaseError as error:
+            tried, message = retrying.statistics["attempt_number"], printable(str(error).removeprefix(f"{self.name} "))
+            times = f" after {tried} tries" if tried > 1 else ""
+            raise VenueError(f"{self.name}: {type(error).__name__}{times}: {message}") from None
 
     async def _wait(self) -> None:
         while (wait_s := self._not_before - time.monotonic()) > 0:  # noqa: ASYNC110 - another failure may extend it
@@ -203,3 +209,9 @@ class Venue:
         draw = random.random()  # noqa: S311 - jitter, not cryptography
         wait_s = backoff_s(tried, FIRST_WAIT_S, LONGEST_WAIT_S, asked_s=asked_wait_s(self._exchange), draw=draw)
         self._not_before = max(self._not_before, time.monotonic() + wait_s)
+
+
+def _may_pass(error: BaseException) -> bool:
+    """Return whether a failure may be gone at the next try."""
+    is_network = isinstance(error, ccxt.BaseError) and isinstance(error.__cause__, aiohttp.ClientError)
+    return is_network or isinstance(error, ccxt.OperationFailed)

@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from typing import TypeVar
 
 from quorum.reports.explain.finding import Marks, Span
-from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF
+from quorum.streams.kafka.wire import places_of
 
 E = TypeVar("E", bound=Event)
 MAX_RECORDS = 500_000
@@ -33,23 +33,12 @@ class OfKafka:
 
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
         """Yield the events of these types that contain one of the marks, by partition, newest first."""
-        topic = TOPIC_OF[types[0]]
-        for partition in range(PARTITIONS_OF[topic]):
-            yield from self._find_in_partition(topic, partition, marks, span, types)
-
-    def _find_in_partition(
-        self, topic: str, partition: int, marks: Marks, span: Span | None, types: tuple[type[E], ...]
-    ) -> Iterator[E]:
-        read = 0
-        for block in newest_first(self._kafka, topic, partition):
-            read += len(block)
-            oldest = 0
-            for message in reversed(block):
-                value = message.value() or b""
-                oldest = message.timestamp()[1] * 1_000_000
-                if any(mark in value for mark in marks):
-                    event = read_own(message, Event)
-                    if isinstance(event, types):
-                        yield event
-            if read >= MAX_RECORDS or (span is not None and block and oldest < span.lo - MAX_DISORDER_NS):
-                return
+        for place in places_of([TOPIC_OF[types[0]]]):
+            read = 0
+            for block in newest_first(self._kafka, *place):
+                marked = (each for each in reversed(block) if any(mark in (each.value() or b"") for mark in marks))
+                yield from (event for each in marked if isinstance(event := read_own(each, Event), types))
+                read += len(block)
+                is_past = block and span is not None and block[0].timestamp()[1] * NS_PER_MS < span.lo - MAX_DISORDER_NS
+                if read >= MAX_RECORDS or is_past:
+                    break

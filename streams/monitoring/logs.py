@@ -27,7 +27,7 @@ MIN_SECRET_CHARS = 4
 """Minimum length of a secret to hide. A shorter one would garble most lines, and is easy to guess anyway."""
 _KNOWN = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 """Attributes of a log record without `extra`."""
-_QUIET = {
+_MIN_LEVELS = {
     "faust": logging.WARNING,
     "mode": logging.WARNING,
     "aiokafka": logging.WARNING,
@@ -55,7 +55,7 @@ def _send(handler: logging.Handler, formatter: logging.Formatter, level: int) ->
     handler.addFilter(Repeats())
     logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.captureWarnings(capture=True)
-    for name, at_least in _QUIET.items():
+    for name, at_least in _MIN_LEVELS.items():
         logging.getLogger(name).setLevel(max(level, at_least))
 
 

@@ -38,14 +38,13 @@ from quorum.streams.kafka.wire import BOOKS, CONTROL, DEAD_LETTERS, FILL_TOPICS,
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.operators import signed
 from quorum.streams.ops.outcome import Outcome
-from quorum.streams.ops.overview import NEWEST, Watcher
+from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
 
 E = TypeVar("E", bound=Event)
 POLL_S = 0.2
 NOT_SENT = "the command was not sent"
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 offsets, searched for the answer to a command."""
-PORTFOLIO = TOPIC_OF[PositionChanged]
 ALERTS = TOPIC_OF[AlertRaised]
 FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, ORDERS, *FILL_TOPICS, ALERTS)}
 

@@ -6,7 +6,7 @@ namespace keep all records, because rehearsals write old records, which retentio
 
 from __future__ import annotations
 
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from concurrent.futures import Future
 
 from confluent_kafka import TopicPartition
@@ -49,12 +49,9 @@ def create_topics(kafka: Kafka, *, replication: int | None = None) -> list[str]:
     existing, brokers = cluster.partitions()
     _check_partitions(kafka, existing)
     replicas = replication or min(MAX_REPLICATION, brokers)
-    absent = {name: topic for topic in TOPICS if (name := kafka.name(topic.name)) not in existing}
-    hidden = cluster.hidden(absent) if absent else ()  # this user may not see them
     missing = [
-        NewTopic(name, topic.partitions, replicas, config=_config(kafka, topic, replicas))
-        for name, topic in absent.items()
-        if name not in hidden
+        NewTopic(kafka.name(topic.name), topic.partitions, replicas, config=_config(kafka, topic, replicas))
+        for topic in cluster.missing(existing)
     ]
     created: list[str] = []
     if missing:
@@ -67,8 +64,8 @@ def create_topics(kafka: Kafka, *, replication: int | None = None) -> list[str]:
     return created
 
 
-def delete_topics(kafka: Kafka) -> list[str]:
-    """Delete the namespace's topics with all their records, and return their names once they are gone.
+def delete_topics(kafka: Kafka, topics: Iterable[str] = PARTITIONS_OF) -> list[str]:
+    """Delete the namespace's topics, or only `topics`, and return their names once they are gone.
 
     Raises KafkaError for the live namespace, and if the brokers do not answer or refuse.
     """
@@ -76,7 +73,7 @@ def delete_topics(kafka: Kafka) -> list[str]:
         raise KafkaError("live topics, which have no namespace, are never deleted; set a namespace")
     cluster = Cluster(kafka)
     existing, _ = cluster.partitions()
-    deleted = [name for topic in TOPICS if (name := kafka.name(topic.name)) in existing]
+    deleted = [name for name in map(kafka.name, topics) if name in existing]
     if deleted:
         for name, answer in cluster.admin.delete_topics(deleted, operation_timeout=CHANGE_TIMEOUT_S).items():
             _confirm(kafka, cluster, "delete", name, answer)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, TypeVar
@@ -14,6 +14,7 @@ from confluent_kafka import KafkaException, TopicCollection
 from confluent_kafka.admin import AdminClient, ClusterMetadata
 
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import TOPICS, Topic
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 
 REQUEST_TIMEOUT_S = 15.0
@@ -98,6 +99,12 @@ class Cluster:
                 f"no Kafka broker answers at {self._kafka.bootstrap} ({reason}); start one (`make kafka`), or check "
                 "QUORUM_KAFKA_BOOTSTRAP and QUORUM_KAFKA_SECURITY"
             ) from None
+
+    def missing(self, existing: Container[str]) -> list[Topic]:
+        """Return the topics of the table that are not in `existing`, except those that this user may not see."""
+        absent = {name: topic for topic in TOPICS if (name := self._kafka.name(topic.name)) not in existing}
+        hidden = self.hidden(absent) if absent else ()
+        return [topic for name, topic in absent.items() if name not in hidden]
 
     def confirm(self, change: str, answer: Future[Any], **meanings: str) -> bool:
         """Wait until a change is confirmed, and return whether it was made. Raises KafkaError if it is refused.

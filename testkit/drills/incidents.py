@@ -16,8 +16,7 @@ from quorum.schemas.events.control import BookResumed, TradeConfirmed, TradeDecl
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.verdicts import VerdictGiven
-from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.cluster import Cluster
+from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import JOURNAL
@@ -125,9 +124,7 @@ def _delete_the_journal(stage: Stage) -> str:
 
     stage.wait("the lake has the whole journal", is_archived)
     stage.services.stop(["desk", "executor", "archiver"])
-    cluster, name = Cluster(stage.kafka), stage.kafka.name(JOURNAL)
-    cluster.finish("delete", cluster.admin.delete_topics([name]))
-    cluster.wait_until(lambda topics: name not in topics)
+    delete_topics(stage.kafka, [JOURNAL])
     create_topics(stage.kafka)
     stage.services.start()
     return "Someone has been tidying up topics on the cluster. The archiver's lake is the folder `lake`."

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import io
 import os
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from itertools import islice
@@ -29,7 +29,17 @@ from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.storage.archive.listing import ALWAYS
-from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter, footer, groups, read, spans, zones
+from quorum.storage.archive.rowgroups import (
+    FOOTER_BYTES,
+    Part,
+    RowFilter,
+    as_tables,
+    footer,
+    groups,
+    read,
+    spans,
+    zones,
+)
 
 EVERYTHING = RowFilter(frozenset(), *ALWAYS)
 Content: TypeAlias = Path | pa.BufferReader
@@ -132,9 +142,8 @@ def can_skip(file: SourceFile, row_filter: RowFilter, known: pq.FileMetaData | N
 
 
 def tables(file: SourceFile) -> Iterator[pa.Table]:
-    """Yield all rows as `parts` does, without their positions."""
-    for part in parts(file):
-        yield part.table
+    """Return all rows as `parts` does, without their positions."""
+    return (part.table for part in parts(file))
 
 
 def parts(
@@ -142,18 +151,27 @@ def parts(
     data: pa.Buffer | None = None,
     row_filter: RowFilter = EVERYTHING,
     known: pq.FileMetaData | None = None,
+    rows: int = READ_ROWS,
 ) -> Iterator[Part]:
-    """Yield the file's rows in file order, in tables of bounded length with the columns of its kind.
+    """Yield the file's rows in file order, in tables with the columns of its kind: of Parquet, `rows` at most.
 
     `data` is the file's content and `known` its metadata, if they were read already. Row groups of a Parquet file are
     skipped if their statistics rule out `row_filter`. Raises ArchiveError if the file cannot be read, if its
     columns are not those of an archive, or if a value is missing.
     """
     try:
-        for part in _rows(file, data, row_filter, known):
-            table = _conforming(file, part.table, part.row)
-            _validate(table["key"] if file.kind in MARKET_KINDS else table)
-            yield Part(part.row, table)
+        with file.opened() if data is None else nullcontext() as opened:
+            content = opened.path if opened else pa.BufferReader(data)
+            if opened and file.form != "parquet":
+                opened.fetch([(0, file.size)])
+            if file.form == "parquet":
+                found = _parquet(file, content, row_filter, opened if file.mirror else None, known, rows)
+            else:
+                found = _placed(_text(file, content))
+            for row, raw in found:
+                table = _conforming(file, raw, row)
+                _validate(table["key"] if file.kind in MARKET_KINDS else table)
+                yield Part(row, table)
     except (OSError, pa.ArrowException, EOFError) as error:
         raise unreadable(file, f"{file.form} of {file.kind}", error) from None
 
@@ -177,50 +195,29 @@ def unreadable(file: SourceFile, form: str, error: Exception) -> ArchiveError:
     )
 
 
-def _rows(
-    file: SourceFile, data: pa.Buffer | None, row_filter: RowFilter, known: pq.FileMetaData | None
-) -> Iterator[Part]:
-    if data is not None:
-        yield from _decoded(file, pa.BufferReader(data), row_filter, None, known)
-        return
-    with file.opened() as opened:
-        if file.form != "parquet":
-            opened.fetch([(0, file.size)])
-        yield from _decoded(file, opened.path, row_filter, opened if file.mirror else None, known)
-
-
-def _decoded(
-    file: SourceFile, content: Content, row_filter: RowFilter, opened: Opened | None, known: pq.FileMetaData | None
-) -> Iterator[Part]:
-    if file.form == "parquet":
-        known = footer(opened, file.size) if known is None and opened is not None else known
-        return _parquet(file, content, row_filter, opened, known)
-    return _placed(_csv(file, content) if file.form == "csv" else _json_lines(file, content))
-
-
 def _parquet(
-    file: SourceFile, content: Content, row_filter: RowFilter, opened: Opened | None, known: pq.FileMetaData | None
+    file: SourceFile,
+    content: Content,
+    row_filter: RowFilter,
+    opened: Opened | None,
+    known: pq.FileMetaData | None,
+    rows: int,
 ) -> Iterator[Part]:
-    texts = []
-    if file.kind not in MARKET_KINDS:
-        known = pq.read_metadata(content) if known is None else known
-        texts = [name for name in repeated_texts(known) if name != "key"]
+    if known is None and (opened or file.kind not in MARKET_KINDS):
+        known = footer(opened, file.size) if opened else pq.read_metadata(content)
+    texts = [] if file.kind in MARKET_KINDS else [name for name in repeated_texts(known) if name != "key"]
     try:
         # With pre_buffer, the file's bytes would stay in memory until its last row is read.
         source = pq.ParquetFile(content, metadata=known, read_dictionary=["key", *texts], pre_buffer=False)
     except KeyError:
         raise ArchiveError(f"{file.place}: column key is missing") from None
     with source:
-        names = COLUMNS[file.kind].names
-        if not file.refused:
-            for row, table in read(source, names, row_filter, READ_ROWS, opened):
-                yield Part(row, decode_dictionaries(table, texts, file.place, file.size) if texts else table)
-            return
-        for row, table in read(source, [*names, OFFSET], row_filter, READ_ROWS, opened):
-            accepted = ~np.isin(table[OFFSET].to_numpy(), list(file.refused))
-            yield Part(
-                row, decode_dictionaries(table.filter(accepted).drop_columns(OFFSET), texts, file.place, file.size)
-            )
+        names = COLUMNS[file.kind].names + ([OFFSET] if file.refused else [])
+        for row, whole in read(source, names, row_filter, rows, opened):
+            table = whole
+            if file.refused:
+                table = whole.filter(~np.isin(whole[OFFSET].to_numpy(), list(file.refused))).drop_columns(OFFSET)
+            yield Part(row, decode_dictionaries(table, texts, file.place, file.size) if texts else table)
 
 
 def _validate(texts: pa.Table | pa.ChunkedArray) -> None:
@@ -238,35 +235,30 @@ def _placed(found: Iterable[pa.Table]) -> Iterator[Part]:
         row += table.num_rows
 
 
-def _csv(file: SourceFile, content: Content) -> Iterator[pa.Table]:
-    schema = COLUMNS[file.kind]
-    options = pa_csv.ConvertOptions(
-        column_types={field.name: _plain(field.type) for field in schema},
-        include_columns=schema.names,
-        include_missing_columns=True,
-    )
-    with _unpacked(file, content) as stream:
-        for batch in pa_csv.open_csv(stream, convert_options=options):
-            yield pa.Table.from_batches([batch])
-
-
-def _json_lines(file: SourceFile, content: Content) -> Iterator[pa.Table]:
-    if file.kind in EVENT_KINDS:
-        yield from _event_lines(file, content)
-        return
+def _text(file: SourceFile, content: Content) -> Iterator[pa.Table]:
+    """Read CSV or JSON lines. Whole events are in canonical JSON, one per line, as in the log of a run."""
     schema = pa.schema([(field.name, _plain(field.type)) for field in COLUMNS[file.kind]])
-    options = pa_json.ParseOptions(explicit_schema=schema, unexpected_field_behavior="ignore")
-    with _unpacked(file, content) as stream:
-        for batch in pa_json.open_json(stream, parse_options=options):
-            yield pa.Table.from_batches([batch])
+    if file.form == "jsonl" and file.kind in EVENT_KINDS:
+        with _stream(file, content) as stream:
+            found = enumerate(lines(stream, file.place), 1)
+            while rows := [_event_row(file, row, line.rstrip(b"\r\n")) for row, line in islice(found, EVENT_ROWS)]:
+                yield pa.table([list(column) for column in zip(*rows, strict=True)], schema=schema)
+        return
+    is_gzip = file.name.endswith(".gz")
+    with pa.PythonFile(_stream(file, content), "r") if is_gzip else pa.input_stream(content, None) as source:
+        if file.form == "csv":
+            types = pa_csv.ConvertOptions(
+                column_types=schema, include_columns=schema.names, include_missing_columns=True
+            )
+            yield from as_tables(pa_csv.open_csv(source, convert_options=types))
+        else:
+            fields = pa_json.ParseOptions(explicit_schema=schema, unexpected_field_behavior="ignore")
+            yield from as_tables(pa_json.open_json(source, parse_options=fields))
 
 
-def _event_lines(file: SourceFile, content: Content) -> Iterator[pa.Table]:
-    """Read events in canonical JSON, one per line, as in the log of a run."""
-    with _stream(file, content) as stream:
-        found = enumerate(lines(stream, file.place), 1)
-        while rows := [_event_row(file, row, line.rstrip(b"\r\n")) for row, line in islice(found, EVENT_ROWS)]:
-            yield _event_table(file, rows)
+def _stream(file: SourceFile, content: Content) -> BinaryIO:
+    stream = content.open("rb") if isinstance(content, Path) else io.BufferedReader(content)
+    return unpacked(stream, file.place, file.size) if file.name.endswith(".gz") else stream
 
 
 def _event_row(file: SourceFile, row: int, line: bytes) -> tuple[object, ...]:
@@ -275,26 +267,6 @@ def _event_row(file: SourceFile, row: int, line: bytes) -> tuple[object, ...]:
     except RefusedError as error:
         raise ArchiveError(f"{file.place}: line {row:,}: {error}") from None
     return event.id, event.key, event.occurred_at, event.observed_at, line
-
-
-def _event_table(file: SourceFile, rows: Sequence[tuple[object, ...]]) -> pa.Table:
-    columns = zip(*rows, strict=True)
-    fields = [(field.name, _plain(field.type)) for field in COLUMNS[file.kind]]
-    return pa.table(
-        [pa.array(values, kind) for values, (_, kind) in zip(columns, fields, strict=True)],
-        names=[name for name, _ in fields],
-    )
-
-
-def _unpacked(file: SourceFile, content: Content) -> pa.NativeFile:
-    if file.name.endswith(".gz"):
-        return pa.PythonFile(_stream(file, content), "r")
-    return pa.input_stream(content, compression=None)
-
-
-def _stream(file: SourceFile, content: Content) -> BinaryIO:
-    stream = content.open("rb") if isinstance(content, Path) else io.BufferedReader(content)
-    return unpacked(stream, file.place, file.size) if file.name.endswith(".gz") else stream
 
 
 def _plain(kind: pa.DataType) -> pa.DataType:

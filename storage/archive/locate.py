@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cached_property, partial
+from heapq import heappop, heappush
 from pathlib import Path
 
 import pyarrow as pa
@@ -145,19 +147,25 @@ def _source(store: Store, files: Path | Mirror, listed: Listed, name: str, kind:
 
 
 def file_sequences(files: Sequence[SourceFile]) -> list[list[SourceFile]]:
-    """Chain files, sorted by time, into as few sequences as possible. Files in a sequence do not overlap in time.
+    """Chain files, sorted by time, into few sequences. Files in a sequence do not overlap in time.
 
     A sequence has files of one kind and, if possible, of one source, so that its rows are mostly in order.
     """
     found: list[list[SourceFile]] = []
+    busy: list[tuple[int, int]] = []
+    free: dict[str, dict[str, list[int]]] = defaultdict(dict)  # by kind, then by the name of the last file
     for file in files:
-        suffix = "/" + file.name.rpartition("/")[2]
-        free = [sequence for sequence in found if sequence[-1].kind == file.kind and sequence[-1].hi <= file.lo]
-        same = [sequence for sequence in free if sequence[-1].name.endswith(suffix)]
-        if not free:
-            found.append([file])
+        while busy and busy[0][0] <= file.lo:
+            n = heappop(busy)[1]
+            free[found[n][-1].kind].setdefault(found[n][-1].path.name, []).append(n)
+        if others := free[file.kind]:
+            name = file.path.name if file.path.name in others else next(iter(others))
+            n = others[name].pop() if len(others[name]) > 1 else others.pop(name)[0]
         else:
-            (same or free)[0].append(file)
+            n = len(found)
+            found.append([])
+        found[n].append(file)
+        heappush(busy, (file.hi, n))
     return found
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import Any
 
 import numpy as np
@@ -15,13 +14,13 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from quorum.agents.common.kernels import kernel
-from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints
+from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
 from quorum.connectors.archive.columns import faults
 from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
-from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter
-from quorum.storage.archive.rows import Rows, series_code
+from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter, in_batches
+from quorum.storage.archive.rows import Rows, constant, series_code
 
 _KINDS = {"bars": BAR, "trades": TRADE, "quotes": QUOTE}
 _VALUES = {
@@ -50,9 +49,6 @@ class _Piece:
     def __len__(self) -> int:
         return int(self.table.num_rows)
 
-    def place(self, row: int) -> int:
-        return self.row + (row if self.selected is None else int(self.selected[row]))
-
 
 @dataclass(frozen=True)
 class RowReader:
@@ -71,32 +67,23 @@ class RowReader:
         Small files are converted and checked together, because a call costs far more than a row. Raises ArchiveError at
         the first invalid row.
         """
-        pieces: list[_Piece] = []
-        waiting = 0
-        last_at = 0
-        for piece in self._pieces(files):
-            pieces.append(piece)
-            waiting += len(piece)
-            if waiting >= read_rows:
-                rows = _checked(pieces, last_at)
-                last_at = int(rows.observed_at[-1])
-                yield self._within(rows)
-                pieces, waiting = [], 0
-        if pieces:
-            yield self._within(_checked(pieces, last_at))
+        last_at, (_, start_ns, end_ns) = 0, self.row_filter
+        for pieces in in_batches((piece for file in files for piece in self._pieces(file, read_rows)), len, read_rows):
+            rows = _checked(pieces, last_at)
+            last_at = rows.observed_at.item(-1)
+            yield rows.at(slice(*rows.observed_at.searchsorted((start_ns, end_ns))))
 
-    def _pieces(self, files: Sequence[SourceFile]) -> Iterator[_Piece]:
-        for file in files:
-            for row, table in self._parts(file):
-                instrument = self._instrument(table["key"])
-                piece = _Piece(file, table.remove_column(0), instrument, row)
-                if not isinstance(instrument, int) and (instrument < 0).any():
-                    selected = np.flatnonzero(instrument >= 0)
-                    piece = _Piece(file, piece.table.take(selected), instrument[selected], row, selected)
-                if len(piece) and not (isinstance(instrument, int) and instrument < 0):
-                    yield piece
+    def _pieces(self, file: SourceFile, read_rows: int) -> Iterator[_Piece]:
+        for row, table in self._parts(file, read_rows):
+            instrument = self._instrument(table["key"])
+            piece = _Piece(file, table.remove_column(0), instrument, row)
+            if not isinstance(instrument, int) and (instrument < 0).any():
+                selected = np.flatnonzero(instrument >= 0)
+                piece = _Piece(file, piece.table.take(selected), instrument[selected], row, selected)
+            if len(piece) and not (isinstance(instrument, int) and instrument < 0):
+                yield piece
 
-    def _parts(self, file: SourceFile) -> Iterator[Part]:
+    def _parts(self, file: SourceFile, read_rows: int) -> Iterator[Part]:
         """Read a file, unless its statistics rule it out. Its footer is read only once."""
         size = file.size
         data = file.content() if size <= SMALL_BYTES else None
@@ -107,27 +94,19 @@ class RowReader:
             data = file.content()
         if data is not None:
             self.on_read(file, data)
-        yield from parts(file, data, self.row_filter, known)
+        yield from parts(file, data, self.row_filter, known, read_rows)
 
     def _instrument(self, key: pa.ChunkedArray) -> Ints | int:
         """Return each row's index in `instruments`, -1 for others, or a single number if all rows have the same key."""
         names = key.chunk(0) if key.num_chunks == 1 else key.combine_chunks()  # which would copy even one
         if not pa.types.is_dictionary(names.type):
             names = names.dictionary_encode()
-        held = names.dictionary.to_pylist()
-        places = [self.instruments.index(name) if name in self.instruments else -1 for name in held]
+        index = index_of(self.instruments)
+        places = [index.get(name, -1) for name in names.dictionary.to_pylist()]
         if len(places) == 1:
             return places[0]
         found: Ints = np.array(places, np.int64)[names.indices.to_numpy()]
         return found
-
-    def _within(self, rows: Rows) -> Rows:
-        first, last = int(rows.observed_at[0]), int(rows.observed_at[-1])
-        _, start_ns, end_ns = self.row_filter
-        if start_ns <= first and last < end_ns:
-            return rows
-        lo, hi = np.searchsorted(rows.observed_at, (start_ns, end_ns)).tolist()
-        return rows.at(slice(lo, hi))
 
 
 def _checked(pieces: Sequence[_Piece], last_at: int) -> Rows:
@@ -150,7 +129,7 @@ def _checked(pieces: Sequence[_Piece], last_at: int) -> Rows:
     if times[0] < last_at or is_unsorted.any():
         row = 0 if times[0] < last_at else int(np.argmax(is_unsorted)) + 1
         raise _bad_row(pieces, row, "observed_at", times, "is earlier than in the row above")
-    return _rows(kind, [piece.instrument for piece in pieces], starts, columns)
+    return _rows(kind, pieces, columns)
 
 
 def _to_numpy(column: pa.ChunkedArray) -> Numbers:
@@ -167,60 +146,21 @@ def _to_numpy(column: pa.ChunkedArray) -> Numbers:
     return np.frombuffer(buffer, found.dtype, len(found), column.chunk(0).offset * found.itemsize)
 
 
-def _rows(kind: str, instruments: Sequence[Ints | int], starts: Ints, columns: Columns) -> Rows:
-    """Arrange columns in the layout of a frame."""
-    n, code = int(starts[-1]), _KINDS[kind]
+def _rows(kind: str, pieces: Sequence[_Piece], columns: Columns) -> Rows:
+    """Arrange validated columns in the layout of a frame, and note whether they are a run; see `Rows.run`."""
+    number, code, one, run = columns["number"], _KINDS[kind], pieces[0].instrument, -1
     # Arrow's allocator reuses memory pages. New pages would be zeroed first, which takes longer than filling them.
-    values = np.frombuffer(pa.allocate_buffer(n * WIDTH * 8)).reshape(n, WIDTH)
-    arrays = [columns[name] for name in _VALUES[kind]]
-    a, b, c, d, e, f = arrays + [_NOTHING] * (WIDTH - len(arrays))
+    values = np.frombuffer(pa.allocate_buffer(len(number) * WIDTH * 8)).reshape(-1, WIDTH)
+    a, b, c, d, e, f, *_ = [columns[name] for name in _VALUES[kind]] + [_NOTHING] * WIDTH
     _interleave(values, a, b, c, d, e, f)
-    return Rows(
-        _constant(code, n),
-        _instrument(instruments, starts),
-        columns["number"],
-        columns["occurred_at"],
-        columns["observed_at"],
-        values,
-        _run(code, instruments, columns["number"], values),
-    )
-
-
-def _instrument(instruments: Sequence[Ints | int], starts: Ints) -> Ints:
-    """Return the instrument of each row of the joined pieces."""
-    n, one = int(starts[-1]), _only(instruments)
-    if one is not None:
-        return _constant(one, n)
-    found: Ints = np.empty(n, np.int64)
-    for lo, hi, each in zip(starts[:-1], starts[1:], instruments, strict=True):
-        found[lo:hi] = each
-    return found
-
-
-def _only(instruments: Sequence[Ints | int]) -> int | None:
-    """Return the instrument that all pieces share, or None if there are several."""
-    one = instruments[0]
-    return one if isinstance(one, int) and all(isinstance(each, int) and each == one for each in instruments) else None
-
-
-def _constant(value: int, rows: int) -> Ints:
-    """Return a column that repeats one value. It is a slice of a shared array, which stays in the CPU cache."""
-    return _repeated(value, 1 << (rows - 1).bit_length())[:rows]
-
-
-@lru_cache(16)
-def _repeated(value: int, rows: int) -> Ints:
-    return np.full(rows, value, np.int64)
-
-
-def _run(kind: int, instruments: Sequence[Ints | int], number: Ints, values: Floats) -> int:
-    """Return the series of validated rows as defined by `Rows.run`, or -1."""
-    one = _only(instruments)
-    if one is None:
-        return -1
-    interval_ns = int(values[0, 5])
-    of_one = kind != BAR or bool((values[:, 5] == interval_ns).all())
-    return series_code(kind, one, interval_ns) if of_one and (number[1:] > number[:-1]).all() else -1
+    if isinstance(one, int) and all(isinstance(each.instrument, int) and each.instrument == one for each in pieces):
+        instrument, interval_ns = constant(one, len(number)), int(values[0, 5])
+        if (code != BAR or (values[:, 5] == interval_ns).all()) and (number[1:] > number[:-1]).all():
+            run = series_code(code, one, interval_ns)
+    else:
+        instrument = np.concatenate([np.broadcast_to(each.instrument, len(each)) for each in pieces])
+    occurred_at, observed_at = columns["occurred_at"], columns["observed_at"]
+    return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run)
 
 
 @kernel
@@ -241,7 +181,8 @@ def _bad_row(pieces: Sequence[_Piece], row: int, field: str, column: Numbers, re
         if row < len(piece):
             break
         row -= len(piece)
+    row = piece.row + (row if piece.selected is None else int(piece.selected[row]))
     return ArchiveError(
-        f"{piece.file.place}: row {piece.place(row) + 1:,}: {field} {value} {reason};"
+        f"{piece.file.place}: row {row + 1:,}: {field} {value} {reason};"
         " import the source with `quorum import`, which drops and reports such rows"
     )

@@ -6,16 +6,16 @@ without any of the instruments, is never decoded. A file without statistics is r
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from functools import lru_cache
-from itertools import pairwise
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import groupby, pairwise
+from operator import itemgetter
+from typing import Any, NamedTuple, TypeVar
 
-import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.connectors.store.cache import Opened
+from quorum.storage.archive.rows import constant
 
 FOOTER_BYTES = 65_536
 """Bytes that Arrow reads from the end of a file to find its footer. A file up to this size is thereby read whole."""
@@ -24,6 +24,7 @@ SPAN_BYTES = 16 << 20
 _TAIL_BYTES = 8
 """A Parquet file ends with the length of its footer and four magic bytes."""
 _TYPES = {"key": str, "observed_at": int}
+T = TypeVar("T")
 
 
 class RowFilter(NamedTuple):
@@ -82,7 +83,8 @@ def groups(metadata: pq.FileMetaData, row_filter: RowFilter) -> list[Group]:
     after = 0
     for place, (rows, keys, times) in enumerate(bounds):
         row, after = after, after + rows
-        if keys and row_filter.keys and not any(keys[0] <= key <= keys[1] for key in row_filter.keys):
+        wanted = row_filter.keys
+        if keys and wanted and keys[0] not in wanted and not any(keys[0] <= key <= keys[1] for key in wanted):
             continue
         if times and (times[1] < row_filter.start_ns or times[0] >= row_filter.end_ns):
             continue
@@ -131,69 +133,46 @@ def read(
     background.
     """
     found = groups(source.metadata, row_filter)
-    runs = list(_runs(found))
-    if opened is not None:
-        sizes = dict(zip(found, spans(source.metadata, names, row_filter), strict=True))
-        runs = [part for run in runs for part in _parted(run, sizes)]
-        fetched = [[piece for group in run for piece in sizes[group]] for run in runs]
-        fetched.append([])
-        for run, (now, after) in zip(runs, pairwise(fetched), strict=True):
-            opened.prefetch(after)
-            opened.fetch(now)
-            yield from _run(source, run, names, rows)
-        return
-    for run in runs:
-        yield from _run(source, run, names, rows)
+    ranges = dict(zip(found, spans(source.metadata, names, row_filter), strict=True)) if opened else {}
+    runs = (run for _, run in groupby(enumerate(found), lambda each: (each[1].place - each[0], each[1].key)))
+    steps = [  # adjacent groups with the same key
+        step
+        for run in runs
+        for step in in_batches(map(itemgetter(1), run), lambda x: sum(b - a for a, b in ranges.get(x, ())), SPAN_BYTES)
+    ]
+    for step, after in pairwise([*steps, []]):
+        if opened:
+            opened.prefetch([piece for group in after for piece in ranges[group]])
+            opened.fetch([piece for group in step for piece in ranges[group]])
+        key, row, places = step[0].key, step[0].row, [group.place for group in step]
+        options = {"columns": [name for name in names if key is None or name != "key"], "use_threads": False}
+        if sum(group.rows for group in step) <= rows:
+            tables: Iterable[pa.Table] = [source.read_row_groups(places, **options)]
+        else:
+            tables = as_tables(source.iter_batches(rows, row_groups=places, **options))
+        for table in tables:
+            yield Part(row, table if key is None else table.add_column(0, "key", _repeated(key, table.num_rows)))
+            row += table.num_rows
 
 
-def _parted(run: Sequence[Group], sizes: dict[Group, list[tuple[int, int]]]) -> Iterator[list[Group]]:
-    """Split a run of row groups into parts of about SPAN_BYTES to fetch."""
-    part: list[Group] = []
-    size = 0
-    for group in run:
-        part.append(group)
-        size += sum(hi - lo for lo, hi in sizes[group])
-        if size >= SPAN_BYTES:
-            yield part
-            part, size = [], 0
-    if part:
-        yield part
+def as_tables(batches: Iterable[pa.RecordBatch]) -> Iterator[pa.Table]:
+    """Return each batch as a table. `pa.table` would make its buffers read-only, and so cost a copy later."""
+    return (pa.Table.from_batches([batch]) for batch in batches)
 
 
-def _run(source: pq.ParquetFile, run: Sequence[Group], names: Sequence[str], rows: int) -> Iterator[Part]:
-    key, row = run[0].key, run[0].row
-    columns = [name for name in names if key is None or name != "key"]
-    for table in _tables(source, run, columns, rows):
-        yield Part(row, table if key is None else _named(table, key, rows))
-        row += table.num_rows
+def in_batches(items: Iterable[T], size_of: Callable[[T], int], size: int) -> Iterator[list[T]]:
+    """Split items into lists, each of which ends with the item that brings it to `size`."""
+    batch, filled = [], 0
+    for item in items:
+        batch.append(item)
+        filled += size_of(item)
+        if filled >= size:
+            yield batch
+            batch, filled = [], 0
+    if batch:
+        yield batch
 
 
-def _tables(source: pq.ParquetFile, run: Sequence[Group], columns: Sequence[str], rows: int) -> Iterator[pa.Table]:
-    places = [group.place for group in run]
-    if sum(group.rows for group in run) <= rows:
-        yield source.read_row_groups(places, columns=columns, use_threads=False)
-        return
-    for batch in source.iter_batches(rows, row_groups=places, columns=columns, use_threads=False):
-        yield pa.Table.from_batches([batch])
-
-
-def _runs(found: Sequence[Group]) -> Iterator[list[Group]]:
-    """Join adjacent row groups that have the same key."""
-    run: list[Group] = []
-    for group in found:
-        if run and (group.place != run[-1].place + 1 or group.key != run[-1].key):
-            yield run
-            run = []
-        run.append(group)
-    if run:
-        yield run
-
-
-def _named(table: pa.Table, key: str, rows: int) -> pa.Table:
-    return table.add_column(0, "key", _repeated(key, rows)[: table.num_rows])
-
-
-@lru_cache
 def _repeated(key: str, rows: int) -> pa.DictionaryArray:
-    """Return a column that repeats one key, to be cut to length. Building it is faster than reading it."""
-    return pa.DictionaryArray.from_arrays(np.zeros(rows, np.int32), [key])
+    """Return a column that repeats one key. Building it is faster than reading it."""
+    return pa.DictionaryArray.from_arrays(constant(0, rows).view("int32")[:rows], [key], safe=False)

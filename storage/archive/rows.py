@@ -1,4 +1,4 @@
-"""Market events as columns, and their total order: (observed_at, rank, instrument, number, kind or interval).
+"""Market events as columns, and their total order: by observed_at, ticks before bars, instrument, number and kind.
 
 Sources read rows, the merge sorts them, and a frame is a slice of them.
 """
@@ -7,17 +7,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TypeVar
+from functools import lru_cache
+from typing import Any, TypeVar
 
 import numpy as np
 
-from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
-from quorum.connectors.archive.columns import Mask
+from quorum.agents.frame import BAR, Floats, Ints
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.fields import MAX_INSTRUMENTS
 
-TICK_RANK, BAR_RANK = 3, 4
-"""Ranks of events with the same time: ticks come before bars. Trades and quotes share a rank."""
 IntOrInts = TypeVar("IntOrInts", int, Ints)
 
 
@@ -40,55 +38,36 @@ class Rows:
         """Return the number of rows."""
         return len(self.kind)
 
-    def at(self, which: slice | Ints | Mask) -> Rows:
-        """Return the selected rows: a view for an ascending slice, or a copy for an index array or a mask."""
-        return Rows(
-            self.kind[which],
-            self.instrument[which],
-            self.number[which],
-            self.occurred_at[which],
-            self.observed_at[which],
-            self.values[which],
-            self.run if isinstance(which, slice) else -1,
-        )
+    @property
+    def columns(self) -> tuple[Any, ...]:
+        """The arrays, in the order of the fields."""
+        return self.kind, self.instrument, self.number, self.occurred_at, self.observed_at, self.values
 
-    def copy(self) -> Rows:
-        """Return a copy of the rows that shares no memory with them."""
-        return Rows(
-            self.kind.copy(),
-            self.instrument.copy(),
-            self.number.copy(),
-            self.occurred_at.copy(),
-            self.observed_at.copy(),
-            self.values.copy(),
-            self.run,
-        )
-
-    def frame(self, instruments: tuple[str, ...]) -> Frame:
-        """Return the rows as a frame; they must be in the total order."""
-        return Frame(
-            instruments,
-            self.kind,
-            self.instrument,
-            self.number,
-            self.occurred_at,
-            self.observed_at,
-            self.values,
-        )
+    def at(self, which: slice | Ints) -> Rows:
+        """Return the selected rows: a view for an ascending slice, or a copy for an index array."""
+        if isinstance(which, slice):
+            fields: list[Any] = [*(column[which] for column in self.columns), self.run]
+        else:
+            fields = [column.take(which, axis=0) for column in self.columns]
+        return Rows(*fields)
 
 
 def concat(parts: Sequence[Rows]) -> Rows:
     """Join rows end to end. `parts` must not be empty."""
     if len(parts) == 1:
         return parts[0]
-    return Rows(
-        np.concatenate([rows.kind for rows in parts]),
-        np.concatenate([rows.instrument for rows in parts]),
-        np.concatenate([rows.number for rows in parts]),
-        np.concatenate([rows.occurred_at for rows in parts]),
-        np.concatenate([rows.observed_at for rows in parts]),
-        np.concatenate([rows.values for rows in parts]),
-    )
+    arrays: list[Any] = [np.concatenate(column) for column in zip(*(rows.columns for rows in parts), strict=True)]
+    return Rows(*arrays)
+
+
+def constant(value: int, rows: int) -> Ints:
+    """Return a column that repeats one value. It is a slice of a shared array, which stays in the CPU cache."""
+    return _repeated(value, 1 << (rows - 1).bit_length())[:rows]
+
+
+@lru_cache(16)
+def _repeated(value: int, rows: int) -> Ints:
+    return np.full(rows, value, np.int64)
 
 
 def in_order(rows: Rows) -> Rows:
@@ -104,10 +83,9 @@ def in_order(rows: Rows) -> Rows:
         rows = rows.at(np.argsort(rows.observed_at, kind="stable"))
         steps = np.diff(rows.observed_at)
     ties = np.flatnonzero(steps == 0)
-    if len(ties) and not _ties_in_order(rows, ties):
-        place, detail = _place(rows), _detail(rows)
-        rows = rows.at(np.lexsort((detail, rows.number, place, rows.observed_at)))
-    return rows
+    if not len(ties) or _are_in_order(_keys(rows), ties):
+        return rows
+    return rows.at(np.lexsort((*reversed(_keys(rows)), rows.observed_at)))
 
 
 def series(rows: Rows) -> Ints:
@@ -121,24 +99,18 @@ def series_code(kind: IntOrInts, instrument: IntOrInts, interval_ns: IntOrInts) 
     return (interval_ns // NS_PER_S * MAX_INSTRUMENTS + instrument) * 4 + kind
 
 
-def _ties_in_order(rows: Rows, ties: Ints) -> bool:
+def _keys(rows: Rows) -> tuple[Ints, Ints, Ints]:
+    """Return the sort keys after the time. With the same number, trades precede quotes, and short bars long ones."""
+    is_bar = rows.kind == BAR
+    place = is_bar * MAX_INSTRUMENTS + rows.instrument
+    return place, rows.number, np.where(is_bar, rows.values[:, 5].astype(np.int64), rows.kind)
+
+
+def _are_in_order(keys: Sequence[Ints], ties: Ints) -> bool:
     """Return whether each row of `ties` is correctly placed before the next one, which has the same time."""
-    ordered = np.zeros(len(ties), np.bool_)
-    equal = ~ordered
-    for key in (_place(rows), rows.number, _detail(rows)):
-        step = key[ties + 1] - key[ties]
-        ordered |= equal & (step > 0)
-        equal &= step == 0
-    return bool((ordered | equal).all())
-
-
-def _place(rows: Rows) -> Ints:
-    rank = np.where(rows.kind == BAR, BAR_RANK, TICK_RANK)
-    places: Ints = rank * MAX_INSTRUMENTS + rows.instrument
-    return places
-
-
-def _detail(rows: Rows) -> Ints:
-    """Return the last sort key, for rows with the same number: trades before quotes, short bars before long ones."""
-    details: Ints = np.where(rows.kind == BAR, rows.values[:, 5].astype(np.int64), rows.kind - TRADE)
-    return details
+    for key in keys:
+        steps = key[ties + 1] - key[ties]
+        if (steps < 0).any():
+            return False
+        ties = ties[steps == 0]
+    return True

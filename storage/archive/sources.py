@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import heapq
 from collections import deque
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cached_property
 from hashlib import file_digest, sha256
@@ -33,7 +33,7 @@ from quorum.storage.archive.merge import Deduplicator, Stream, merge
 from quorum.storage.archive.reading import RowReader
 from quorum.storage.archive.records import RANKS, read_events
 from quorum.storage.archive.refused import counted, read_refused, without
-from quorum.storage.archive.rowgroups import RowFilter
+from quorum.storage.archive.rowgroups import RowFilter, in_batches
 from quorum.storage.archive.rows import Rows
 
 MONTH_NS = 31 * NS_PER_DAY
@@ -45,6 +45,8 @@ SAMPLE_ROWS = 1_000
 """Number of rows from which the size of the whole time span is estimated."""
 BUFFERED_ROWS = 2 * READ_ROWS
 """Rows to read at a time, divided among all file sequences."""
+MOST_SHARES = 128
+"""Most parts into which they are divided. With smaller ones, the calls would cost far more than the rows."""
 
 
 class NoMarketDataError(ArchiveError):
@@ -121,7 +123,7 @@ class Archive:
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed
                 for lo in range(passed, len(rows), batch_rows):
-                    yield rows.at(slice(lo, lo + batch_rows)).frame(self.instruments)
+                    yield Frame(self.instruments, *rows.at(slice(lo, lo + batch_rows)).columns)
 
     def _ahead_of(self, now: int) -> float:
         """Return the time after `now`, as a multiple of the time before it."""
@@ -208,13 +210,13 @@ class Archive:
 
     def _streams(self, pool: ThreadPoolExecutor) -> list[Stream]:
         found = file_sequences(self._market_files())
-        read_rows = min(READ_ROWS, BUFFERED_ROWS // max(1, len(found)) + 1)
+        read_rows = min(READ_ROWS, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
         return [Stream(sequence[0].lo, self._read_ahead(sequence, read_rows, pool)) for sequence in found]
 
     def _read_ahead(self, sequence: Sequence[SourceFile], read_rows: int, pool: ThreadPoolExecutor) -> Iterator[Rows]:
         """Yield the rows of consecutive files while threads read the next ones."""
         waiting: deque[tuple[Iterator[Rows], Future[Rows | None]]] = deque()
-        groups = _groups(prefetch(sequence, self._row_filter))
+        groups = in_batches(prefetch(sequence, self._row_filter), lambda file: file.size, GROUP_BYTES)
         while True:
             while len(waiting) < AHEAD and (group := next(groups, None)):
                 source = self._reader.rows(group, read_rows)
@@ -238,13 +240,7 @@ class Archive:
         named = prefetch(sorted(files, key=lambda file: file.name), self._row_filter)
         lines = [f"{self._digest(file)}  {file.name}\n" for file in named]
         size = sum(file.size for file in files)
-        return Input(
-            path=str(self.root),
-            kind=kind,
-            files=len(files),
-            bytes=size,
-            sha256=sha256("".join(lines).encode()).hexdigest(),
-        )
+        return Input(str(self.root), kind, len(files), size, sha256("".join(lines).encode()).hexdigest())
 
     def _digest(self, file: SourceFile) -> str:
         """Return the SHA-256 of a file.
@@ -262,19 +258,6 @@ class Archive:
                     known = file_digest(stream, "sha256").hexdigest()
         self._digests[file.name] = known
         return known
-
-
-def _groups(sequence: Iterable[SourceFile]) -> Iterator[list[SourceFile]]:
-    group: list[SourceFile] = []
-    size = 0
-    for file in sequence:
-        group.append(file)
-        size += file.size
-        if size >= GROUP_BYTES:
-            yield group
-            group, size = [], 0
-    if group:
-        yield group
 
 
 def archived_inputs(source: Archive) -> Generator[Event]:

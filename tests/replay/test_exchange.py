@@ -70,7 +70,7 @@ def test_an_order_expires_one_ns_after_its_expiry_time() -> None:
     assert (answer.occurred_at, answer.observed_at) == (ns(10) + 1, ns(10.25) + 1)
 
 
-def test_every_span_is_quiet_without_orders() -> None:
+def test_no_row_matters_without_orders() -> None:
     exchange = SimulatedExchange(book_of())
     frame = frame_of([bar(0, FLAT), bar(1, FLAT)])
     assert exchange.next_touch(frame, 0, 2) == 2
@@ -97,7 +97,7 @@ def test_rows_are_skipped_until_a_resting_order_can_fill() -> None:
     assert exchange.next_touch(frame, 51, len(frame)) == 51
 
 
-def test_a_bar_that_closes_as_an_order_becomes_active_is_quiet() -> None:
+def test_a_bar_that_closes_as_an_order_becomes_active_is_skipped() -> None:
     exchange = SimulatedExchange(book_of())
     frame = frame_of([bar(0, FLAT), bar(1, FLAT)])
     send(exchange, order("a", "buy"), ns(60))

@@ -165,22 +165,22 @@ def test_processing_by_span_or_by_row_gives_the_same_events_and_state(case: Case
 
 @pytest.mark.slow
 @given(cases)
-def test_absorbing_a_quiet_row_equals_processing_it(case: Case) -> None:
+def test_absorbing_a_skipped_row_equals_processing_it(case: Case) -> None:
     exchange = SimulatedExchange(case.book)
     frame = frame_of(case.rows, IDS)
     for row in range(len(frame)):
         for command in case.commands.get(row, ()):
             send(exchange, command, int(frame.observed_at[max(row - 1, 0)]))
-        quiet = exchange.next_touch(frame, row, row + 1) > row
+        is_skipped = exchange.next_touch(frame, row, row + 1) > row
         absorbing, answering = SimulatedExchange(case.book), SimulatedExchange(case.book)
         saved = exchange.snapshot()
         for copy in (absorbing, answering):
             copy.restore(saved)
         absorbing.absorb(frame, row, row + 1)
         assert answering.on_row(frame, row) == exchange.on_row(frame, row)
-        if quiet:
+        if is_skipped:
             assert answering.snapshot() == absorbing.snapshot()
-        note(f"quiet: {quiet}")
+        note(f"skipped: {is_skipped}")
 
 
 @pytest.mark.slow

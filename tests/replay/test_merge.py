@@ -56,6 +56,14 @@ def test_merge_sorts_falling_numbers_at_one_time_across_batches() -> None:
     assert list(merged([stream(ticks, {2, 4, 6})])) == sorted(ticks)
 
 
+def test_merge_releases_rows_far_less_often_than_it_reads_from_many_streams() -> None:
+    """A release visits every stream, so one for each batch would be quadratic."""
+    sources = [[(200 * n + k, k, n) for n in range(10)] for k in range(200)]
+    released = list(merge([stream(ticks, {2, 4, 6, 8}) for ticks in sources]))
+    assert np.concatenate([part.observed_at for part in released]).tolist() == list(range(2_000))
+    assert len(released) < 20
+
+
 def test_merge_passes_batches_of_one_stream_without_copying() -> None:
     batches = [rows([(time, 0, 10 * time + i) for i in range(3)]) for time in (1, 2, 2, 3)]
     for first, second in ((1, 2), (2, 3)):

@@ -8,6 +8,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.fields import MAX_INSTRUMENTS
 from quorum.storage.archive.files import EVERYTHING
 from quorum.storage.archive.locate import find_files
 from quorum.storage.archive.reading import RowReader
@@ -37,7 +38,7 @@ def test_a_run_contains_one_series_with_rising_numbers(
     files = find_files(path, *EVERYTHING[1:])
     (found,) = RowReader((ETH, BTC), EVERYTHING, lambda _file, _data: None).rows(files, 1000)
     assert len(found) == len(rows)
-    assert found.run == ({"bars": (60 * 64 + 1) * 4, "trades": 1 * 4 + 1}[kind] if run else -1)
+    assert found.run == ({"bars": (60 * MAX_INSTRUMENTS + 1) * 4, "trades": 1 * 4 + 1}[kind] if run else -1)
 
 
 def test_reader_columns_are_writable_and_contiguous(tmp_path: Path) -> None:

@@ -102,8 +102,19 @@ def test_read_size_does_not_change_the_rows(read_rows: int, tmp_path: Path, monk
     assert len(all_rows) == 4000
     monkeypatch.setattr("quorum.storage.archive.sources.BUFFERED_ROWS", read_rows)
     monkeypatch.setattr("quorum.storage.archive.sources.GROUP_BYTES", 1)
-    monkeypatch.setattr("quorum.storage.archive.files.READ_ROWS", read_rows)
     assert sequence(open_archive(tmp_path, book())) == all_rows
+
+
+def test_merges_hundreds_of_instruments_with_one_source_each(tmp_path: Path) -> None:
+    names = [f"N{n}/USD@test" for n in range(130)]
+    for name in names:
+        write(
+            tmp_path, "bars", table("bars", [bar(name, minute, day=day) for day in (0, 1) for minute in (0, 1)]), name
+        )
+    write(tmp_path, "bars", table("bars", [bar(names[100], 1)]), "again")
+    source = open_archive(tmp_path, book(*names))
+    assert [row[1] for row in sequence(source)] == names * 4
+    assert source.dropped == 1
 
 
 def test_frames_have_the_columns_and_types_that_agents_expect(tmp_path: Path) -> None:

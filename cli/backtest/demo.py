@@ -41,9 +41,8 @@ def demo(
 
     Example: quorum demo --days 7 --bar-min 1
     """
-    from quorum.cli.backtest.replay import run_replay
-
     with gc_paused():
+        from quorum.cli.backtest.running import run_replay
         from quorum.replay.settings import Settings
         from quorum.replay.synthetic import Scenario, write_archive
         from quorum.storage.book.files import load_book

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
-from quorum.cli.printing import print_json, say, tell
+from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
 from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
@@ -18,7 +16,6 @@ from quorum.storage.span import parse_span
 
 if TYPE_CHECKING:
     from quorum.replay.settings import Settings
-    from quorum.reports.pages.results import Summary, Unlogged
     from quorum.schemas.book.book import Book
 
 _OF_A_BOOK = ("start", "end", "speed", "verdicts", "cassette", "report", "log", "engine")
@@ -76,6 +73,7 @@ def replay(
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     with gc_paused():
+        from quorum.cli.backtest.running import run_replay
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.settings import Settings
         from quorum.storage.book.files import archive_of, load_book, run_folder
@@ -132,49 +130,14 @@ def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
 
 def _replay_session(book: Book, settings: Settings, as_json: bool) -> None:
     """Replay a live session from a lake and print the result."""
+    from quorum.cli.backtest.running import print_result
     from quorum.replay.progress import replay_progress
     from quorum.streams.lake.session import Session
     from quorum.streams.shutdown import stop_on_signal
 
     with stop_on_signal() as stopping, replay_progress() as on_progress:
         summary = Session(book, settings).run(on_progress, stopping)
-    _report(summary, settings, as_json)
-
-
-@gc_paused()
-def run_replay(book: Book, settings: Settings, as_json: bool = False) -> None:
-    """Replay a book with a progress bar and print the result. Exits if Ctrl-C interrupted it."""
-    from quorum.replay.progress import run_with_progress
-    from quorum.replay.run import Run
-
-    run = Run(book, settings)
-    tell(*(f"warning: {each}" for each in run.cautions()))
-    summary = run_with_progress(run)
-    _report(summary, settings, as_json, run.unanswered)
-
-
-def _report(summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()) -> None:
-    from quorum.cli.backtest.summary import print_summary
-
-    if as_json:
-        sys.stdout.write((settings.out / "summary.json").read_text("utf-8"))
-    else:
-        print_summary(summary)
-        say(settings.out / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
-    tell(*remarks)
-    if summary.interrupted:
-        raise typer.Exit(INTERRUPTED)
-
-
-def completed(book: Book, settings: Settings) -> Summary | Unlogged:
-    """Replay a book for another command, with a progress bar. Exits if Ctrl-C interrupted it."""
-    from quorum.replay.progress import run_with_progress
-    from quorum.replay.run import Run
-
-    summary = run_with_progress(Run(book, settings))
-    if summary.interrupted:
-        raise typer.Exit(INTERRUPTED)
-    return summary
+    print_result(summary, settings, as_json)
 
 
 def audit(

@@ -98,7 +98,7 @@ def sweep(
 
 def _print(outcomes: Sequence[Outcome], verdict: Verdict) -> None:
     """Print the verdict, the best settings, the settings without effect, and the failures."""
-    from quorum.cli.backtest.summary import figure
+    from quorum.cli.backtest.running import figure
     from quorum.formats import short_labels
     from quorum.reports.measures.outcome import HOW_RANKED, ranked, sweep_caveats
 

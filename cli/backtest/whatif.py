@@ -8,7 +8,7 @@ from tempfile import TemporaryDirectory
 from msgspec.structs import replace
 
 from quorum.cli.backtest.compare import print_comparison
-from quorum.cli.backtest.replay import completed
+from quorum.cli.backtest.running import completed
 from quorum.cli.options import one_of
 from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused

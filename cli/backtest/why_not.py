@@ -42,7 +42,7 @@ def answer(
 
 def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: int | None) -> Timeline:
     """Backtest a book in a temporary folder."""
-    from quorum.cli.backtest.replay import completed
+    from quorum.cli.backtest.running import completed
     from quorum.replay.settings import Settings
     from quorum.storage.book.files import archive_of, load_book
 

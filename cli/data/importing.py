@@ -109,7 +109,6 @@ def import_(
     from quorum.connectors.importers.settings import Settings, parse_interval
     from quorum.storage.span import parse_time
 
-    mapped = pairs("--map", maps, "OURS=THEIRS, as in --map close=Close")
     settings = Settings(
         kind=kind,
         form=form,
@@ -117,7 +116,7 @@ def import_(
         key=key,
         source=source,
         symbol=symbol,
-        mapping={ours.strip(): theirs for ours, theirs in mapped.items()},
+        mapping={ours.strip(): theirs for ours, theirs in pairs("--map", maps, "OURS=THEIRS").items()},
         columns=tuple(columns.split(",")) if columns else (),
         time_unit=time_unit,
         time_format=time_format,

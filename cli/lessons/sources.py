@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.agents.memory.lessons import cases
 from quorum.agents.memory.search import Case
 from quorum.agents.memory.status import Lesson
-from quorum.cli.backtest.replay import completed
+from quorum.cli.backtest.running import completed
 from quorum.cli.cluster import cluster, running_desk
 from quorum.cli.printing import tell
 from quorum.replay.settings import Settings

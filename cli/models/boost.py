@@ -35,7 +35,7 @@ def boost(
 
     Example: quorum models train boost btc.yaml --out models/boost --horizon 24
     """
-    from quorum.cli.backtest.replay import run_replay
+    from quorum.cli.backtest.running import run_replay
     from quorum.connectors.files.code import read_code
     from quorum.console import Bar
     from quorum.replay.settings import Settings

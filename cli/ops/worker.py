@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
@@ -14,6 +14,9 @@ from quorum.cli.printing import say
 from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from quorum.cli.live.service import Service
 
 _OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw", "shadow")
 _ONLY_FOR = {
@@ -79,41 +82,40 @@ def worker(
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """
-    check_options(ctx)
-    if venue:
-        from quorum.storage.book.files import inspect_book
+    from quorum.cli.live.service import Service, feed_service
+    from quorum.storage.book.files import inspect_book
 
+    check_options(ctx)
+    cap = amount("--per-day-usd", per_day_usd) if comprehend else None
+    if venue:
         account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
-        return
-    from quorum.cli.live.service import Service, feed_service
-    from quorum.schemas.topics import TOPICS
-    from quorum.streams.live import tune_interpreter
-
-    if role == "feed":
-        feed_service(subject, feeds or Path(), name, port, host).run()
-        return
-    cap = amount("--per-day-usd", per_day_usd) if comprehend else None
-    archived = tuple(one_of([each.name for each in TOPICS], topic, "topic") for topic in topics or ())
-    if role == "alerts":
+    elif feeds:
+        feed_service(subject, feeds, name, port, host).run()
+    elif role == "alerts":
         Service(name, role, port, host).run_alerts(Path(subject))
-        return
-    if subject:
-        _trust(Path(subject), overrides or [], role)
-    tune_interpreter()
-    service = Service(name, role, port, host)
-    if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
-        service.add_processor(role, start, cap)
-        service.run()
-    elif role == "archiver":
-        service.add_archiver(lake, every_s, archived)
-        service.run()
     else:
-        service.run((role,), start)
+        if subject:
+            _trust(Path(subject), overrides or [], role)
+        service = Service(name, role, port, host)
+        if role == "bars" or role == "sentiment":  # noqa: PLR1714 - type checkers narrow only this form
+            service.add_processor(role, start, cap)
+        elif role == "archiver":
+            service.add_archiver(lake, every_s, tuple(topics or ()))
+        _run(service, role, start)
+
+
+def _run(service: Service, role: str, start: Start) -> None:
+    from quorum.streams.live import ROLES, tune_interpreter
+
+    tune_interpreter()
+    service.run([each for each in ROLES if each == role], start)
 
 
 def check_options(ctx: typer.Context) -> None:
     """Raise QuorumError if the role lacks an argument that it needs, or was given one that it does not use."""
+    from quorum.schemas.topics import TOPICS
+
     given = ctx.params
     role, subject = given["role"], given["subject"]
     refuse_options(ctx, f"the role {role}", *(name for name, roles in _ONLY_FOR.items() if role not in roles))
@@ -129,6 +131,8 @@ def check_options(ctx: typer.Context) -> None:
         )
     if role == "archiver" and not given["lake"]:
         raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
+    for topic in given["topics"] or ():
+        one_of([each.name for each in TOPICS], topic, "topic")
     if given["overrides"] and not subject:
         raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
     if given["comprehend"] != bool(given["per_day_usd"]):

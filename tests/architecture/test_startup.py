@@ -62,7 +62,7 @@ def test_a_short_replay_with_a_report_loads_nothing_unused(args: str, tmp_path: 
     used = loaded(*args.split(), "--out", str(tmp_path), prints="report.html")
     assert used >= {"agents.pipeline", "jinja2", "vaderSentiment"}
     assert used & UNUSED == frozenset()
-    assert used & COMMAND_MODULES == {"cli.backtest.replay", f"cli.backtest.{args.split(maxsplit=1)[0]}"}
+    assert used & COMMAND_MODULES == {f"cli.backtest.{args.split(maxsplit=1)[0]}"}
 
 
 @pytest.mark.slow

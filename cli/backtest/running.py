@@ -1,11 +1,20 @@
-"""The summary printed after a replay."""
+"""Runs a replay for a command, and prints its summary."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
 
-from quorum.cli.printing import emphasize, print_caveats, print_table, say
+import typer
+
+from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell
+from quorum.collector import gc_paused
+from quorum.interrupt import INTERRUPTED
+from quorum.replay.progress import run_with_progress
+from quorum.replay.run import Run
+from quorum.replay.settings import Settings
 from quorum.reports.pages.results import Summary, Unlogged
+from quorum.schemas.book.book import Book
 from quorum.storage.log import NOT_AUDITABLE
 
 SHOWN = (
@@ -20,7 +29,36 @@ FULLY_INVESTED_PCT = 100.0
 """Exposure of buy and hold. A book that invests a tenth as much should expect a tenth of its return and drawdown."""
 
 
-def print_summary(summary: Summary | Unlogged) -> None:
+@gc_paused()
+def run_replay(book: Book, settings: Settings, as_json: bool = False) -> None:
+    """Replay a book with a progress bar and print the result. Exits if Ctrl-C interrupted it."""
+    run = Run(book, settings)
+    tell(*(f"warning: {each}" for each in run.cautions()))
+    summary = run_with_progress(run)
+    print_result(summary, settings, as_json, run.unanswered)
+
+
+def print_result(summary: Summary | Unlogged, settings: Settings, as_json: bool, remarks: Sequence[str] = ()) -> None:
+    """Print a run's summary and where its report is. Exits if the run was interrupted."""
+    if as_json:
+        sys.stdout.write((settings.out / "summary.json").read_text("utf-8"))
+    else:
+        _print_summary(summary)
+        say(settings.out / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
+    tell(*remarks)
+    if summary.interrupted:
+        raise typer.Exit(INTERRUPTED)
+
+
+def completed(book: Book, settings: Settings) -> Summary | Unlogged:
+    """Replay a book for another command, with a progress bar. Exits if Ctrl-C interrupted it."""
+    summary = run_with_progress(Run(book, settings))
+    if summary.interrupted:
+        raise typer.Exit(INTERRUPTED)
+    return summary
+
+
+def _print_summary(summary: Summary | Unlogged) -> None:
     """Print the key figures of a replay, its caveats and its speed."""
     say(f"{summary.book}, {summary.start} to {summary.end}")
     if isinstance(summary, Unlogged):

@@ -15,24 +15,23 @@ import numpy as np
 
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.records import WAKES_STRATEGY
-from quorum.agents.common.seen import SeenEntries, SeenFills
+from quorum.agents.common.seen import SeenEntries
 from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
 from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, with_similar_trades
 from quorum.agents.orders.agent import Orders
-from quorum.agents.pipeline import ADAPT, HANDLERS, LAST, ONLY_IF, Handler
+from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST, ONLY_IF
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, faults, losses, rolling
-from quorum.agents.risk.breakers.invariants import is_owners
+from quorum.agents.risk.breakers import board, losses, rolling
 from quorum.agents.rollout.agent import Rollout, panel_of
 from quorum.agents.scan.layout import UNBOUNDED, Arrays, NoteBuffer, Notes, Watch
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.scan.reach import Reach
 from quorum.agents.scan.rows import MAX_NOTES, apply_one_row, scan
 from quorum.agents.series.evaluate import NO_CODE, Runtime
-from quorum.agents.state.agent import Agent
+from quorum.agents.state.agent import Agent, Handler
 from quorum.agents.state.view import View
 from quorum.agents.strategy import exits, gap, rule
 from quorum.agents.strategy.agent import Strategy
@@ -40,14 +39,18 @@ from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.control import Command
 from quorum.schemas.events.decisions import PositionWanted
-from quorum.schemas.events.execution import Booking, OrderFilled
-from quorum.schemas.events.market import MARKET_EVENTS, BarClosed
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.topics import TOPIC_OF
 
-MAX_ANSWERS = 10_000
-"""Maximum number of answers to one journal entry, for each 64 instruments. More means that agents answer in a loop."""
+MAX_DEPTH = 100
+"""Longest chain of answers to answers. A longer one means that agents answer each other in a loop."""
+MAX_CAUSES = 1024
+"""Number of market events and texts with answers whose ids are remembered."""
 
+_SHARED = frozenset((*MARKET_EVENTS, NewsPublished, TweetPosted))
+"""Inputs whose ids are chosen by feeds."""
 _Bound = tuple[Handler, Agent[Any]]
 
 
@@ -56,12 +59,10 @@ class Saved(msgspec.Struct, frozen=True):
 
     agents: dict[str, bytes]
     seen: list[str]
+    causes: list[str]
     modules_off: list[str]
     instruments: tuple[str, ...] = ()
     """The book's instruments when the snapshot was taken, in the book's order."""
-    fills: SeenFills = msgspec.field(default_factory=SeenFills)
-    payments: SeenFills = msgspec.field(default_factory=SeenFills)
-    """Funding and adjustments. They are kept apart, so that hourly funding does not push out the fills."""
 
 
 class Desk:
@@ -80,12 +81,14 @@ class Desk:
         owners = self.market, self.voting, self.strategy, self.risk, self.orders, self.portfolio
         self.agents: dict[str, Agent[Any]] = {agent.name: agent for agent in (*owners, self.memory, self.rollout)}
         self._off = {module.__name__ for modules, is_on in ONLY_IF.items() if not is_on(book) for module in modules}
-        self._routes = {name: self._bound(handlers) for name, handlers in HANDLERS.items()}
+        self._routes = {kind: on for kind in TOPIC_OF if (on := self._bound(HANDLERS.get(kind.__name__, ())))}
+        self._gates = {kind: gate for kind in TOPIC_OF for base, gate in GATES.items() if issubclass(kind, base)}
         self._last = self._bound(LAST)
-        self._has_market_handlers = any(kind.__name__ in self._routes for kind in MARKET_EVENTS)
+        self._has_market_handlers = any(kind in self._routes for kind in MARKET_EVENTS)
         """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
         self._has_windows = rolling.__name__ not in self._off
-        self._seen, self._fills, self._payments = SeenEntries(), SeenFills(), SeenFills()
+        self._seen = SeenEntries()
+        self._causes: dict[str, None] = {}
         self.due = NEVER
         """Time of the next clock tick that an agent needs, in ns."""
         self.dispatch_due = NEVER
@@ -140,62 +143,67 @@ class Desk:
         Duplicates are ignored. Raises StoppedError if an agent fails. The state is then unusable, and the host must
         stop the book rather than skip the event.
         """
-        if type(event) in MARKET_EVENTS:
+        kind = type(event)
+        if kind in MARKET_EVENTS:
             return self.apply_row(Frame.of_events([event], self.view.instruments), 0, event.seq)
         if not self._seen.add(event):
             return []
-        if isinstance(event, Booking):
-            seen = self._fills if type(event) is OrderFilled else self._payments
-            if event.id in seen.booked:
-                return []
-            if event.occurred_at <= seen.forgotten_at and not (
-                type(event) is OrderFilled and self.orders.state.known(event.order)
-            ):
-                return self.follow(event, faults.on_forgotten_fill(self.risk, event))
-            seen.add(event)
-            if type(event) is OrderFilled and is_owners(
-                event, self.portfolio.state.quantity(self.view.index_of[event.key])
-            ):
-                return self.follow(event, faults.on_owners_fill(self.risk, event))
-        refused = self.risk.refuse(event) if isinstance(event, Command) else None
-        return self.follow(event, self.handle(event) if refused is None else [refused])
+        if kind in _SHARED:
+            self._keep_ids_apart(event)
+        gate = self._gates.get(kind)
+        instead = gate(self.risk, event) if gate else None
+        return self.follow(event, _call(self._routes.get(kind, ()), event) if instead is None else instead)
 
     def handle(self, event: Event) -> list[Event]:
         """Pass an event to every handler of its type, and return their answers."""
-        return _call(self._routes.get(type(event).__name__, ()), event)
+        return _call(self._routes.get(type(event), ()), event)
 
-    def follow(self, entry: Event, answers: list[Event]) -> list[Event]:
-        """Finish a journal entry that has these first answers, and return all events that follow from it."""
-        return self._finish(entry, self._dispatch(answers) if answers else answers)
+    def follow(self, entry: Event, answers: list[Event], before: Iterable[Event] = ()) -> list[Event]:
+        """Finish a journal entry that has these answers, and return all events that follow from it.
 
-    def _finish(self, entry: Event, emitted: list[Event]) -> list[Event]:
+        `before` are earlier ones that have been dispatched already.
+        """
+        emitted = [*before]
+        if answers:
+            self._dispatch(answers, emitted)
         if self.view.changed:
             for step in self._last:
                 if answers := _call((step,), entry):
-                    emitted += self._dispatch(answers)
+                    self._dispatch(answers, emitted)
             self.view.changed.clear()
         if emitted:
             for agent in self.agents.values():
                 agent.answered.clear()
+            if type(entry) in _SHARED:
+                self._remember_cause(entry)
         self._look_ahead()
         return emitted
 
-    def _dispatch(self, answers: list[Event]) -> list[Event]:
+    def _dispatch(self, answers: list[Event], emitted: list[Event], depth: int = 0) -> None:
         """Dispatch each answer, and everything that follows from it, before the next answer to the same event.
 
         If one event leads to two proposals, the second is therefore sized after the first has been approved.
         """
-        emitted: list[Event] = []
-        pending, routes = answers[::-1], self._routes
-        while pending:
-            event = pending.pop()
+        if depth > MAX_DEPTH:
+            raise StoppedError("desk", emitted[0].cause, emitted[0].seq, "agents answer each other for ever")
+        for event in answers:
             emitted.append(event)
-            if (handlers := routes.get(type(event).__name__)) and (answers := _call(handlers, event)):
-                pending += answers[::-1]
-            if len(emitted) > MAX_ANSWERS and len(emitted) * 64 > MAX_ANSWERS * len(self.view.instruments):
-                loop = f"over {len(emitted) - 1:,} answers to one journal entry: agents answer each other for ever"
-                raise StoppedError("desk", emitted[0].cause, emitted[0].seq, loop)
-        return emitted
+            if (handlers := self._routes.get(type(event))) and (more := _call(handlers, event)):
+                self._dispatch(more, emitted, depth + 1)
+
+    def _remember_cause(self, entry: Event) -> None:
+        self._causes[entry.id] = None
+        if len(self._causes) > MAX_CAUSES:
+            del self._causes[next(iter(self._causes))]
+
+    def _keep_ids_apart(self, entry: Event) -> None:
+        """Number the answers to an entry from its place in the journal on, if an earlier entry had its id.
+
+        An answer's id is derived from its cause's. A feed may send a tick twice, and a post may copy an article's id.
+        """
+        if entry.id in self._causes:
+            for agent in self.agents.values():
+                agent.answered[entry.id] = entry.seq << 32
 
     def _look_ahead(self) -> None:
         due = NEVER
@@ -295,7 +303,7 @@ class Desk:
         if not (bits or has_answer or trips or self._has_market_handlers or self._reaches(frame, row)):
             return []
         event, k, agent = frame.event(row, self.book.name, seq), frame.instrument.item(row), strategy.name
-        self._keep_ids_apart(k, event)
+        self._keep_ids_apart(event)
         try:
             answers = rule.answer(strategy, event) if has_answer else []
             if bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
@@ -307,16 +315,12 @@ class Desk:
                 answers += rolling.on_row(risk, event)
         except Exception as error:
             raise _stopped(agent, event, error) from error
-        emitted = self._dispatch(answers + self.handle(event) if self._has_market_handlers else answers)
+        emitted: list[Event] = []
+        self._dispatch(answers + self.handle(event) if self._has_market_handlers else answers, emitted)
+        answers = []
         if managed.positions and ((has_price := self._reaches(frame, row)) or has_answer):
-            emitted += self._dispatch(_call([(partial(exits.answer, has_price=has_price), strategy)], event))
-        return self._finish(event, emitted)
-
-    def _keep_ids_apart(self, k: int, event: Event) -> None:
-        """Offset the derived ids of a repeated bar, so that they differ from those of its first delivery."""
-        if type(event) is BarClosed and self.market.is_repeated(k, event):
-            for agent in self.agents.values():
-                agent.answered[event.id] = event.seq * MAX_ANSWERS
+            answers = _call([(partial(exits.answer, has_price=has_price), strategy)], event)
+        return self.follow(event, answers, emitted)
 
     def _reaches(self, frame: Frame, row: int) -> bool:
         """Return whether a row's price calls for something to be done with an open position."""
@@ -329,9 +333,7 @@ class Desk:
         """Encode the whole state. Equal states encode to equal bytes."""
         agents = {name: agent.snapshot() for name, agent in self.agents.items()}
         seen, instruments = self._seen.newest(), self.view.instruments
-        return msgspec.msgpack.encode(
-            Saved(agents, seen, self._modules_off(), instruments, self._fills, self._payments)
-        )
+        return msgspec.msgpack.encode(Saved(agents, seen, list(self._causes), self._modules_off(), instruments))
 
     def restore(self, data: bytes) -> None:
         """Restore a snapshot. The book may have had other instruments or other settings when it was taken."""
@@ -339,7 +341,7 @@ class Desk:
         moves, off = Moves(saved.instruments, self.view.instruments), {*saved.modules_off, *self._modules_off()}
         for name, agent in self.agents.items():
             agent.restore(saved.agents[name], moves, off)
-        self._seen, self._fills, self._payments = SeenEntries(saved.seen), saved.fills, saved.payments
+        self._seen, self._causes = SeenEntries(saved.seen), dict.fromkeys(saved.causes)
         self._gather()
 
     def adapt(self, before: Book) -> None:

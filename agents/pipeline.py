@@ -8,7 +8,7 @@ from it, before the next. A handler runs as the agent whose package it is in. Ma
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Any
 
 from quorum.agents.market import ingestion
@@ -19,20 +19,20 @@ from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import constraints, custom, decisions, expiry
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, faults, fills, gaps, losses, rates, rolling, slippage
+from quorum.agents.risk.breakers import board, faults, fills, gaps, losses, rates, rolling, slippage, windows
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
+from quorum.agents.state.agent import Handler
 from quorum.agents.strategy import exits, gap, manual, model, rolls, routing, rule, votes
 from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
-from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
-
-Handler = Callable[[Any, Any], Iterable[Event]]
+from quorum.schemas.events import control, execution
 
 # fmt: off
+GATES: dict[Any, Callable[..., Any]] = {control.Command: Risk.refuse, execution.Booking: faults.unbookable}
+"""Risk sees these inputs first. Unless it returns None, its answers replace those of the handlers."""
 _ENDED = lifecycle.on_order_ended, faults.check_stops, manual.on_progress, exits.on_order_ended
-
 HANDLERS: dict[str, tuple[Handler, ...]] = {
     "TweetPosted": (ingestion.on_tweet_posted, questions.on_tweet_posted),
     "NewsPublished": (ingestion.on_news_published, questions.on_news_published),
@@ -82,7 +82,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "BookPaused": (constraints.on_book_paused, lifecycle.on_halted),
     "KillSwitchPulled": (constraints.on_kill_switch_pulled, gap.on_kill_switch_pulled, decisions.on_kill_switch_pulled,
         lifecycle.on_halted),
-    "BookResumed": (rolling.on_book_resumed, rates.on_book_resumed, board.on_book_resumed, rule.on_book_resumed,
+    "BookResumed": (rolling.on_book_resumed, board.on_book_resumed, rule.on_book_resumed,
         model.on_book_resumed, custom.on_book_resumed, constraints.on_book_resumed, lifecycle.on_book_resumed),
     "RulesChanged": (constraints.on_room_made, constraints.on_rules_changed, lifecycle.on_rules_changed),
     "BookChanged": (Rollout.on_book_changed, gaps.on_time, model.on_started, votes.on_time, gap.on_book_changed,
@@ -109,9 +109,8 @@ ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = {
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
     (exits, stops): lambda book: book.exits.is_on, (routing,): lambda book: book.execution.route,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
-    (schedules,): lambda book: book.execution.style != "market",
-    (trades,): lambda book: book.keeps_trades, (custom,): lambda book: book.risk.code,
-    (rolling,): lambda book: book.breakers.uses(("fast_move", "spread", "rolling_loss")),
+    (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
+    (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),
     (fills,): lambda book: book.breakers.uses(("drawdown", "daily_loss", "rolling_loss")),
     (rates,): lambda book: book.breakers.uses(("rejected_orders", "failed_verdicts", "disagreement")),
     (gaps,): lambda book: book.breakers.max_data_gap_s, (slippage,): lambda book: book.breakers.max_slippage_bps,

@@ -7,6 +7,7 @@ refused.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Any, get_args
 
@@ -95,8 +96,8 @@ class RunningBook:
         except BookError as error:  # the sequencer accepts what its own version can read
             raise StoppedError(AUTHOR, request.id, request.seq, f"{error}; start the version that made them") from None
         before = self.desk
-        if before is not None and (alert := before.risk.refuse(request)) is not None:
-            return alert, self._refused(request, alert.text)
+        if before is not None and (alerts := before.risk.refuse(request)):
+            return *alerts, self._refused(request, alerts[0].text)
         reason = RETIRED if self.is_retired else misnamed(self.name, book)
         if before is not None and not reason:
             reason = change_refusal(before.book, book, held_by(before), withdrawable(before.view))
@@ -111,8 +112,8 @@ class RunningBook:
         return desk.follow(request, [self._answer(BookChanged, request, settings=request.settings)])
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
-        if self.desk is not None and (alert := self.desk.risk.refuse(request)) is not None:
-            return alert, self._refused(request, alert.text)
+        if self.desk is not None and (alerts := self.desk.risk.refuse(request)):
+            return *alerts, self._refused(request, alerts[0].text)
         reason = RETIRED if self.is_retired else retirement_refusal(self.name, held_by(self.desk) if self.desk else {})
         if reason:
             return (self._refused(request, reason),)
@@ -165,9 +166,9 @@ def bars_needed_by(desk: Desk, now: int) -> int:
 def held_by(desk: Desk) -> dict[str, Held]:
     """Return a desk's positions and numbers of working orders, by instrument."""
     state = desk.orders.state
-    orders = [order.index for order in state.working.values()]
-    orders += [schedule.index for schedule in state.schedules.values() if schedule.child not in state.working]
+    orders = Counter(order.index for order in state.working.values())
+    orders.update(schedule.index for schedule in state.schedules.values() if schedule.child not in state.working)
     return {
-        instrument: Held(desk.portfolio.state.quantity(k), orders.count(k))
+        instrument: Held(desk.portfolio.state.quantity(k), orders[k])
         for k, instrument in enumerate(desk.view.instruments)
     }

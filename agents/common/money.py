@@ -17,7 +17,9 @@ ONE = Decimal(1)
 CENT = Decimal("0.01")
 COST_STEP = Decimal("1E-10")
 _HUNDRED = Decimal(100)
-_normalize, _nearest, _cut = CONTEXT.normalize, CONTEXT.to_integral_value, _CUTTING.to_integral_value
+_nearest, _cut, _shown = CONTEXT.to_integral_value, _CUTTING.to_integral_value, _SHOWN.normalize
+_normalize = Context(prec=34, rounding=ROUND_HALF_EVEN, Emax=33, clamp=1).normalize
+"""With these bounds, no exponent is above 0."""
 _parse = CONTEXT.create_decimal
 
 add, subtract, multiply, divide, remainder = (
@@ -33,10 +35,7 @@ negative, magnitude, quantize = CONTEXT.minus, CONTEXT.abs, CONTEXT.quantize
 
 def plain(value: Decimal) -> Decimal:
     """Return the canonical form of a number: no trailing zeros, no positive exponent."""
-    if not value:
-        return ZERO
-    normal = _normalize(value)
-    return quantize(normal, ONE) if "E+" in str(normal) else normal
+    return _normalize(value) if value else ZERO
 
 
 def exact(value: float) -> Decimal:
@@ -51,7 +50,7 @@ def to_step(value: Decimal, step: Decimal) -> Decimal:
 
 def to_tick(price: Decimal, tick: Decimal) -> Decimal:
     """Round a price or a distance to the nearest tick, at least one."""
-    return max(to_step(price, tick), tick)
+    return multiply(_nearest(divide(price, tick)), tick) if price > tick else tick
 
 
 def floor_to_step(value: Decimal, step: Decimal) -> Decimal:
@@ -66,7 +65,7 @@ def to_cent(value: Decimal) -> Decimal:
 
 def figure(value: Decimal) -> str:
     """Return a measured value for the log: at most eight significant digits, and no exponent."""
-    return f"{_SHOWN.normalize(value):f}"
+    return f"{_shown(value):f}"
 
 
 def percent_of(value: Decimal, percent: Decimal) -> Decimal:

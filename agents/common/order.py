@@ -91,7 +91,7 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     post_only: bool = False
     exit_kind: ExitKind | None = None
     first_price: Decimal = ZERO
-    """Price of an entry's first fill, in a book with `exits`."""
+    """Price of an entry's first fill."""
     moves_to: Decimal | None = None
     """Trigger of a moved stop. It becomes the entry's `protection` once the stop is accepted."""
     replaces: str = ""

@@ -16,7 +16,7 @@ TIMEFRAMES: tuple[Timeframe, ...] = get_args(Timeframe)
 _BOUNDS_MS = tuple(60_000 * minutes for minutes in (5, 15, 30, 60, 240, 1440, 10_080))
 FIRST_MONDAY_NS = 4 * NS_PER_DAY
 MAX_AT_ONCE = 1_000
-"""Maximum number of scorecards per clock tick, well below MAX_ANSWERS. The rest follow with the next outcomes."""
+"""Maximum number of scorecards per clock tick. The rest follow with the next outcomes."""
 Cell = tuple[int, str, str, Timeframe, Regime]
 """End of the period, model, instrument, timeframe and regime."""
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import numpy as np
 
 from quorum.agents.common.indicators import learn
-from quorum.agents.common.records import BARS, CLOSED, COLUMNS, PRICE, Settings
+from quorum.agents.common.records import BARS, COLUMNS, PRICE, Settings
 from quorum.agents.frame import QUOTE, Floats, Frame
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.market import IngestionState, MarketState, Quote, Tone, bars_needed
@@ -21,7 +21,6 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.decisions import NewsVetted
-from quorum.schemas.events.market import BarClosed
 
 MAX_TEXTS = 512
 
@@ -68,10 +67,6 @@ class Market(Agent[MarketState]):
                     ids[frame.instruments[k]] = frame.ids[i]
                 else:
                     ids.pop(frame.instruments[k], None)
-
-    def is_repeated(self, k: int, bar: BarClosed) -> bool:
-        """Return whether a bar that was just applied has the book's length but closed none, so its id may be old."""
-        return not self.state.rows.item(k, CLOSED) and bar.interval_ns == self.book.features.bar_s * NS_PER_S
 
     def snapshot(self) -> bytes:
         """Encode the state. The order of `ids` depends on where frames were cut, so they are sorted."""

@@ -57,8 +57,6 @@ def _vet(market: Market, event: Event, source: str, text: str, *, headline: str,
     tokens = words(folded(cleaned(text)))
     unfit = _unfit(market, event, source, tokens)
     if unfit:
-        if event.id in market.state.ingestion.waiting:
-            market.answered[event.id] = MAX_WAITING  # an id that no answer to the first text can have
         yield market.emit(NewsDiscarded, event, event.key, source=source, reason=unfit)
         return
     entry = _record(market, event, source, tokens, headline)

@@ -56,11 +56,10 @@ class Orders(Agent[OrdersState]):
             adds=bool(terms.adds_to),
             post_only=terms.limit_price is not None and self.book.execution.style in ("post_only", "chase"),
         )
-        levels: tuple[tuple[OrderRole, Levels], ...] = (
-            ("stop", Levels(terms.stop_price, terms.stop_distance)),
-            ("target", Levels(terms.target_price, terms.target_distance)),
-        )
-        order.protection = {role: at for role, at in levels if at.price is not None or at.distance is not None}
+        if terms.stop_price is not None or terms.stop_distance is not None:
+            order.protection["stop"] = Levels(terms.stop_price, terms.stop_distance)
+        if terms.target_price is not None or terms.target_distance is not None:
+            order.protection["target"] = Levels(terms.target_price, terms.target_distance)
         entry = self.request(cause, order, approval=terms)
         return [*self.protect(cause, entry.id, order), entry]  # stop first: no reader sees an unprotected entry
 
@@ -119,7 +118,7 @@ class Orders(Agent[OrdersState]):
         request = self.derive(draft, cause)
         self.state.working[request.id] = self.state.working_in.setdefault(order.index, {})[request.id] = order
         if role not in PROTECTIVE:
-            self.update_side(order.index, self.view.portfolio.quantity(order.index))
+            self.update_side(order.index, self.view.portfolio.positions[order.index].quantity)
         return request
 
     def cancel_entries(self, cause: Event, reason: str, index: int | None, side: Side | None = None) -> list[Event]:
@@ -154,11 +153,13 @@ class Orders(Agent[OrdersState]):
     def update_side(self, index: int, held: Decimal) -> None:
         """Update `sides` for a position of `held`. The first listing of a routed symbol takes any listing's side."""
         sides, listings = self.state.sides, self.listings[index]
-        self.view.changed.update(listings)
-        sides[index] = self._expected_side(index, held)
+        before, sides[index] = sides[index], self._expected_side(index, held)
+        self.view.revalue(index)
         if len(listings) > 1:
             listed = (self._expected_side(k, held if k == index else self.view.portfolio.quantity(k)) for k in listings)
             sides[listings[0]] = next(filter(None, listed), 0)
+        if sides[index] != before or len(listings) > 1:
+            self.view.changed.update(listings)
 
     def _expected_side(self, index: int, held: Decimal) -> int:
         """Return the side of the last entry under way, or else that of the position unless an exit closes it."""
@@ -179,6 +180,11 @@ class Orders(Agent[OrdersState]):
             for order_id, order in working.items()
             if order.protects == entry_id and order.role == role and not order.canceling
         }
+
+    def wake(self, schedule: Schedule) -> None:
+        """Let a schedule make its next move once everything else has followed from the journal entry."""
+        schedule.is_due = True
+        self.view.changed.add(schedule.index)
 
     def start_of(self, schedule: Schedule, step: int) -> int:
         """Return when a step of a schedule begins, in ns."""

@@ -15,7 +15,7 @@ from typing import cast
 import msgspec
 
 from quorum.agents.common.commands import TOO_OLD, is_old
-from quorum.agents.common.money import ZERO, add, magnitude, multiply, percent_of, subtract, total
+from quorum.agents.common.money import ZERO, add, magnitude, multiply, percent_of, subtract
 from quorum.agents.common.order import (
     DONE,
     MAX_ATTEMPTS,
@@ -30,6 +30,7 @@ from quorum.agents.common.order import (
 from quorum.agents.common.position import sign
 from quorum.agents.common.sizing import limits_with
 from quorum.agents.orders.agent import Orders
+from quorum.agents.state.view import View
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import (
@@ -44,6 +45,7 @@ from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
 from quorum.schemas.events.execution import (
     PARTIAL_EXITS,
     OrderAccepted,
+    OrderAnswer,
     OrderCanceled,
     OrderExpired,
     OrderFilled,
@@ -144,7 +146,7 @@ def cancel_unhedged(orders: Orders, event: PositionChanged) -> list[Event]:
     if limit is None or ((order := orders.state.known(event.order)) and order.role == "entry"):
         return []
     most, sides = percent_of(view.equity(), limit), [order.side] if order else list(SIGN)
-    beyond = [side for side in sides if total(view.leaning(k, SIGN[side]) for k in view.active()) > most]
+    beyond = [side for side in sides if view.total(View.leaning, SIGN[side]) > most]
     return [answer for side in beyond for answer in orders.cancel_entries(event, "max_net_exposure_pct", None, side)]
 
 
@@ -175,9 +177,8 @@ def _is_closed_child(orders: Orders, entry_id: str) -> bool:
 # Venue events
 
 
-def _move(orders: Orders, event: Event, order_id: str) -> Order | None:
+def _move(orders: Orders, event: OrderAnswer, order: Order | None) -> Order | None:
     """Apply a venue event to its order. Return None if the table of transitions does not allow it."""
-    state, order = orders.state, orders.state.known(order_id)
     status = TRANSITIONS.get((order.status, type(event))) if order else None
     if order is None or status is None:
         return None
@@ -188,8 +189,8 @@ def _move(orders: Orders, event: Event, order_id: str) -> Order | None:
         if order.filled >= order.quantity:
             status = "filled"
     order.status = status
-    if status in DONE and order_id in state.working:
-        _finish(orders, order_id)
+    if status in DONE and event.order in orders.state.working:
+        _finish(orders, event.order)
     return order
 
 
@@ -204,14 +205,12 @@ def on_venue_answer(orders: Orders, event: OrderAccepted | OrderFilled) -> Itera
     """Update an order that was accepted or filled. `on_position_changed` handles the consequences of a fill."""
     known = orders.state.known(event.order)
     if known and known.role == "entry" and type(event) is OrderFilled and not known.filled:
-        known.first_price = event.price if orders.book.exits.is_on else ZERO
+        known.first_price = event.price
     takes_over = known and known.moves_to and known.status == "requested"
-    order, answers = _move(orders, event, event.order), list[Event]()
+    order, answers = _move(orders, event, known), list[Event]()
     if type(event) is OrderFilled:
-        index = orders.index_of[event.key]
-        orders.update_side(
-            index, add(orders.view.portfolio.quantity(index), multiply(event.quantity, SIGN[event.side]))
-        )
+        index, change = orders.index_of[event.key], add if event.side == "buy" else subtract
+        orders.update_side(index, change(orders.view.portfolio.positions[index].quantity, event.quantity))
     if order is None:
         return () if forced_by(event.order) else (_broken_promise(orders, event, event.order),)
     if type(event) is OrderFilled and order.filled > order.quantity:
@@ -227,7 +226,7 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
     target, and its position is still open, request it again. A schedule goes on after its child has expired, was
     canceled on request, or was rejected as a post-only order.
     """
-    order = _move(orders, event, event.order)
+    order = _move(orders, event, orders.state.known(event.order))
     if order is None:
         return [_broken_promise(orders, event, event.order)]
     index, held = order.index, orders.view.portfolio.quantity(order.index)
@@ -237,7 +236,7 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
     answers = _cancel_idle(orders, event, index, held)
     if schedule := orders.state.schedules.get(order.approval):
         if type(event) is OrderExpired or (order.post_only if type(event) is OrderRejected else order.canceling):
-            schedule.is_due = True
+            orders.wake(schedule)
         else:
             answers += orders.cancel_entries(event, f"the venue {order.status} an order", index, order.side)
     return answers

@@ -47,8 +47,8 @@ def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
         for schedule in orders.state.schedules.values():
             step = min((event.observed_at - schedule.terms.observed_at) // orders.step_ns, orders.book.execution.steps)
             if step > schedule.step:
-                schedule.step, schedule.is_due = step, True
-                orders.view.changed.add(schedule.index)
+                schedule.step = step
+                orders.wake(schedule)
         orders.time_schedules()
     return ()
 
@@ -109,6 +109,6 @@ def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
             answers += _end(orders, event, schedule, f"its {order.role} has traded")
         elif event.order != schedule.child:
             answers += _end(orders, event, schedule, "a fill was reported after its order had ended")
-        else:
-            schedule.is_due = event.order not in orders.state.working
+        elif event.order not in orders.state.working:
+            orders.wake(schedule)
     return answers

@@ -15,9 +15,9 @@ from quorum.schemas.events.execution import ExitKind, OrderFilled
 def follow(orders: Orders, entry: Event) -> list[Event]:
     """Request the stops that are not where they should be, in the instruments that a journal entry has changed."""
     view, answers = orders.view, list[Event]()
-    for position in view.strategy.exits.positions.values():
-        kind = position.stop_kind
-        if kind and position.index in view.changed and "stop" not in position.pauses and view.is_kept(position):
+    for k in sorted(view.changed):
+        position = view.strategy.exits.positions.get(view.instruments[k])
+        if position and (kind := position.stop_kind) and "stop" not in position.pauses and view.is_kept(position):
             tick = orders.book.instruments[position.index].tick_size
             price = level_on_tick(multiply(position.stop, position.side), tick, -position.side) or ZERO
             for entry_id in position.entries:

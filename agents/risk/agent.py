@@ -28,7 +28,6 @@ from quorum.agents.state.risk import (
     CustomState,
     ExpiryState,
     FillsState,
-    RatesState,
     RiskState,
     RollingState,
     SlippageState,
@@ -70,9 +69,8 @@ class Risk(Agent[RiskState]):
                 equities=np.zeros(RING),
                 equity=np.zeros(1),
             ),
-            fills=FillsState(fills=[(0, 0.0)] * n),
+            fills=FillsState(at=np.zeros(n, np.int64), prices=np.zeros(n)),
             gaps=State(),
-            rates=RatesState(outcomes={}),
             slippage=SlippageState(expected={}, first_fills={}),
             custom=CustomState(halted={}),
         )
@@ -113,12 +111,13 @@ class Risk(Agent[RiskState]):
         state.exact = {name: exact(number) for name, number in numbers.items() if number is not None}
         self.checks = Checks(self.view, self._table)
 
-    def refuse(self, command: Command) -> AlertRaised | None:
+    def refuse(self, command: Command) -> list[AlertRaised] | None:
         """Return an alert if a command is not authorized. Otherwise remember the command and return None."""
         if reason := self.state.authority.refuse(self.book, command):
             self.answered.pop(command.id, None)  # the alert is its only answer, even if it was refused before
             text = f"{type(command).__name__} in the name of {command.operator} has no effect: {reason}"
-            return self.emit(AlertRaised, command, severity="critical", text=text[:MAX_NOTE_CHARS], refuses=command.id)
+            alert = self.emit(AlertRaised, command, severity="critical", text=text[:MAX_NOTE_CHARS], refuses=command.id)
+            return [alert]
         return None
 
     # Constraints

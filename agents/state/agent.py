@@ -6,7 +6,7 @@ read any state through `agent.view`, and writes only `agent.state`. No agent hol
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Callable, Container, Iterable
 from typing import Any, ClassVar, Generic, TypeVar
 
 from msgspec.structs import replace
@@ -19,6 +19,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 
 E = TypeVar("E", bound=Event)
 S = TypeVar("S", bound=State)
+Handler = Callable[[Any, Any], Iterable[Event]]
 
 
 class Agent(Generic[S]):

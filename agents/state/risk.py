@@ -9,10 +9,10 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.authority import Authority
+from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.sizing import Sizing
 from quorum.agents.common.snapshot import NEVER, Moves, State
 from quorum.schemas.book.risk import RiskSettings
-from quorum.schemas.events.decisions import Breaker
 
 Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal"]
 Effect = Literal["flat", "no_increase", "confirm", "none"]
@@ -59,6 +59,8 @@ class BreakersState(State, kw_only=True):
     """`midnight` if a scan can begin that day, because the book is marked then and no breaker resets; else NEVER."""
     losing_streak: int = 0
     failed_votes: int = 0
+    samples: dict[str, list[float]] = {}
+    """By breaker, the latest values that it has measured, oldest first."""
     is_new_day: bool = False
     """Whether a new day has begun since the daily loss breaker tripped, so that a loss on that day trips it again."""
 
@@ -83,15 +85,10 @@ class RollingState(State, kw_only=True):
 class FillsState(State, kw_only=True):
     """By instrument, the time and the price of its last fill."""
 
-    by_instrument = ("fills",)
+    by_instrument = ("at", "prices")
 
-    fills: list[tuple[int, float]]
-
-
-class RatesState(State, kw_only=True):
-    """By breaker, whether each of the latest outcomes was bad, oldest first."""
-
-    outcomes: dict[Breaker, list[bool]]
+    at: np.ndarray
+    prices: np.ndarray
 
 
 class SlippageState(State, kw_only=True):
@@ -145,6 +142,9 @@ class RiskState(State, kw_only=True):
     waiting: dict[str, Sizing] = {}
     """Trades that await a person's confirmation, by the id of the `ConfirmationRequested`."""
     authority: Authority
+    booked_fills: SeenFills = msgspec.field(default_factory=SeenFills)
+    booked_payments: SeenFills = msgspec.field(default_factory=SeenFills)
+    """Funding and adjustments. They are kept apart, so that hourly funding does not push out the fills."""
     refusals: State
     """Its `due` is the time at which the next wait for a venue to open ends."""
     expiry: ExpiryState
@@ -152,7 +152,6 @@ class RiskState(State, kw_only=True):
     rolling: RollingState
     fills: FillsState
     gaps: State
-    rates: RatesState
     slippage: SlippageState
     custom: CustomState
 

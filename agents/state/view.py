@@ -2,23 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from decimal import Decimal
 from math import fsum
-from typing import NamedTuple, get_args
+from typing import Any, NamedTuple, get_args
 
 from quorum.agents.common.calendar import calendars
-from quorum.agents.common.limits import fall_pct
+from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import ZERO, add, exact, multiply, negative, subtract, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import State
+from quorum.agents.frame import Floats
 from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
 from quorum.agents.state.portfolio import PortfolioState
 from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
+from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
 from quorum.schemas.base import NS_PER_MIN, base_of
 from quorum.schemas.book.book import Book
@@ -67,10 +69,11 @@ class View:
         self.states: dict[str, State] = {}
         """Every agent's state by its name, also those of optional agents."""
         self.changed: set[int] = set()
-        """Instruments whose target, constraints, position or orders the current journal entry has changed.
+        """Instruments whose target, constraints or side the current journal entry has changed.
 
         It is the one thing that every agent writes: each adds the instruments that it changes.
         """
+        self._totals: dict[object, RunningTotal] = {}
         models = book.analysts.models
         panel = Panel(models, tuple([name for name in models if name != book.analysts.screen]))
         self.panel: Callable[[str], Panel] = lambda _: panel
@@ -80,6 +83,36 @@ class View:
         """Make an agent's state readable."""
         self.states[name] = state
         setattr(self, name, state)
+        self._totals.clear()
+
+    # Sums over all instruments
+
+    def total(
+        self,
+        amount_of: Callable[..., Decimal],
+        *terms: Any,
+        but: Collection[int] = (),
+        is_priced: bool = True,
+    ) -> Decimal:
+        """Return the sum of `amount_of(view, index, *terms)` over the instruments with a position or orders.
+
+        The instruments in `but` are left out. An amount may depend only on the settings and on that instrument's
+        position, orders and, if `is_priced`, price. It is worked out again only when one of these has changed.
+        """
+        running = self._totals.get((amount_of, terms))
+        if running is None:
+            running = self._totals[amount_of, terms] = RunningTotal(
+                lambda k: amount_of(self, k, *terms) if k in self.portfolio.held or self.orders.under_way(k) else ZERO,
+                len(self.instruments),
+            )
+        if is_priced:
+            running.follow(self.market.prices)
+        return running.value(but)
+
+    def revalue(self, index: int) -> None:
+        """Note for `total` that an instrument's position or orders have changed."""
+        for running in self._totals.values():
+            running.stale.add(index)
 
     # Prices and accounts
 
@@ -97,21 +130,18 @@ class View:
         """Return the notional of one unit at the last price; zero if no price is known."""
         return multiply(exact(self.market.rows.item(index, PRICE)), self.book.instruments[index].multiplier)
 
+    def value(self, index: int) -> Decimal:
+        """Return the signed notional of the position in an instrument, at its last price."""
+        return multiply(self.portfolio.positions[index].quantity, self.unit(index))
+
     def equity(self) -> Decimal:
         """Return cash plus all positions at the last prices."""
-        portfolio = self.portfolio
-        equity = portfolio.cash
-        for k in sorted(portfolio.held):
-            equity = add(equity, multiply(portfolio.positions[k].quantity, self.unit(k)))
-        return equity
+        return add(self.portfolio.cash, self.total(View.value))
 
-    def float_equity(self) -> float:
-        """Return equity as the kernels sum it, in float64."""
-        portfolio, price = self.portfolio, self.market.rows.item
-        equity = portfolio.cash_float
-        for k in sorted(portfolio.held):
-            equity += portfolio.exposures.item(k) * price(k, PRICE)
-        return equity
+    def float_equity(self, prices: Floats | None = None) -> float:
+        """Return equity as the scan sums it, in float64: at the last prices, or at these."""
+        prices = self.market.prices if prices is None else prices
+        return equity_with(-1, 0.0, prices, self.portfolio.exposures, self.portfolio.cash_float)
 
     def loss_pct(self, mark: int) -> float:
         """Return the loss since a mark, HIGHEST or DAY_START. A mark is maintained only if its breaker is on."""
@@ -123,14 +153,6 @@ class View:
         return Holding(self.book.instruments[index], position.quantity, position.cost, exact(self.price(index)))
 
     # Positions and orders. An order that is working or being canceled counts as possibly filled.
-
-    def active(self) -> list[int]:
-        """Return the instruments that have a position or orders, in the book's order."""
-        orders = self.orders
-        active = self.portfolio.held.union(orders.working_in)
-        if orders.schedules:
-            active.update(each.index for each in orders.schedules.values())
-        return sorted(active)
 
     def open_on(self, index: int, side: int) -> Decimal:
         """Return the quantity that the book holds on a side, plus what working entries may still add."""
@@ -144,6 +166,10 @@ class View:
     def most(self, index: int) -> Decimal:
         """Return the largest position, on either side, that holdings and working orders may lead to."""
         return max(self.open_on(index, 1), self.open_on(index, -1))
+
+    def largest_notional(self, index: int) -> Decimal:
+        """Return the notional of `most` at the last price."""
+        return multiply(self.most(index), self.unit(index))
 
     def at_stake(self, index: int, side: int) -> Decimal:
         """Return the part of `open_on` that no working exit closes.

@@ -166,7 +166,7 @@ class Host:
         if own is None or own == command.confirmation:
             return desk.apply(command)
         refused = desk.risk.refuse(command)
-        return desk.follow(command, [refused] if refused else desk.handle(replace(command, confirmation=own)))
+        return desk.follow(command, refused or desk.handle(replace(command, confirmation=own)))
 
     def _route(self, answers: list[Event]) -> None:
         self._account.note(answers)

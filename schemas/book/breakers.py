@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, Literal, NamedTuple, get_type_hints
 
 from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Section, within
 from quorum.schemas.events.decisions import Breaker, BreakerAction
@@ -25,65 +25,49 @@ EFFECTS: dict[BreakerAction, str] = {
 class Row(NamedTuple):
     """A breaker that a book turns on by setting its limit. The book may choose another action and reset."""
 
-    setting: str
+    name: Breaker
     unit: str
     scope: Literal["book", "instrument"]
     action: BreakerAction
     reset: Reset
-
-
-BREAKERS: dict[Breaker, Row] = {
-    "drawdown": Row("max_drawdown_pct", " %", "book", "stop", "operator"),
-    "daily_loss": Row("max_daily_loss_pct", " %", "book", "stop", "day_end"),
-    "rolling_loss": Row("max_rolling_loss_pct", " %", "book", "alert", "day_end"),
-    "losing_streak": Row("max_losing_streak", "", "book", "stop", "cooldown"),
-    "flash_move": Row("flash_move_pct", " %", "instrument", "stop", "cooldown"),
-    "fast_move": Row("max_move_pct", " %", "instrument", "ask", "cooldown"),
-    "spread": Row("max_spread_bps", " bps", "instrument", "stop", "cooldown"),
-    "data_gap": Row("max_data_gap_s", " s", "instrument", "stop", "cooldown"),
-    "slippage": Row("max_slippage_bps", " bps", "instrument", "stop", "cooldown"),
-    "rejected_orders": Row("max_rejected_orders_pct", " %", "book", "stop", "cooldown"),
-    "model_outage": Row("max_failed_votes", "", "book", "stop", "cooldown"),
-    "failed_verdicts": Row("max_failed_verdicts_pct", " %", "book", "stop", "cooldown"),
-    "disagreement": Row("max_disagreement_pct", " %", "book", "alert", "cooldown"),
-}
-"""The other breakers guard the system itself. They are always on, and stop the whole book."""
+    setting: str = ""
+    """Name of the limit, which `BREAKERS` fills in."""
 
 
 class BreakerSettings(Section, frozen=True, kw_only=True):
     """Circuit breakers. A breaker whose limit is null is off. No breaker blocks an exit or a stop."""
 
-    max_drawdown_pct: Percent | None = None
+    max_drawdown_pct: Annotated[Percent | None, Row("drawdown", " %", "book", "stop", "operator")] = None
     """Maximum loss from the highest equity, in percent."""
-    max_daily_loss_pct: Percent | None = None
+    max_daily_loss_pct: Annotated[Percent | None, Row("daily_loss", " %", "book", "stop", "day_end")] = None
     """Maximum loss since midnight UTC or a later resume, in percent of equity."""
-    max_losing_streak: Count | None = None
-    """Maximum number of losing trades in a row."""
-    flash_move_pct: Percent | None = None
-    """Maximum price move from one bar's close to the next, in percent."""
-    max_failed_votes: Count | None = None
-    """Maximum number of consecutive questions without a usable answer."""
-    cooldown_min: Minutes = 60
-    """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""
-    max_rolling_loss_pct: Percent | None = None
+    max_rolling_loss_pct: Annotated[Percent | None, Row("rolling_loss", " %", "book", "alert", "day_end")] = None
     """Maximum loss from the highest equity of the last 24 hours, in percent."""
-    max_move_pct: Percent | None = None
+    max_losing_streak: Annotated[Count | None, Row("losing_streak", "", "book", "stop", "cooldown")] = None
+    """Maximum number of losing trades in a row."""
+    flash_move_pct: Annotated[Percent | None, Row("flash_move", " %", "instrument", "stop", "cooldown")] = None
+    """Maximum price move from one bar's close to the next, in percent."""
+    max_move_pct: Annotated[Percent | None, Row("fast_move", " %", "instrument", "ask", "cooldown")] = None
     """Maximum fall from the high, or rise from the low, within `move_window_min`, in percent."""
-    move_window_min: Minutes = 5
-    """Window over which `max_move_pct` is measured, in minutes."""
-    max_spread_bps: BasisPoints | None = None
+    max_spread_bps: Annotated[BasisPoints | None, Row("spread", " bps", "instrument", "stop", "cooldown")] = None
     """Maximum spread between bid and ask, in basis points. It needs quotes."""
-    max_data_gap_s: Seconds | None = None
+    max_data_gap_s: Annotated[Seconds | None, Row("data_gap", " s", "instrument", "stop", "cooldown")] = None
     """Maximum time without market data while the market is open, in seconds."""
-    max_slippage_bps: BasisPoints | None = None
+    max_slippage_bps: Annotated[BasisPoints | None, Row("slippage", " bps", "instrument", "stop", "cooldown")] = None
     """Maximum slippage of a fill, in basis points. It is measured from the order's trigger, its limit, or the price
     when it was sent."""
-    max_rejected_orders_pct: Rate | None = None
+    max_rejected_orders_pct: Annotated[Rate | None, Row("rejected_orders", " %", "book", "stop", "cooldown")] = None
     """Maximum share of rejected orders among the last `rate_window`, in percent."""
-    max_failed_verdicts_pct: Rate | None = None
+    max_failed_votes: Annotated[Count | None, Row("model_outage", "", "book", "stop", "cooldown")] = None
+    """Maximum number of consecutive questions without a usable answer."""
+    max_failed_verdicts_pct: Annotated[Rate | None, Row("failed_verdicts", " %", "book", "stop", "cooldown")] = None
     """Maximum share of failed verdicts among the last `rate_window`, in percent."""
-    max_disagreement_pct: Rate | None = None
+    max_disagreement_pct: Annotated[Rate | None, Row("disagreement", " %", "book", "alert", "cooldown")] = None
     """Maximum share of votes with disagreement among the last `rate_window`, in percent."""
+    cooldown_min: Minutes = 60
+    """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""
+    move_window_min: Minutes = 5
+    """Window over which `max_move_pct` is measured, in minutes."""
     rate_window: Window = 20
     """Number of latest orders, verdicts or votes over which rejections, failures and disagreement are measured."""
     actions: dict[str, BreakerAction] = {}
@@ -118,3 +102,12 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
                     yield f"breakers.{field}.{name}", f"is no breaker that can be set; use one of {', '.join(settings)}"
                 elif getattr(self, settings[name]) is None:
                     yield f"breakers.{field}.{name}", f"that breaker is off; set {settings[name]} or remove this"
+
+
+BREAKERS: dict[Breaker, Row] = {
+    row.name: row._replace(setting=setting)
+    for setting, hint in get_type_hints(BreakerSettings, include_extras=True).items()
+    for row in getattr(hint, "__metadata__", ())
+    if isinstance(row, Row)
+}
+"""The breakers that a book can set, by name. The others guard the system itself, are always on, and stop the book."""

@@ -33,26 +33,9 @@ from quorum.schemas.fields import (
 
 Mode = Literal["consensus", "override", "advisory"]
 Target = Literal["long", "short", "flat"]
-Breaker = Literal[
-    "drawdown",
-    "daily_loss",
-    "losing_streak",
-    "flash_move",
-    "model_outage",
-    "invariant",
-    "backlog",
-    "rule",
-    "custom",
-    "custom_failed",
-    "rolling_loss",
-    "fast_move",
-    "spread",
-    "data_gap",
-    "slippage",
-    "rejected_orders",
-    "failed_verdicts",
-    "disagreement",
-]
+Breaker = Name
+"""Name of a breaker: one from `schemas.book.breakers`, or one that guards the system itself: `invariant`, `backlog`,
+`rule`, `custom` or `custom_failed`."""
 BreakerAction = Literal["stop", "close", "ask", "alert"]
 HALTING: tuple[BreakerAction, ...] = ("stop", "close")
 """Actions under which nothing is opened."""

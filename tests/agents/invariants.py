@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from decimal import ROUND_UP, Context, Decimal, localcontext
+from fractions import Fraction
 
 import msgspec
 
@@ -12,7 +13,6 @@ from quorum.agents.common.money import exact
 from quorum.agents.common.order import MAX_ATTEMPTS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.risk.breakers.invariants import is_conserved
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
@@ -232,7 +232,9 @@ class Witness:
     def _check_state(self) -> None:
         """Check the accounts, and the numbers derived from the state."""
         desk, accounts = self.desk, self.desk.portfolio.state
-        assert is_conserved(accounts, desk.book.cash)
+        cost = sum(Fraction(position.cost) for position in accounts.positions)
+        earned = Fraction(accounts.realised) - Fraction(accounts.fees)
+        assert accounts.cash == Fraction(desk.book.cash) + earned - cost
         for position in accounts.positions:
             assert position.quantity or not position.cost
         for index, heading in enumerate(desk.orders.state.sides):

@@ -14,7 +14,7 @@ from quorum import jit
 from quorum.agents import desk, pipeline
 from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
-from quorum.agents.risk.breakers import faults, losses, rolling
+from quorum.agents.risk.breakers import losses, rolling
 from quorum.agents.state.agent import Agent
 from quorum.agents.strategy import exits, gap, rule
 from quorum.agents.strategy.agent import Strategy
@@ -32,8 +32,6 @@ CALLED_BY_THE_DESK = (
     (gap, "on_bar"),
     (losses, "on_row"),
     (rolling, "on_row"),
-    (faults, "on_forgotten_fill"),
-    (faults, "on_owners_fill"),
 )
 
 
@@ -78,14 +76,15 @@ def test_an_agent_in_a_closure_is_found() -> None:
     assert agents_held_by(built.risk) == {"orders"}
 
 
-def watched(handler: Callable[..., Iterable[Event]]) -> Callable[..., list[Event]]:
+def watched(handler: Callable[..., Iterable[Event] | None]) -> Callable[..., Any]:
     """Return a handler that fails if it changes the state of any agent but its own."""
 
     @wraps(handler)
-    def watching(agent: Agent[Any], *arguments: Any, **named: Any) -> list[Event]:
+    def watching(agent: Agent[Any], *arguments: Any, **named: Any) -> list[Event] | None:
         others = {name: state for name, state in agent.view.states.items() if name != agent.name}
         before = {name: pack(state) for name, state in others.items()}
-        answers = list(handler(agent, *arguments, **named) or ())
+        answers = handler(agent, *arguments, **named)
+        answers = None if answers is None else list(answers)
         changed = [name for name, state in others.items() if pack(state) != before[name]]
         assert not changed, f"{handler.__module__}.{handler.__name__} has changed the state of {changed}"
         return answers
@@ -96,6 +95,8 @@ def watched(handler: Callable[..., Iterable[Event]]) -> Callable[..., list[Event
 def watch_all(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, handlers in pipeline.HANDLERS.items():
         monkeypatch.setitem(pipeline.HANDLERS, name, tuple(map(watched, handlers)))
+    for kind, gate in pipeline.GATES.items():
+        monkeypatch.setitem(pipeline.GATES, kind, watched(gate))
     for table in ("LAST", "ADAPT"):
         monkeypatch.setattr(desk, table, tuple(map(watched, getattr(pipeline, table))))
     for module, name in CALLED_BY_THE_DESK:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import cast
 
 from msgspec.structs import replace
 
@@ -27,8 +26,22 @@ def find(risk: Risk, rule: Breaker, instrument: str = "") -> Constraint | None:
     return trip if trip and trip.effect == EFFECT_OF[risk.book.breakers.action(rule)] else None
 
 
+def sample(risk: Risk, rule: Breaker, value: float, count: int) -> list[float]:
+    """Remember a value for a breaker, and return the latest `count`, oldest first. They are dropped on a resume."""
+    latest = risk.state.breakers.samples.setdefault(rule, [])
+    latest.append(value)
+    del latest[:-count]
+    return latest
+
+
 def breach(risk: Risk, cause: Event, rule: Breaker, value: float, instrument: str = "") -> list[Event]:
-    """Trip a breaker. If it is open, only note the breach, so that a lasting condition causes no flood."""
+    """Trip a breaker if it is on and `value` is above its limit.
+
+    If it is open, only note the breach, so that a lasting condition causes no flood.
+    """
+    limit = risk.book.breakers.limit(rule)
+    if limit is None or value <= limit:
+        return []
     if opened := find(risk, rule, instrument):
         opened.again = cause.observed_at, float(value)
         return []
@@ -74,7 +87,7 @@ def _open(risk: Risk, cause: Event, opened: Constraint, value: float = 0.0) -> B
     """Record and announce an open breaker."""
     risk.impose(opened)
     settle(risk)
-    rule = cast("Breaker", opened.reason)
+    rule = opened.reason
     return risk.emit(
         BreakerTripped,
         cause,
@@ -115,13 +128,15 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
 
 def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
     """Extend a breaker whose time is up if its limit has been broken since, or if it has a position to close."""
-    view, now, rule, again = risk.view, event.observed_at, cast("Breaker", opened.reason), opened.again
+    view, now, rule, again = risk.view, event.observed_at, opened.reason, opened.again
     is_same_day = rule == "daily_loss" and risk.book.breakers.reset(rule) == "cooldown"
     if is_same_day and view.loss_pct(DAY_START) > risk.loss_limits.daily_loss:
         again = now, view.loss_pct(DAY_START)
     if again and (until := _until(risk, rule, again[0])) > now:
         return _open(risk, event, replace(opened, until=until, again=None), again[1])
-    if opened.effect == "flat" and any(view.most(k) and opened in view.constraints_on(k) for k in view.active()):
+    if opened.effect == "flat" and any(
+        view.most(k) and opened in view.constraints_on(k) for k in risk.index_of.values()
+    ):
         until = now + risk.book.breakers.cooldown_min * NS_PER_MIN
         return replace(
             _open(risk, event, replace(opened, until=until, again=None)), reason="a position is still closing"
@@ -134,7 +149,7 @@ def _expire(risk: Risk, event: ClockTicked, opened: Constraint) -> Event:
         risk.state.breakers.marks[HIGHEST] = risk.view.float_equity()
     if opened.reason == "backlog":
         return _reset(risk, event, opened, "caught_up")
-    is_daily = risk.book.breakers.reset(cast("Breaker", opened.reason)) == "day_end"
+    is_daily = risk.book.breakers.reset(opened.reason) == "day_end"
     return _reset(risk, event, opened, "new_day" if is_daily else "cooldown")
 
 
@@ -145,11 +160,12 @@ def begin_day(risk: Risk, now: int) -> None:
 
 
 def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
-    """Reset every breaker except the backlog's. Drawdown and daily loss are measured from here on."""
+    """Reset every breaker except the backlog's. Losses and rates are measured from here on."""
     resets = [
         _reset(risk, event, each, "operator") for each in risk.state.set_by("breaker") if each.reason != "backlog"
     ]
     risk.state.breakers.marks[:] = risk.view.float_equity()
+    risk.state.breakers.samples.clear()
     settle(risk)
     return resets
 

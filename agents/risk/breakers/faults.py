@@ -12,7 +12,7 @@ import msgspec
 from quorum.agents.common.money import ZERO
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import find, halt
-from quorum.agents.risk.breakers.invariants import broken_by, implausible, misadjusted
+from quorum.agents.risk.breakers.invariants import broken_by, implausible, is_owners, misadjusted
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BacklogFound
@@ -24,9 +24,7 @@ from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChange
 
 def on_position_changed(risk: Risk, event: PositionChanged) -> list[Event]:
     """Check the book's invariants."""
-    order, accounts = risk.view.orders.known(event.order), risk.view.portfolio
-    broken = broken_by(event, order, accounts, risk.book.cash)
-    return _on_broken(risk, event, broken)
+    return _on_broken(risk, event, broken_by(event, risk.view))
 
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> list[Event]:
@@ -87,19 +85,26 @@ def on_rule_failed(risk: Risk, event: RuleFailed) -> list[Event]:
     return _halt(risk, event, "rule", text)
 
 
+def unbookable(risk: Risk, event: Booking) -> list[Event] | None:
+    """Return None if a fill, a payment or an adjustment is to be booked. Otherwise return what follows instead.
+
+    Nothing follows from a duplicate. Any other blocks new positions until an operator resumes the book.
+    """
+    view, fill = risk.view, event if type(event) is OrderFilled else None
+    seen = risk.state.booked_fills if fill else risk.state.booked_payments
+    if event.id in seen.booked:
+        return []
+    if event.occurred_at <= seen.forgotten_at and not (fill and view.orders.known(fill.order)):
+        return _unbooked(risk, event, "that is older than all fills that the book remembers; compare the position")
+    seen.add(event)
+    if fill and is_owners(fill, view.portfolio.positions[risk.index_of[fill.key]].quantity):
+        return _unbooked(risk, event, "the book owns only what it has traded itself; compare the position")
+    return None
+
+
 def on_stray_fill(risk: Risk, event: Booking) -> list[Event]:
     """Block new positions after a fill in an instrument outside the book, until an operator resumes the book."""
     return _unbooked(risk, event, "the book does not trade that; close it at the venue")
-
-
-def on_forgotten_fill(risk: Risk, event: Booking) -> list[Event]:
-    """Block new positions after a fill that may have been booked long ago, until an operator resumes the book."""
-    return _unbooked(risk, event, "that is older than all fills that the book remembers; compare the position")
-
-
-def on_owners_fill(risk: Risk, event: OrderFilled) -> list[Event]:
-    """Block new positions after someone else's trade that does more than close the book's position."""
-    return _unbooked(risk, event, "the book owns only what it has traded itself; compare the position")
 
 
 def _unbooked(risk: Risk, event: Booking, reason: str) -> list[Event]:

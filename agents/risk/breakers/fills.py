@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import numpy as np
+
 from quorum.agents.common.limits import is_later, is_whole
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.risk.agent import Risk
@@ -19,7 +21,8 @@ from quorum.schemas.events.execution import OrderFilled
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
     """Note the price."""
-    risk.state.fills.fills[risk.index_of[event.key]] = min(event.occurred_at, event.observed_at), float(event.price)
+    fills, k = risk.state.fills, risk.index_of[event.key]
+    fills.at[k], fills.prices[k] = min(event.occurred_at, event.observed_at), float(event.price)
     return ()
 
 
@@ -34,10 +37,6 @@ def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
 
 def _equity(risk: Risk) -> float:
     """Return equity at the last prices or, if higher, at those of newer fills: buying after a gap is no loss."""
-    view, at_fills = risk.view, risk.view.portfolio.cash_float
-    for k in sorted(view.portfolio.held):
-        at, price = risk.state.fills.fills[k]
-        at_fills += view.portfolio.exposures.item(k) * (
-            price if at > view.market.seen.item(k, SEEN_AT) else view.price(k)
-        )
-    return max(view.float_equity(), at_fills)
+    view, fills = risk.view, risk.state.fills
+    newest = np.where(fills.at > view.market.seen[:, SEEN_AT], fills.prices, view.market.prices)
+    return max(view.float_equity(), view.float_equity(newest))

@@ -10,7 +10,7 @@ from decimal import Decimal
 
 from quorum.agents.common.money import ZERO, add, magnitude, multiply, subtract
 from quorum.agents.common.order import SIGN, Order
-from quorum.agents.state.portfolio import PortfolioState
+from quorum.agents.state.view import View
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import EXTERNAL, OrderFilled, PositionAdjusted, forced_by
 
@@ -18,17 +18,14 @@ MOST_MOVE = 2
 """Maximum ratio between a fill's price and the last price, in either direction."""
 
 
-def broken_by(event: PositionChanged, order: Order | None, accounts: PortfolioState, start: Decimal) -> str:
-    """Return which invariant a position change breaks, in one sentence, or an empty string.
-
-    `order` is the order that filled, or None if the book does not know it. `start` is the book's starting cash.
-    """
-    if forced := forced_by(event.order):
-        return f"the venue closed the position by {forced}"
+def broken_by(event: PositionChanged, view: View) -> str:
+    """Return which invariant a position change breaks, in one sentence, or an empty string."""
     if event.order.startswith(EXTERNAL):
+        if forced := forced_by(event.order):
+            return f"the venue closed the position by {forced}"
         return f"someone else has closed {'a part of ' if event.quantity else ''}the position"
-    broken = "" if event.reason else _broken_by_fill(order, event.quantity)
-    return broken or ("" if is_conserved(accounts, start) else "cash and positions do not add up to the fills")
+    broken = "" if event.reason else _broken_by_fill(view.orders.known(event.order), event.quantity)
+    return broken or ("" if is_conserved(view) else "cash and positions do not add up to the fills")
 
 
 def _broken_by_fill(order: Order | None, held: Decimal) -> str:
@@ -66,9 +63,11 @@ def implausible(fill: OrderFilled, price: float, tick: float) -> str:
     return f"an order filled at {fill.price} while the price was {price:g}"
 
 
-def is_conserved(accounts: PortfolioState, start: Decimal) -> bool:
+def is_conserved(view: View) -> bool:
     """Return whether cash equals starting cash plus realized PnL, less fees and the cost of open positions."""
-    cost = ZERO
-    for k in sorted(accounts.held):
-        cost = add(cost, accounts.positions[k].cost)
-    return accounts.cash == subtract(subtract(add(start, accounts.realised), accounts.fees), cost)
+    accounts, cost = view.portfolio, view.total(_cost, is_priced=False)
+    return accounts.cash == subtract(subtract(add(view.book.cash, accounts.realised), accounts.fees), cost)
+
+
+def _cost(view: View, k: int) -> Decimal:
+    return view.portfolio.positions[k].cost

@@ -27,6 +27,7 @@ def adapt(risk: Risk, before: Book) -> None:
     """
     state, paid = risk.state.breakers, float(subtract(risk.book.cash, before.cash))
     equity = risk.view.float_equity()
+    state.samples = {rule: values for rule, values in state.samples.items() if risk.book.breakers.limit(rule)}
     if paid and equity > 0.0:
         state.marks *= (equity + paid) / equity
     if before.breakers.max_drawdown_pct is None:

@@ -6,9 +6,8 @@ from collections.abc import Iterable
 
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers.board import breach
+from quorum.agents.risk.breakers.board import breach, sample
 from quorum.schemas.base import Event
-from quorum.schemas.events.control import BookResumed
 from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
@@ -45,16 +44,11 @@ def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[E
     return _count(risk, event, "disagreement", is_bad=type(event) is ConsensusFailed)
 
 
-def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
-    """Count from here on."""
-    risk.state.rates.outcomes.clear()
-    return ()
-
-
 def _count(risk: Risk, event: Event, rule: Breaker, *, is_bad: bool) -> Iterable[Event]:
-    limit, window = risk.book.breakers.limit(rule), risk.book.breakers.rate_window
-    if limit is None:
+    if risk.book.breakers.limit(rule) is None:
         return ()
-    latest = risk.state.rates.outcomes[rule] = [*risk.state.rates.outcomes.get(rule, ()), is_bad][-window:]
-    rate = 100 * latest.count(True) / window  # of a full window, or the first failure would be 100 %
-    return breach(risk, event, rule, rate) if is_bad and rate > limit else ()
+    window = risk.book.breakers.rate_window
+    rate = (
+        100 * sum(sample(risk, rule, float(is_bad), window)) / window
+    )  # of a full window, or the first failure would be 100 %
+    return breach(risk, event, rule, rate) if is_bad else ()

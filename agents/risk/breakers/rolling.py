@@ -106,7 +106,7 @@ def check_rolling_loss(risk: Risk, cause: Event, equity: float) -> list[Event]:
     if limit is None:
         return []
     loss = fall_pct(equity, extremes(_windows(risk).equities, 0, slot, slot, risk.state.rolling.equity.item(0))[0])
-    return breach(risk, cause, "rolling_loss", loss) if loss > limit else []
+    return breach(risk, cause, "rolling_loss", loss)
 
 
 def _windows(risk: Risk) -> Windows:

@@ -39,33 +39,33 @@ def position(entry: Entry, name: str) -> Iterable[Bound]:
 
 def gross(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional of all positions, long plus short."""
-    used = entry.held
-    for _, notional in _others(entry):
-        used = add(used, notional)
-    return (_share(entry, name, entry.view.risk.exact[name], used),)
+    return (_share(entry, name, entry.view.risk.exact[name], _used(entry, View.largest_notional)),)
 
 
 def net(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional on the entry's side less that of the hedges."""
-    others = total(entry.view.leaning(k, entry.side) for k, _ in _others(entry))
-    return (_share(entry, name, entry.view.risk.exact[name], add(others, entry.held)),)
+    return (_share(entry, name, entry.view.risk.exact[name], _used(entry, View.leaning, entry.side)),)
 
 
 def groups(entry: Entry, name: str) -> Iterator[Bound]:
     """Bound the gross notional of each group that the instrument is in. A hedge earns no credit here."""
     for label, group in entry.view.risk.limits.groups.items():
-        if _is_named(entry, entry.index, group.instruments):
-            others = total(notional for k, notional in _others(entry) if _is_named(entry, k, group.instruments))
-            yield _share(entry, f"{name}.{label}", exact(group.max_exposure_pct), add(others, entry.held))
+        if _is_named(entry.view, entry.index, group.instruments):
+            used = _used(entry, _in_group, label)
+            yield _share(entry, f"{name}.{label}", exact(group.max_exposure_pct), used)
+
+
+def _in_group(view: View, k: int, label: str) -> Decimal:
+    return view.largest_notional(k) if _is_named(view, k, view.risk.limits.groups[label].instruments) else ZERO
 
 
 def quantity(entry: Entry, name: str) -> Iterator[Bound]:
     """Bound the units that are held, long plus short, in all listings that a limit names."""
     unit, view = multiply(entry.price, entry.instrument.multiplier), entry.view
     limits = [
-        (most, total(view.most(k) for k, _ in _others(entry) if _is_named(entry, k, [key])))
-        for key, most in entry.view.risk.limits.max_quantity.items()
-        if _is_named(entry, entry.index, [key])
+        (most, view.total(_units, key, but=view.listings[entry.index]))
+        for key, most in view.risk.limits.max_quantity.items()
+        if _is_named(view, entry.index, [key])
     ]
     if limits:
         most, elsewhere = min(limits, key=lambda limit: subtract(*limit))
@@ -74,9 +74,13 @@ def quantity(entry: Entry, name: str) -> Iterator[Bound]:
         yield Bound(name, most, room, after=lambda notional: divide(add(used, notional), unit), is_notional=False)
 
 
-def _is_named(entry: Entry, k: int, names: Container[str]) -> bool:
+def _units(view: View, k: int, key: str) -> Decimal:
+    return view.most(k) if _is_named(view, k, [key]) else ZERO
+
+
+def _is_named(view: View, k: int, names: Container[str]) -> bool:
     """Return whether one of an instrument's listings is named, so that routing is no way around a limit."""
-    return any(entry.view.book.instruments[each].is_among(names) for each in entry.view.listings[k])
+    return any(view.book.instruments[each].is_among(names) for each in view.listings[k])
 
 
 def order(entry: Entry, name: str) -> Iterable[Bound]:
@@ -87,7 +91,7 @@ def order(entry: Entry, name: str) -> Iterable[Bound]:
 
 def leverage(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional per unit of the margin that is free after the fee."""
-    instrument, free, fee = entry.instrument, _free(entry), _fee(entry, entry.index)
+    instrument, free, fee = entry.instrument, _free(entry), _fee(entry.view, entry.index)
     most = largest_entry(instrument, free, entry.view.book.venue.at(instrument.id).taker_bps)
 
     def after(notional: Decimal) -> Decimal | None:
@@ -100,7 +104,7 @@ def leverage(entry: Entry, name: str) -> Iterable[Bound]:
 def cash(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound what the entry and its fee take from free cash. A short sale on spot ties up its whole notional."""
     least, free = entry.view.risk.exact[name], subtract(_free(entry), _fees_due(entry))
-    rate = add(_initial(entry.instrument), _fee(entry, entry.index))
+    rate = add(_initial(entry.instrument), _fee(entry.view, entry.index))
     most = floor_to_step(divide(subtract(free, percent_of(entry.equity, least)), rate), COST_STEP)
     return (Bound(name, least, most, after=lambda size: _pct(subtract(free, multiply(size, rate)), entry.equity)),)
 
@@ -117,11 +121,16 @@ def maintenance_margin(entry: Entry, name: str) -> Iterator[Bound]:
 
 def _margin(entry: Entry, name: str, rate_of: Callable[[Instrument], Decimal]) -> Iterator[Bound]:
     if entry.instrument.kind != "spot":
-        limit, rate, listed = entry.view.risk.exact[name], rate_of(entry.instrument), entry.view.book.instruments
-        sizes = (*_others(entry), (entry.index, entry.held))
-        used = total(multiply(size, rate_of(listed[k])) for k, size in sizes if listed[k].kind != "spot")
+        view, rate = entry.view, rate_of(entry.instrument)
+        others = view.total(_margin_of, rate_of, but=view.listings[entry.index])
+        limit, used = view.risk.exact[name], add(others, multiply(entry.held, rate))
         most = to_step(divide(subtract(percent_of(entry.equity, limit), used), rate), COST_STEP)
         yield Bound(name, limit, most, after=lambda size: _pct(add(used, multiply(size, rate)), entry.equity))
+
+
+def _margin_of(view: View, k: int, rate_of: Callable[[Instrument], Decimal]) -> Decimal:
+    instrument = view.book.instruments[k]
+    return ZERO if instrument.kind == "spot" else multiply(view.largest_notional(k), rate_of(instrument))
 
 
 def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
@@ -131,10 +140,11 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
     are bounded too, since they take their cash from the same account.
     """
     view, instrument, least = entry.view, entry.instrument, entry.view.risk.exact[name]
-    free = subtract(_free(entry), _fees_due(entry))
-    spare, at_risk = _cross_margin(view, free, (*_others(entry), (entry.index, entry.held)))
+    free, own = subtract(_free(entry), _fees_due(entry)), view.listings[entry.index]
+    spare = total((free, view.total(_cross_spare, but=own), _cross_spare(view, entry.index, entry.held)))
+    at_risk = add(view.total(_cross_risk, but=own), _cross_risk(view, entry.index, entry.held))
     is_cross = view.holding(entry.index).is_cross
-    takes = add(_maintenance(instrument) if is_cross else _initial(instrument), _fee(entry, entry.index))
+    takes = add(_maintenance(instrument) if is_cross else _initial(instrument), _fee(entry.view, entry.index))
     risks = _loss(instrument, entry.side) if is_cross else ZERO
 
     def after(size: Decimal) -> Decimal | None:
@@ -147,35 +157,30 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
 
 def withdrawable(view: View) -> Decimal:
     """Return the cash that can be paid out. Contracts keep their initial margin, and the limits on margin hold."""
-    portfolio, listed = view.portfolio, view.book.instruments
-    equity, holdings = view.equity(), [view.holding(k) for k in range(len(listed))]
-    sizes = [multiply(view.most(k), view.unit(k)) for k in range(len(listed))]
-    contracts = [(k, size) for k, size in enumerate(sizes) if size and listed[k].kind != "spot"]
-    if not contracts:
-        return min(portfolio.cash, equity)
-    free = available(portfolio.cash, holdings)
-    for held, size in zip(holdings, sizes, strict=True):  # an entry may fill before its cancel arrives
-        free = subtract(free, divide(subtract(size, magnitude(held.value)), held.instrument.leverage))
+    cash, equity, limits = view.portfolio.cash, view.equity(), view.risk.exact
+    if not view.total(_margin_of, _initial):
+        return min(cash, equity)
+    free = add(cash, view.total(_frees))  # an entry may fill before its cancel arrives
     amounts = [free, equity]
     for name, rate_of in (("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance)):
-        if most := view.risk.exact.get(name):
-            used = total(multiply(size, rate_of(listed[k])) for k, size in contracts)
-            amounts.append(subtract(equity, divide(multiply(used, HUNDRED), most)))
-    spare, at_risk = _cross_margin(view, free, contracts)
-    return min(
-        *amounts, subtract(spare, percent_of(at_risk, view.risk.exact.get("min_liquidation_distance_pct", ZERO)))
+        if most := limits.get(name):
+            amounts.append(subtract(equity, divide(multiply(view.total(_margin_of, rate_of), HUNDRED), most)))
+    needed = percent_of(view.total(_cross_risk), limits.get("min_liquidation_distance_pct", ZERO))
+    return min(*amounts, subtract(add(free, view.total(_cross_spare)), needed))
+
+
+def _cross_spare(view: View, k: int, notional: Decimal | None = None) -> Decimal:
+    """Return a cross position's initial margin less its maintenance margin; by default at its largest notional."""
+    instrument, size = view.book.instruments[k], view.largest_notional(k) if notional is None else notional
+    return (
+        multiply(size, subtract(_initial(instrument), _maintenance(instrument))) if view.holding(k).is_cross else ZERO
     )
 
 
-def _cross_margin(view: View, free: Decimal, sizes: Iterable[tuple[int, Decimal]]) -> tuple[Decimal, Decimal]:
-    """Return the margin above maintenance, and what a move of 100 % against the cross positions would take of it."""
-    spare, at_risk = free, ZERO
-    for k, size in sizes:
-        if view.holding(k).is_cross:
-            instrument, side = view.book.instruments[k], -1 if view.open_on(k, -1) else 1
-            spare = add(spare, multiply(size, subtract(_initial(instrument), _maintenance(instrument))))
-            at_risk = add(at_risk, multiply(size, _loss(instrument, side)))
-    return spare, at_risk
+def _cross_risk(view: View, k: int, notional: Decimal | None = None) -> Decimal:
+    """Return what a move of 100 % against a cross position would take of the spare margin."""
+    instrument, size = view.book.instruments[k], view.largest_notional(k) if notional is None else notional
+    return multiply(size, _loss(instrument, -1 if view.open_on(k, -1) else 1)) if view.holding(k).is_cross else ZERO
 
 
 def _initial(instrument: Instrument) -> Decimal:
@@ -201,40 +206,44 @@ def _pct(part: Decimal, whole: Decimal) -> Decimal | None:
     return divide(multiply(part, HUNDRED), whole) if whole else None
 
 
-def _others(entry: Entry) -> Iterator[tuple[int, Decimal]]:
-    """Yield each other active instrument and the largest notional that it may reach. Other listings must be flat."""
-    view = entry.view
-    for k in view.active():
-        if k not in view.listings[entry.index]:
-            yield k, multiply(view.most(k), view.unit(k))
+def _used(entry: Entry, amount_of: Callable[..., Decimal], *terms: object) -> Decimal:
+    """Return what the other instruments, and the position that an entry adds to, use of a limit.
+
+    Other listings of the entry's symbol must be flat.
+    """
+    return add(entry.view.total(amount_of, *terms, but=entry.view.listings[entry.index]), entry.held)
 
 
-def _fee(entry: Entry, k: int) -> Decimal:
+def _fee(view: View, k: int) -> Decimal:
     """Return the taker fee of the `k`-th instrument per unit of notional."""
-    book = entry.view.book
-    return divide(exact(book.venue.at(book.instruments[k].id).taker_bps), 10_000)
+    return divide(exact(view.book.venue.at(view.instruments[k]).taker_bps), 10_000)
+
+
+def _unfilled(view: View, k: int) -> Decimal:
+    """Return the notional that an instrument's entries in flight may add."""
+    return multiply(subtract(view.most(k), magnitude(view.portfolio.quantity(k))), view.unit(k))
+
+
+def _fees_in_flight(view: View, k: int) -> Decimal:
+    return multiply(_unfilled(view, k), _fee(view, k))
 
 
 def _fees_due(entry: Entry) -> Decimal:
     """Return the fees of the entries in flight, and of the exit if this entry reverses a position."""
-    closed = ZERO if entry.held else magnitude(entry.view.holding(entry.index).value)
-    return total(multiply(size, _fee(entry, k)) for k, size in (*_unfilled(entry), (entry.index, closed)))
+    view, k = entry.view, entry.index
+    if entry.held:
+        return view.total(_fees_in_flight)
+    return add(view.total(_fees_in_flight, but=(k,)), multiply(magnitude(view.value(k)), _fee(view, k)))
 
 
-def _unfilled(entry: Entry) -> Iterator[tuple[int, Decimal]]:
-    """Yield each instrument whose position stays, and the notional that its entries in flight may add."""
-    view, portfolio = entry.view, entry.view.portfolio
-    for k in view.active():
-        if k != entry.index or entry.held:
-            yield k, multiply(subtract(view.most(k), magnitude(portfolio.quantity(k))), view.unit(k))
+def _frees(view: View, k: int) -> Decimal:
+    """Return what an instrument adds to free cash, which pays every notional in full. An entry in flight takes some."""
+    held = view.holding(k)
+    return subtract(available(ZERO, (held,)), divide(_unfilled(view, k), held.instrument.leverage))
 
 
 def _free(entry: Entry) -> Decimal:
     """Return the cash that no position or entry in flight needs as payment or initial margin."""
-    view, portfolio, index = entry.view, entry.view.portfolio, entry.index
-    closed = ZERO if entry.held else multiply(portfolio.quantity(index), view.unit(index))
-    cash, holdings = add(portfolio.cash, closed), []
-    for k, unfilled in _unfilled(entry):
-        holdings.append(entry.view.holding(k))
-        cash = subtract(cash, divide(unfilled, holdings[-1].instrument.leverage))
-    return available(cash, holdings)
+    view, k = entry.view, entry.index
+    freed = view.total(_frees) if entry.held else add(view.total(_frees, but=(k,)), view.value(k))
+    return add(view.portfolio.cash, freed)

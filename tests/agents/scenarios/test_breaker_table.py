@@ -183,7 +183,7 @@ def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
     text = (Path(__file__).parents[3] / "docs" / "risk.md").read_text()
     listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \|[^|]+\| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
     assert listed == [(rule, row.setting, row.scope, row.action, row.reset) for rule, row in BREAKERS.items()]
-    assert all(f"`{rule}`" in text for rule in get_args(Breaker))
+    assert all(f"`{rule}`" in text for rule in (*BREAKERS, "invariant", "backlog", "rule", "custom", "custom_failed"))
 
 
 @pytest.mark.parametrize(("rule", "text"), [("invariant", "no breaker that can be set"), ("spread", "max_spread_bps")])

@@ -1,0 +1,46 @@
+"""Sums over a book's instruments whose cost follows what has changed, not the size of the book."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from decimal import MAX_PREC, Context, Decimal
+
+import numpy as np
+
+from quorum.agents.common.money import CONTEXT, ZERO
+from quorum.agents.frame import Floats
+
+_UNROUNDED = Context(prec=MAX_PREC)
+_add, _subtract, _rounded = _UNROUNDED.add, _UNROUNDED.subtract, CONTEXT.normalize
+
+
+class RunningTotal:
+    """The sum of one amount per instrument. It is a cache, and no part of a snapshot.
+
+    Only the result is rounded, so it is the same whatever the order of the changes, and after a restart.
+    """
+
+    def __init__(self, amount_of: Callable[[int], Decimal], count: int) -> None:
+        """Take the function from an instrument's index to its amount, and the number of instruments."""
+        self._amount_of, self._amounts, self._sum = amount_of, [ZERO] * count, ZERO
+        self._prices = np.zeros(count)
+        self.stale = set(range(count))
+        """Instruments whose amount has to be worked out again."""
+
+    def follow(self, prices: Floats) -> None:
+        """Mark the instruments whose price has moved since the last call."""
+        if moved := (prices != self._prices).nonzero()[0].tolist():
+            self._prices[:] = prices
+            self.stale.update(moved)
+
+    def value(self, but: Collection[int] = ()) -> Decimal:
+        """Return the sum over all instruments but these."""
+        amounts, total = self._amounts, self._sum
+        for k in self.stale.difference(but):
+            amount = self._amount_of(k)
+            total, amounts[k] = _add(_subtract(total, amounts[k]), amount), amount
+        self.stale.intersection_update(but)
+        self._sum = total
+        for k in but:
+            total = _subtract(total, amounts[k])
+        return _rounded(total) if total else ZERO

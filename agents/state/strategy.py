@@ -151,11 +151,13 @@ class Managed(msgspec.Struct, kw_only=True):
     refusals: int = 0
     """Number of times that the venue has not taken a moved stop."""
     pauses: dict[str, int] = {}
-    """Times until which a `stop`, an `add`, a `part`, a `time_exit` or a `leftover` is not tried again."""
+    """Times until which a `stop`, an `add`, a `part`, a `close` or a `leftover` is not tried again."""
+    due: int = NEVER
+    """Time of its next `Close`, or of the end of a pause."""
 
 
 class ExitsState(State, kw_only=True):
-    """`due` is the next time limit, or the end of a pause."""
+    """`due` is the earliest of `positions`."""
 
     by_instrument = ("levels", "proposed")
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from decimal import Decimal
 from math import fsum
-from typing import Any, NamedTuple, get_args
+from typing import NamedTuple, get_args
 
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.limits import equity_with, fall_pct
@@ -90,7 +90,7 @@ class View:
     def total(
         self,
         amount_of: Callable[..., Decimal],
-        *terms: Any,
+        *terms: object,
         but: Collection[int] = (),
         is_priced: bool = True,
     ) -> Decimal:

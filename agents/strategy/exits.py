@@ -1,7 +1,7 @@
-"""Manages open positions, whether or not the book is paused: makes the moves of `moves` when they are due.
+"""Manages open positions, whether or not the book is paused: makes the moves of `MOVES` when they are due.
 
-It states where the stop should be, and the orders agent moves it there. Exits and adds are proposed to risk, which
-passes every exit and checks an add like any entry. All entries of a position share one stop and one take-profit.
+It states where the stop should be, and the orders agent moves it there. It states how large the position should be, and
+`close_gap` proposes the difference. All entries of a position share one stop and one take-profit.
 """
 
 from __future__ import annotations
@@ -9,26 +9,34 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import Decimal, localcontext
 from math import inf
-from typing import Any
 
-from msgspec.structs import replace
-
-from quorum.agents.common.money import CONTEXT, ZERO, divide, exact, plain
+from quorum.agents.common.money import CONTEXT, ZERO, divide, exact
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.common.records import ATR, BARS, PRICE, SEEN_AT
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.strategy import Managed
+from quorum.agents.strategy import moves
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
-from quorum.agents.strategy.gap import next_side
-from quorum.agents.strategy.moves import ANY_PRICE, Add, Open, Reduce, additions, reductions, resize, stop_moves
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.agents.strategy.gap import Size, close_gap
+from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, Open, Reduce, Tighten
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
+MOVES = (
+    moves.trailing_stop,
+    moves.break_even_stop,
+    moves.rule_stop,
+    moves.additions,
+    moves.take_profits,
+    moves.scale_out,
+    moves.time_limit,
+)
+"""Every way to manage a position. Of several trades that are due, the last is made."""
 REFUSED_S = 60
 """Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
 NO_MORE_ADDS = "The rule wanted a larger position, but it already had `exits.max_adds` adds and stayed as it was."
@@ -39,9 +47,12 @@ NO_MORE_ADDS = "The rule wanted a larger position, but it already had `exits.max
 
 def answer(strategy: Strategy, event: Event, *, has_price: bool = False) -> list[Event]:
     """Make the moves that the rule calls for and, with `has_price`, those that the event's price has reached."""
-    answers: list[Event] = []
+    answers, positions = list[Event](), strategy.state.exits.positions
     with localcontext(CONTEXT):
-        for key, position in strategy.state.exits.positions.items():
+        for key in (
+            positions if _follows_rule(strategy) else (event.key,) if has_price and event.key in positions else ()
+        ):
+            position = positions[key]
             is_priced = has_price and key == event.key and event.occurred_at >= position.opened_at
             if (is_priced or _follows_rule(strategy)) and strategy.view.is_kept(position):
                 if is_priced and not position.atr:
@@ -52,105 +63,104 @@ def answer(strategy: Strategy, event: Event, *, has_price: bool = False) -> list
     return answers
 
 
-def _make_moves(strategy: Strategy, cause: Event, now: Open, price: float) -> Iterator[Event]:
-    """Choose the tightest stop, and propose at most one trade. Levels are compared as floats, as a scan does."""
-    position, settings = now.position, strategy.book.exits
-    for move in list(stop_moves(now, settings)):
-        if price >= float(move.at) and move.stop > position.stop:
+def _moves(strategy: Strategy, now: Open) -> list[Move]:
+    """Return the moves that pauses and working orders allow."""
+    pauses, orders = now.position.pauses, strategy.view.orders.under_way(now.position.index)
+    allowed = {
+        Tighten: True,
+        Add: not orders,
+        Reduce: "part" not in pauses and all(order.role == "entry" for order in orders),
+        Close: "close" not in pauses,
+    }
+    return [move for way in MOVES for move in way(now, strategy.book.exits) if allowed[type(move)]]
+
+
+def _make_moves(strategy: Strategy, cause: Event, now: Open, price: float) -> Iterable[Event]:
+    """Choose the tightest stop, and then make at most one trade. Levels are compared as floats, as a scan does."""
+    position, k = now.position, now.position.index
+    for move in _moves(strategy, now):
+        if isinstance(move, Tighten) and price >= float(move.at) and move.stop > position.stop:
             position.stop, position.stop_kind = move.stop, move.kind
-    if trades := [trade for trade in _trades(strategy, now) if price >= float(trade.at)]:
-        trade, k = trades[-1], position.index
-        if isinstance(trade, Reduce):
-            yield from _reduce(strategy, cause, position, trade)
-        elif strategy.index_of.get(cause.key) == k or strategy.view.market.seen.item(k, SEEN_AT) >= cause.observed_at:
-            yield from _add(strategy, cause, now, trade)  # otherwise its price is old, and it waits for the next
-    elif position.adds >= settings.max_adds and not strategy.state.exits.has_warned and _is_idle(strategy, position):
-        strategy.state.exits.has_warned = resize(now, settings) > ZERO
-        if strategy.state.exits.has_warned:
-            yield strategy.emit(AlertRaised, cause, severity="info", text=NO_MORE_ADDS)
+    trades = [move for move in _moves(strategy, now) if not isinstance(move, Tighten) and price >= float(move.at)]
+    if not trades:
+        return _warn_of_max_adds(strategy, cause, now)
+    if isinstance(trade := trades[-1], Close):
+        return _close(strategy, cause, position, trade)
+    if isinstance(trade, Reduce):
+        return _reduce(strategy, cause, now, trade)
+    is_fresh = strategy.index_of.get(cause.key) == k or strategy.view.market.seen.item(k, SEEN_AT) >= cause.observed_at
+    return _add(strategy, cause, now, trade) if is_fresh else ()  # an old price waits for the next
 
 
-def _trades(strategy: Strategy, now: Open) -> Iterator[Add | Reduce]:
-    """Yield the trades that the working orders allow, the most urgent last."""
-    if _is_idle(strategy, now.position):
-        yield from additions(now, strategy.book.exits)
-    if all(order.role == "entry" for order in strategy.view.orders.under_way(now.position.index)):
-        yield from reductions(now, strategy.book.exits)
+def _warn_of_max_adds(strategy: Strategy, cause: Event, now: Open) -> Iterable[Event]:
+    state, settings = strategy.state.exits, strategy.book.exits
+    if now.position.adds < settings.max_adds or state.has_warned or strategy.view.orders.under_way(now.position.index):
+        return ()
+    state.has_warned = moves.resize(now, settings) > ZERO
+    return (strategy.emit(AlertRaised, cause, severity="info", text=NO_MORE_ADDS),) if state.has_warned else ()
 
 
-def _reduce(strategy: Strategy, cause: Event, position: Managed, move: Reduce) -> Iterator[Event]:
-    if move.kind == "scale_out":
-        reason = f"the rule wants {move.reached:.0%} of a full position, down from {position.fraction:.0%}"
-        position.fraction = exact(move.reached)
-    else:
-        reason = f"the position has gained {move.reached:g} ATRs"
-        position.taken_atr, position.untaken, position.may_add = move.reached, ZERO, False
-    if move.quantity:
-        position.is_reducing = True
-        yield _propose(strategy, cause, position, 0, reason, exit_kind=move.kind, max_quantity=plain(move.quantity))
-    else:
-        key = strategy.book.instruments[position.index].id
-        text = f"{key}: {reason}, but no profit is taken: the part or the rest would be too small to trade"
-        yield strategy.emit(AlertRaised, cause, key, severity="info", text=text)
+def _reduce(strategy: Strategy, cause: Event, now: Open, move: Reduce) -> Iterable[Event]:
+    for name, value in move.notes.items():
+        setattr(now.position, name, value)
+    if not move.quantity:
+        key = now.instrument.id
+        text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
+        return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
+    now.position.is_reducing = True
+    return _hold(strategy, cause, now.position, now.quantity - move.quantity, move.reason, exit_kind=move.kind)
 
 
-def _add(strategy: Strategy, cause: Event, now: Open, move: Add) -> Iterator[Event]:
-    """Propose an add if the strategy would enter now, were the book flat."""
-    position = now.position
-    position.added_at, why = now.price, "the price has moved in its favor"
+def _add(strategy: Strategy, cause: Event, now: Open, move: Add) -> Iterable[Event]:
+    position, target = now.position, now.position.target_price
+    position.added_at = now.price
     if move.at == ANY_PRICE:
         position.pauses["add"] = cause.observed_at + RETRY_S * NS_PER_S
-        why = f"the rule wants {position.fraction + move.fraction:.0%} of a full position"
-    asked, side, _ = next_side(strategy, strategy.listings[position.index][0], 0)
-    if side == position.side and not asked:
-        target, stop = position.target_price, {}
-        if position.stop != ANY_PRICE:
-            stop = {"stop_price": float(abs(now.on_tick(position.stop))), "stop_distance": None}
-        yield _propose(
-            strategy,
-            cause,
-            position,
-            position.side,
-            f"add {position.adds + 1} of at most {strategy.book.exits.max_adds}: {why}",
-            adds=True,
-            fraction=float(move.fraction),
-            max_quantity=plain(now.in_proportion(move.fraction)),  # sized by risk, a near stop would make it huge
-            target_price=float(target) if target and target > ZERO else None,
-            target_distance=None,
-            limit_price=None,
-            **stop,
-        )
+    terms = {
+        "fraction": float(move.fraction),
+        "target_price": float(target) if target and target > ZERO else None,
+        "target_distance": None,
+        "limit_price": None,
+    }
+    if position.stop != ANY_PRICE:
+        terms |= {"stop_price": float(abs(now.on_tick(position.stop))), "stop_distance": None}
+    quantity = now.quantity + now.in_proportion(move.fraction)  # sized by risk alone, a near stop would make it huge
+    reason = f"add {position.adds + 1} of at most {strategy.book.exits.max_adds}: {move.reason}"
+    return _hold(strategy, cause, position, quantity, reason, **terms)
 
 
-def _propose(strategy: Strategy, cause: Event, position: Managed, side: int, reason: str, **terms: Any) -> Event:  # noqa: ANN401
-    k = position.index
-    key, draft = strategy.book.instruments[k].id, strategy.proposal(strategy.listings[k][0], side, reason)
-    return strategy.derive(replace(draft, key=key, instrument=key, price=_price(strategy, position), **terms), cause)
+def _close(strategy: Strategy, cause: Event, position: Managed, move: Close) -> Iterable[Event]:
+    """Close a position. An exit that fails is proposed again after a bar."""
+    position.pauses["close"], position.may_add = cause.observed_at + strategy.book.features.bar_s * NS_PER_S, False
+    strategy.lock(strategy.listings[position.index][0], position.side)
+    return _hold(strategy, cause, position, ZERO, move.reason, exit_kind=move.kind)
+
+
+def _hold(
+    strategy: Strategy, cause: Event, position: Managed, quantity: Decimal, reason: str, **terms: object
+) -> Iterable[Event]:
+    """State the quantity that a position should have."""
+    size = Size(position.side, quantity, {"price": _price(strategy, position), **terms})
+    return close_gap(strategy, position.index, cause, reason, size)
 
 
 # Time and settings
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
-    """End pauses, and close positions whose time is up. An exit that fails is proposed again after a bar."""
-    now, answers = event.observed_at, list[Event]()
-    for position in strategy.state.exits.positions.values() if now >= strategy.state.exits.due else ():
-        position.pauses = {what: until for what, until in position.pauses.items() if until > now}
-        if now >= _ends_at(strategy, position):
-            position.pauses["time_exit"] = now + strategy.book.features.bar_s * NS_PER_S
-            position.may_add = False
-            strategy.lock(strategy.listings[position.index][0], position.side)
-            reason = f"the position has been open for {strategy.book.exits.max_hold_min} minutes"
-            answers.append(_propose(strategy, event, position, 0, reason, exit_kind="time_exit"))
-        answers += _settle(strategy, event, position)
+    """End pauses, and close positions whose time has come."""
+    now, state, answers = event.observed_at, strategy.state.exits, list[Event]()
+    if now < state.due:
+        return ()
+    with localcontext(CONTEXT):
+        for position in [each for each in state.positions.values() if each.due <= now]:
+            position.pauses = {what: until for what, until in position.pauses.items() if until > now}
+            possible = _moves(strategy, _open(strategy, position)) if strategy.view.is_kept(position) else []
+            if closes := [move for move in possible if isinstance(move, Close) and move.when <= now]:
+                answers += _close(strategy, event, position, closes[-1])
+            answers += _settle(strategy, event, position)
+    _reset_due(strategy, event)
     return answers
-
-
-def _ends_at(strategy: Strategy, position: Managed) -> int:
-    minutes = strategy.book.exits.max_hold_min
-    if not minutes or "time_exit" in position.pauses or not strategy.view.is_kept(position):
-        return NEVER
-    return position.opened_at + minutes * NS_PER_MIN
 
 
 def on_book_changed(strategy: Strategy, event: BookChanged) -> Iterator[Event]:
@@ -211,7 +221,7 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
                 position.pauses.pop("leftover", None)
         elif position and order.protects in position.entries:
             position.is_stopped, position.may_add = True, False
-        elif position and order.exit_kind == "time_exit" and strategy.book.strategy.mode != "advisory":
+        elif position and order.exit_kind and order.closes_all and strategy.book.strategy.mode != "advisory":
             # A vote may have come while the exit was under way.
             strategy.lock(strategy.lead_of[event.key], position.side)
     if opens and not positions[event.key].atr:
@@ -285,48 +295,39 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
         return _settle(strategy, event, position)
     del strategy.state.exits.positions[event.key]
     strategy.state.exits.levels[position.index] = NO_LEVEL
-    _reset_due(strategy, event)
+    if position.due < NEVER:
+        _reset_due(strategy, event)
     return ()
 
 
 def _settle(strategy: Strategy, cause: Event, position: Managed) -> list[Event]:
     """Close what has filled too late, and set the next price and time to act on."""
-    answers = _close_leftover(strategy, cause, position)
-    strategy.view.changed.add(position.index)
-    _reset_due(strategy, cause)
-    strategy.state.exits.levels[position.index] = NO_LEVEL
-    if answers or not strategy.view.is_kept(position):
-        return answers
-    with localcontext(CONTEXT):
-        now = _open(strategy, position)
-        levels = [move.at for move in stop_moves(now, strategy.book.exits)] + [
-            move.at for move in _trades(strategy, now)
-        ]
-        if not position.atr:
-            levels.append(ANY_PRICE)  # any row may close the bar that measures it
-        strategy.state.exits.levels[position.index] = position.side, min(map(float, levels), default=inf)
+    answers, k = [*_close_leftover(strategy, cause, position)], position.index
+    strategy.view.changed.add(k)
+    strategy.state.exits.levels[k], times = NO_LEVEL, [*position.pauses.values()]
+    if not answers and strategy.view.is_kept(position):
+        with localcontext(CONTEXT):
+            possible = _moves(strategy, _open(strategy, position))
+        level = min((float(move.at) for move in possible), default=inf)
+        strategy.state.exits.levels[k] = position.side, level if position.atr else -inf  # any row may measure the ATR
+        times += [move.when for move in possible if isinstance(move, Close)]
+    if position.due != (due := min(times, default=NEVER)):
+        position.due = due
+        _reset_due(strategy, cause)
     return answers
 
 
-def _close_leftover(strategy: Strategy, cause: Event, position: Managed) -> list[Event]:
+def _close_leftover(strategy: Strategy, cause: Event, position: Managed) -> Iterable[Event]:
     """Close what an add has filled too late. An exit that fails is proposed again after a bar."""
     if not position.is_leftover or "leftover" in position.pauses or not strategy.view.is_kept(position):
-        return []
+        return ()
     position.pauses["leftover"] = cause.observed_at + strategy.book.features.bar_s * NS_PER_S
-    return [_propose(strategy, cause, position, 0, "an add has filled after its position was stopped or closed")]
+    return _hold(strategy, cause, position, ZERO, "an add has filled after its position was stopped or closed")
 
 
 def _reset_due(strategy: Strategy, cause: Event) -> None:
-    times = (
-        at
-        for each in strategy.state.exits.positions.values()
-        for at in (_ends_at(strategy, each), *each.pauses.values())
-    )
-    strategy.state.exits.due = max(min(times, default=NEVER), cause.observed_at)
-
-
-def _is_idle(strategy: Strategy, position: Managed) -> bool:
-    return not strategy.view.orders.under_way(position.index)
+    state = strategy.state.exits
+    state.due = max(min((each.due for each in state.positions.values()), default=NEVER), cause.observed_at)
 
 
 def _price(strategy: Strategy, position: Managed) -> float:

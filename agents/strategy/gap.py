@@ -1,8 +1,9 @@
 """Closes the gap between what the book should hold and what it will hold once its working orders are done.
 
-`close_gap` is the one way from a target to a proposal: for an entry, an exit, a reversal, or to obey a constraint.
+`close_gap` is the one way from a target to a proposal: for an entry, an exit, a reversal, a resize, a roll, or to obey
+a constraint.
 
-- A target is a range of sides, so prices alone never open a gap.
+- A lasting target is a range of sides, so prices alone never open a gap. A size counts once, when it is stated.
 - After a stop or a take-profit, the side is locked until there is a new signal.
 - The strictest constraint counts, and none holds back a reduction.
 - Once a proposal is approved or awaits confirmation, a second run proposes nothing.
@@ -10,6 +11,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from decimal import Decimal
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.agents.common.money import ZERO, magnitude, plain, subtract
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
@@ -21,10 +29,19 @@ from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import KillSwitchPulled
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, PositionWanted, TradeRejected
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, PositionWanted, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderFilled, PositionAdjusted
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.fields import MAX_NOTE_CHARS
+
+
+class Size(NamedTuple):
+    """A quantity to hold on one side of an instrument."""
+
+    side: int
+    quantity: Decimal
+    terms: Mapping[str, object] = {}
+    """Fields of `TradeProposed` that differ from the strategy's usual ones."""
 
 
 def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
@@ -49,20 +66,41 @@ def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
     return (held, 0, from_bar) if view.market.rows.item(k, BARS) < from_bar else (held, side, NEVER)
 
 
-def close_gap(strategy: Strategy, k: int, cause: Event, reason: str = "") -> tuple[Event, ...]:
-    """Propose the side that target and constraints call for in the `k`-th instrument, if the book is on another."""
+def close_gap(
+    strategy: Strategy, k: int, cause: Event, reason: str = "", size: Size | None = None
+) -> tuple[Event, ...]:
+    """Propose what separates the book from its target in the `k`-th instrument: another side, or this `size`."""
+    strategy.view.changed.add(k)
+    draft = _to_side(strategy, k, reason) if size is None else _to_size(strategy, k, reason, size)
+    return () if draft is None else (strategy.derive(draft, cause),)
+
+
+def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
     view = strategy.view
-    view.changed.add(k)
     held, side, _ = next_side(strategy, k, view.orders.sides[k])
     if side == held:
-        return ()
-    if not held and strategy.book.strategy.mode != "advisory" and _is_timing_out(view, k, side):
+        return None
+    if not held and strategy.book.strategy.mode != "advisory" and _is_closing(view, k, side):
         strategy.lock(k, side)  # a vote from before the exit's fill is no new signal
-        return ()
+        return None
     if not reason:
         constraint = None if side else view.kept_flat_by(k)
         reason = _in_words(constraint) if constraint else strategy.reason(k)
-    return (strategy.derive(strategy.proposal(k, side, reason[:MAX_NOTE_CHARS]), cause),)
+    return strategy.proposal(k, side, reason[:MAX_NOTE_CHARS])
+
+
+def _to_size(strategy: Strategy, k: int, reason: str, size: Size) -> TradeProposed | None:
+    """A position may always shrink. It grows only if the strategy would enter now, were the book flat."""
+    view, lead, key = strategy.view, strategy.listings[k][0], strategy.view.instruments[k]
+    held = magnitude(view.portfolio.quantity(k)) if view.orders.sides[k] == size.side else ZERO
+    change = subtract(size.quantity, held)
+    adds = held > ZERO and change > ZERO
+    if not change or (adds and next_side(strategy, lead, 0)[:2] != (0, size.side)):
+        return None
+    draft = strategy.proposal(lead, size.side if change > ZERO else 0, reason)
+    most = plain(magnitude(change)) if size.quantity else None
+    terms = {"price": view.price(k) or draft.price, "adds": adds, "max_quantity": most, **size.terms}
+    return replace(draft, key=key, instrument=key, **terms)
 
 
 def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
@@ -82,10 +120,10 @@ def _has_turned(strategy: Strategy, k: int) -> bool:
     return bool(locked) and strategy.book.strategy.mode == "advisory" and strategy.rule_side(k) == -locked
 
 
-def _is_timing_out(view: View, k: int, side: int) -> bool:
-    """Return whether a time exit is closing this side of an instrument, at any of its listings."""
+def _is_closing(view: View, k: int, side: int) -> bool:
+    """Return whether one of the book's `exits` is closing this side of an instrument, at any of its listings."""
     orders = (order for each in view.listings[k] for order in view.orders.under_way(each))
-    return any(order.exit_kind == "time_exit" and SIGN[order.side] == -side for order in orders)
+    return any(order.exit_kind and order.closes_all and SIGN[order.side] == -side for order in orders)
 
 
 def _in_words(constraint: Constraint) -> str:

@@ -2,18 +2,22 @@
 
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
+
+A way to exit is a function `(position, settings)` that yields moves and changes nothing. `exits.MOVES` lists them all.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
 from quorum.agents.common.money import ZERO, exact, floor_to_step, to_tick
 from quorum.agents.common.sizing import level_on_tick
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.events.execution import ExitKind
@@ -49,6 +53,11 @@ class Open(NamedTuple):
         side = self.position.side
         return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
 
+    def step(self, settings: ExitSettings) -> Decimal:
+        """Return the least distance by which the stop moves."""
+        step = self.atrs(settings.min_step_atr)
+        return step if self.position.atr else max(step, abs(self.position.first_price) * UNMEASURED_STEP)
+
     def part(self, quantity: Decimal) -> Decimal:
         """Return a quantity to close, cut so that the stop can still trade the rest; 0 if it is too small itself."""
         lot, least = self.instrument.lot_size, self.instrument.min_notional / self.instrument.multiplier
@@ -76,8 +85,9 @@ class Reduce(NamedTuple):
     at: Decimal
     kind: ExitKind
     quantity: Decimal
-    reached: float
-    """The gain in ATRs for a take-profit, the rule's new fraction for a scale-out."""
+    reason: str
+    notes: Mapping[str, object]
+    """Fields of the `Managed` position that change when it is made."""
 
 
 class Add(NamedTuple):
@@ -85,14 +95,24 @@ class Add(NamedTuple):
 
     at: Decimal
     fraction: Decimal
+    reason: str
 
 
-def stop_moves(now: Open, settings: ExitSettings) -> Iterator[Tighten]:
-    """Yield the ways in which the stop may tighten next."""
-    position, step = now.position, now.atrs(settings.min_step_atr)
-    if not position.atr:
-        step = max(step, abs(position.first_price) * UNMEASURED_STEP)
-    least = position.stop + step
+class Close(NamedTuple):
+    """Close the position once the price is `at` or the time is `when`, in ns. Its side then waits for a new signal."""
+
+    reason: str
+    at: Decimal = NO_PRICE
+    when: int = NEVER
+    kind: ExitKind = "early_exit"
+
+
+Move = Tighten | Reduce | Add | Close
+
+
+def trailing_stop(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Let the stop follow the price."""
+    position, least = now.position, now.position.stop + now.step(settings)
     start = now.after_gain(settings.trail_after_atr) if settings.trail_after_atr else ANY_PRICE
     if settings.trail_atr and position.atr:
         distance = now.atrs(settings.trail_atr)
@@ -100,39 +120,65 @@ def stop_moves(now: Open, settings: ExitSettings) -> Iterator[Tighten]:
     if settings.trail_pct:
         factor = 1 - position.side * exact(settings.trail_pct) / 100
         yield Tighten(max(start, least / factor), "trailing_stop", now.on_tick(now.price * factor))
-    if settings.break_even_atr and (stop := now.on_tick(now.break_even)) > position.stop:
-        yield Tighten(max(now.after_gain(settings.break_even_atr), stop + step), "break_even_stop", stop)
-    if now.wanted and now.wanted.stop and (stop := now.on_tick(position.side * exact(now.wanted.stop))) >= least:
-        yield Tighten(ANY_PRICE, "rule_stop", stop)
 
 
-def reductions(now: Open, settings: ExitSettings) -> Iterator[Reduce]:
-    """Yield the parts that may be closed. A take-profit includes the earlier ones that the price has jumped over."""
-    position, percent = now.position, ZERO
-    if "part" in position.pauses:
-        return
-    if position.untaken and settings.take_profits and (quantity := now.part(position.untaken)):
-        yield Reduce(now.after_gain(position.taken_atr), "partial_take_profit", quantity, position.taken_atr)
-    for level in settings.take_profits:
-        if level.at_atr > position.taken_atr:
-            percent += exact(level.close_pct)
-            quantity = now.part(position.untaken + position.largest * percent / 100)
-            yield Reduce(now.after_gain(level.at_atr), "partial_take_profit", quantity, level.at_atr)
-    change = resize(now, settings)
-    if change < ZERO and (quantity := now.part(now.quantity * -change / position.fraction)):
-        yield Reduce(ANY_PRICE, "scale_out", quantity, float(position.fraction + change))
+def break_even_stop(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Move the stop to where the trade loses nothing."""
+    if settings.break_even_atr and (stop := now.on_tick(now.break_even)) > now.position.stop:
+        yield Tighten(max(now.after_gain(settings.break_even_atr), stop + now.step(settings)), "break_even_stop", stop)
 
 
-def additions(now: Open, settings: ExitSettings) -> Iterator[Add]:
-    """Yield the next add, if the position may still grow."""
+def rule_stop(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Move the stop to where the rule wants it."""
+    if now.wanted and now.wanted.stop:
+        stop = now.on_tick(now.position.side * exact(now.wanted.stop))
+        if stop >= now.position.stop + now.step(settings):
+            yield Tighten(ANY_PRICE, "rule_stop", stop)
+
+
+def additions(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Add after each further gain, or when the rule wants more."""
     position = now.position
     if not position.may_add or position.adds >= settings.max_adds:
         return
     if settings.add_every_atr:
         at = position.added_at + now.atrs(settings.add_every_atr) if position.atr else NO_PRICE
-        yield Add(at, exact(settings.add_pct) / 100)
+        yield Add(at, exact(settings.add_pct) / 100, "the price has moved in its favor")
     elif "add" not in position.pauses and (change := resize(now, settings)) > ZERO:
-        yield Add(ANY_PRICE, change)
+        yield Add(ANY_PRICE, change, f"the rule wants {position.fraction + change:.0%} of a full position")
+
+
+def take_profits(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Close parts at certain gains. A part includes the earlier ones that the price has jumped over."""
+    position, percent = now.position, ZERO
+
+    def take(atrs: float, quantity: Decimal) -> Reduce:
+        notes = {"taken_atr": atrs, "untaken": ZERO, "may_add": False}
+        reason = f"the position has gained {atrs:g} ATRs"
+        return Reduce(now.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
+
+    if position.untaken and settings.take_profits and (quantity := now.part(position.untaken)):
+        yield take(position.taken_atr, quantity)
+    for level in settings.take_profits:
+        if level.at_atr > position.taken_atr:
+            percent += exact(level.close_pct)
+            yield take(level.at_atr, now.part(position.untaken + position.largest * percent / 100))
+
+
+def scale_out(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Close a part when the rule wants less."""
+    before, change = now.position.fraction, resize(now, settings)
+    if change < ZERO and (quantity := now.part(now.quantity * -change / before)):
+        after = float(before + change)
+        reason = f"the rule wants {after:.0%} of a full position, down from {before:.0%}"
+        yield Reduce(ANY_PRICE, "scale_out", quantity, reason, {"fraction": exact(after)})
+
+
+def time_limit(now: Open, settings: ExitSettings) -> Iterator[Move]:
+    """Close a position whose time is up."""
+    if minutes := settings.max_hold_min:
+        reason = f"the position has been open for {minutes} minutes"
+        yield Close(reason, when=now.position.opened_at + minutes * NS_PER_MIN, kind="time_exit")
 
 
 def resize(now: Open, settings: ExitSettings) -> Decimal:

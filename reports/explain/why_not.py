@@ -222,7 +222,7 @@ def _setbacks(timeline: Timeline, book: Book, state: BookState, held: Instrument
 
 
 def _ends_signal(order: OrderRequested) -> bool:
-    return bool(order.protects) or order.exit_kind == "time_exit"
+    return bool(order.protects) or order.exit_kind in ("time_exit", "early_exit")
 
 
 def _still_counts(refusal: TradeRejected, grounds: Event | None, retried_by: int) -> bool:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from msgspec.structs import asdict
+
 from quorum.schemas.book.settings import AverageRanges, Minutes, Section, within
 
 Part = Annotated[float, within(0.001, 99)]
@@ -64,4 +66,8 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     @property
     def is_on(self) -> bool:
         """Whether the book manages its positions at all."""
-        return bool(self.watches_price or self.max_hold_min or self.follow_rule)
+        return any(value for name, value in asdict(self).items() if name not in _DETAILS)
+
+
+_DETAILS = ("trail_after_atr", "min_step_atr", "add_pct", "max_adds", "min_resize_pct")
+"""Settings that only adjust another."""

@@ -29,7 +29,9 @@ from quorum.schemas.fields import (
 Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
-ExitKind = Literal["trailing_stop", "break_even_stop", "rule_stop", "time_exit", "partial_take_profit", "scale_out"]
+ExitKind = Literal[
+    "trailing_stop", "break_even_stop", "rule_stop", "time_exit", "early_exit", "partial_take_profit", "scale_out"
+]
 PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
 EXTERNAL = "external/"
 """How the `order` of a fill begins if someone else has closed the book's position, or a part of it."""

@@ -23,7 +23,7 @@ from quorum.agents.risk.breakers import board, faults, fills, gaps, losses, rate
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Handler
-from quorum.agents.strategy import exits, gap, manual, model, rolls, routing, rule, votes
+from quorum.agents.strategy import exits, gap, manual, model, rolls, rule, votes, waits
 from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -56,7 +56,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
         exits.on_trade_proposed),
     "ConfirmationRequested": (constraints.on_confirmation_requested,),
     "TradeConfirmed": (custom.check, decisions.on_trade_confirmed), "TradeDeclined": (decisions.on_trade_declined,),
-    "TradeRejected": (routing.on_trade_rejected, rule.on_trade_rejected, model.on_trade_rejected, gap.on_trade_rejected,
+    "TradeRejected": (waits.on_trade_rejected, rule.on_trade_rejected, model.on_trade_rejected, gap.on_trade_rejected,
         constraints.on_trade_rejected, trades.on_trade_rejected, custom.on_trade_rejected, exits.on_trade_rejected),
     "TradeApproved": (trades.on_trade_approved, constraints.on_trade_approved, lifecycle.on_trade_approved,
         schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved),
@@ -70,7 +70,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
     "FundingPaid": (Portfolio.on_funding_paid,),
     "PositionChanged": (fills.on_position_changed, faults.on_position_changed, losses.on_position_changed,
-        trades.on_position_changed, constraints.on_room_made, routing.on_position_changed, rule.on_position_changed,
+        trades.on_position_changed, constraints.on_room_made, waits.on_position_changed, rule.on_position_changed,
         model.on_position_changed, gap.on_position_changed, custom.check, lifecycle.cancel_unhedged,
         lifecycle.on_position_changed, schedules.on_position_changed, lifecycle.close_surplus, faults.check_stops,
         manual.on_progress, rolls.on_position_changed, expiry.on_position_changed, exits.on_progress),
@@ -92,7 +92,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
     "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, gaps.on_time, board.on_clock_ticked,
-        constraints.on_clock_ticked, routing.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked,
+        constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked,
         rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
         decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
         exits.on_clock_ticked, outcomes.on_clock_ticked),
@@ -100,14 +100,14 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
 LAST: tuple[Handler, ...] = (stops.follow, schedules.advance, gap.set_wake)
 """Run once everything else has followed from a journal entry, if it has changed an instrument."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
-    custom.adapt, Risk.adapt, routing.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
+    custom.adapt, Risk.adapt, waits.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
     Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
-    (exits, stops): lambda book: book.exits.is_on, (routing,): lambda book: book.execution.route,
+    (exits, stops): lambda book: book.exits.is_on, (waits,): lambda book: len(book.instruments) > 1,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),

@@ -10,8 +10,18 @@ from collections.abc import Sequence
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.common.money import ONE, ZERO, add, divide, exact, magnitude, multiply, percent_of, subtract
-from quorum.agents.common.sizing import level_on_tick
+from quorum.agents.common.money import (
+    ONE,
+    ZERO,
+    add,
+    divide,
+    exact,
+    level_on_tick,
+    magnitude,
+    multiply,
+    percent_of,
+    subtract,
+)
 from quorum.schemas.book.instrument import Instrument
 
 

@@ -81,3 +81,16 @@ def moved_by_bps(value: Decimal, bps: float) -> Decimal:
 def total(amounts: Iterable[Decimal]) -> Decimal:
     """Return the exact sum."""
     return reduce(add, amounts, ZERO)
+
+
+def level_on_tick(price: Decimal | None, tick: Decimal, side: int) -> Decimal | None:
+    """Round a price level to a tick, away from the market, which is below it (side 1) or above it (-1)."""
+    if price is None:
+        return None
+    level = floor_to_step(price, tick)
+    return plain(max(level if side < 0 or level == price else add(level, tick), tick))
+
+
+def distance_on_tick(price: Decimal | None, tick: Decimal) -> Decimal | None:
+    """Round a distance to the nearest tick, at least one."""
+    return None if price is None else plain(to_tick(price, tick))

@@ -7,8 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, add, subtract
-from quorum.agents.common.sizing import distance_on_tick, level_on_tick
+from quorum.agents.common.money import ZERO, add, distance_on_tick, level_on_tick, subtract
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import (
     PARTIAL_EXITS,
@@ -75,6 +74,7 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     side: Side
     quantity: Decimal
     approval: str
+    requested_at: int = 0
     status: Status = "requested"
     filled: Decimal = ZERO
     canceling: bool = False

@@ -1,8 +1,8 @@
-"""How a trade is cut to its limits, why it may be denied, and when it is proposed again."""
+"""An entry on its way through risk: its size, why it may be denied, and when it is proposed again."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping
 from decimal import Decimal
 from enum import Enum
 from math import inf
@@ -10,15 +10,14 @@ from typing import Literal, cast
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, to_cent, to_tick
+from quorum.agents.common.levels import entry_price
+from quorum.agents.common.money import ZERO
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
 from quorum.schemas.book.settings import bounded
 from quorum.schemas.events.decisions import (
     Checked,
     Clamp,
-    ConsensusReached,
     Route,
     Target,
     TradeApproved,
@@ -40,6 +39,7 @@ Reason = Literal[
     "volatility is not measured yet",
     "the price stands still",
     "waiting for the other venues' bars",
+    "waiting for an exit to make room",
     "the old position is still closing",
     "the position has changed since",
     "new settings",
@@ -72,6 +72,7 @@ Reason = Literal[
 ]
 """Why risk rejects a trade."""
 WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
+WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
 BAR_WAIT_NS = NS_PER_S
 """How long an entry waits for bars of other venues that closed at the same time as the signal's."""
 RETRY_S = 3600
@@ -111,15 +112,6 @@ def loosest(limits: RiskSettings, name: str) -> float:
     if is_lower_bound(name):
         return -inf if value is None else limits.may_fall_to.get(name, value)
     return inf if value is None else limits.may_rise_to.get(name, value)
-
-
-def conviction_of(book: Book, vote: ConsensusReached | None) -> float:
-    """Return 1 if no models are asked, 0.5 without a vote, else the vote's confidence times its size hint."""
-    if not book.analysts.models:
-        return 1.0
-    if vote is None:
-        return 0.5
-    return vote.confidence * (vote.size_hint if vote.size_hint is not None else 1.0)
 
 
 def patience_s(limits: RiskSettings, bar_s: int) -> int:
@@ -174,56 +166,6 @@ class Sizing(msgspec.Struct, kw_only=True):
         return self.manual.request if self.manual else ""
 
 
-def approval_of(sizing: Sizing, instrument: str, place_by: int, expires_at: int, style: str) -> TradeApproved:
-    """Return the approval of an entry as a draft for `Agent.derive`."""
-    return TradeApproved(
-        id="",
-        key=instrument,
-        occurred_at=0,
-        observed_at=0,
-        instrument=instrument,
-        proposal=sizing.proposal,
-        side=sizing.side,
-        quantity=plain(sizing.quantity),
-        price=plain(sizing.price),
-        reduce_only=False,
-        clamps=tuple(sizing.clamps),
-        stop_price=sizing.stop_price,
-        target_price=sizing.target_price,
-        stop_distance=sizing.stop_distance,
-        target_distance=sizing.target_distance,
-        max_notional=sizing.max_notional,
-        place_by=place_by,
-        expires_at=before_close(expires_at, sizing.closes_at),
-        limit_price=sizing.limit_price,
-        request=sizing.request,
-        style="" if style == "market" or sizing.limit_price else style,
-        routes=sizing.routes,
-        adds_to=plain(sizing.adds_to) or None,
-        checks=sizing.checks,
-        collar_price=sizing.collar_price,
-        closes_at=sizing.closes_at,
-    )
-
-
-def exit_approval(event: TradeProposed, instrument: str, side: int, quantity: Decimal, price: Decimal) -> TradeApproved:
-    """Return the approval to close a position on `side` as a draft for `Agent.derive`."""
-    return TradeApproved(
-        id="",
-        key=instrument,
-        occurred_at=0,
-        observed_at=0,
-        instrument=instrument,
-        proposal=event.id,
-        side="sell" if side > 0 else "buy",
-        quantity=plain(min(quantity, event.max_quantity) if event.exit_kind and event.max_quantity else quantity),
-        exit_kind=event.exit_kind,
-        price=plain(price),
-        reduce_only=True,
-        request=event.request,
-    )
-
-
 class Denial(msgspec.Struct, frozen=True):
     """Why new risk is denied: the reason, the limit, its value, and the value that broke it."""
 
@@ -232,77 +174,6 @@ class Denial(msgspec.Struct, frozen=True):
     limit_value: str = ""
     value: str = ""
     checks: tuple[Checked, ...] = ()
-
-
-class Bound(msgspec.Struct, frozen=True):
-    """The largest notional that a limit allows for a new position."""
-
-    limit: str
-    value: Decimal
-    most: Decimal
-    reason: str = ""
-    after: Callable[[Decimal], Decimal | None] | None = None
-    """Returns what the limit measures once an entry of some notional has filled; None if that is infinite."""
-    is_notional: bool = True
-    """False for a limit on the quantity, which no fill price can break."""
-
-
-def cut_to_limits(
-    notional: Decimal, unit: Decimal, instrument: Instrument, bounds: Sequence[Bound], clamps: list[Clamp]
-) -> tuple[Decimal, Decimal] | Denial:
-    """Return the quantity of a new position in whole lots, and its lowest bound; or why it is denied.
-
-    `unit` is the notional of one unit. Each bound that cuts the notional is added to `clamps`.
-    """
-    for bound in bounds:
-        if notional > bound.most:
-            after = max(bound.most, ZERO)
-            value, before = plain(bound.value), to_cent(notional)
-            clamps.append(
-                Clamp(limit=bound.limit, value=value, before=before, after=to_cent(after), reason=bound.reason)
-            )
-            notional = after
-    quantity = floor_to_step(divide(notional, unit), instrument.lot_size)
-    if not quantity or multiply(quantity, unit) < instrument.min_notional:
-        smallest = "min_notional" if quantity else "lot_size"
-        cuts = [clamp for clamp in clamps if clamp.limit not in SCALINGS]
-        limit, value = (cuts[-1].limit, cuts[-1].value) if cuts else (smallest, getattr(instrument, smallest))
-        why = cuts[-1].reason if cuts else ""
-        return Denial("too small", limit, str(value), why or str(to_cent(notional)))
-    return quantity, plain(min([bound.most for bound in bounds if bound.is_notional]))
-
-
-def level_on_tick(price: Decimal | None, tick: Decimal, side: int) -> Decimal | None:
-    """Round a price level to a tick, away from the market, which is below it (side 1) or above it (-1)."""
-    if price is None:
-        return None
-    level = floor_to_step(price, tick)
-    return plain(max(level if side < 0 or level == price else add(level, tick), tick))
-
-
-def distance_on_tick(price: Decimal | None, tick: Decimal) -> Decimal | None:
-    """Round a distance to the nearest tick, at least one."""
-    return None if price is None else plain(to_tick(price, tick))
-
-
-def set_levels(sizing: Sizing, event: TradeProposed, tick: Decimal) -> None:
-    """Set an entry's stop, target and limit from its proposal, as prices or distances rounded to ticks."""
-    side = SIDE_OF[event.target]
-    if event.stop_price is not None:
-        sizing.stop_price = level_on_tick(exact(event.stop_price), tick, -side)
-    if event.target_price is not None:
-        sizing.target_price = level_on_tick(exact(event.target_price), tick, side)
-    if event.limit_price is not None:
-        sizing.limit_price = level_on_tick(exact(event.limit_price), tick, -side)
-    if event.stop_distance is not None:
-        sizing.stop_distance = distance_on_tick(exact(event.stop_distance), tick)
-    if event.target_distance is not None:
-        sizing.target_distance = distance_on_tick(exact(event.target_distance), tick)
-
-
-def entry_price(price: float, limit: float | None, side: int) -> float:
-    """Return the price at which an entry is expected to fill: the market's, or a better limit."""
-    return price if limit is None or side * (price - limit) < 0.0 else limit
 
 
 def passed_level(entry: TradeProposed | TradeApproved | Sizing, market: float, side: int) -> Denial | None:
@@ -336,6 +207,7 @@ RECONSIDERED: dict[Reason, When] = {
     "volatility is not measured yet": When.NEXT_BAR,
     "the price stands still": When.NEXT_BAR,
     "waiting for the other venues' bars": When.NEXT_BAR,
+    "waiting for an exit to make room": When.NEXT_BAR,
     "the old position is still closing": When.NEXT_BAR,
     "the position has changed since": When.NEXT_BAR,
     "new settings": When.NEXT_BAR,

@@ -7,9 +7,18 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO, divide, floor_to_step, moved_by_bps, multiply, plain, subtract
+from quorum.agents.common.money import (
+    ZERO,
+    divide,
+    floor_to_step,
+    level_on_tick,
+    moved_by_bps,
+    multiply,
+    plain,
+    subtract,
+)
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.sizing import level_on_tick, passed_level
+from quorum.agents.common.sizing import passed_level
 from quorum.agents.state.orders import Schedule
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.execution import ExecutionSettings

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, multiply
+from quorum.agents.common.money import ZERO, level_on_tick, multiply
 from quorum.agents.common.order import OTHER, Levels, Order
-from quorum.agents.common.sizing import level_on_tick
 from quorum.agents.orders.agent import Orders
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import ExitKind, OrderFilled

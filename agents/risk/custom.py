@@ -11,8 +11,9 @@ from decimal import Decimal
 from functools import partial
 from math import ceil, isfinite
 
+from quorum.agents.common.levels import entry_price
 from quorum.agents.common.money import COST_STEP, exact, floor_to_step, multiply, subtract
-from quorum.agents.common.sizing import Bound, Denial, Sizing, entry_price
+from quorum.agents.common.sizing import Denial, Sizing
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import trip_custom
@@ -20,6 +21,7 @@ from quorum.agents.risk.checks.run import OwnChecks
 from quorum.agents.series.checks import Account, Cap, Entry, Halt
 from quorum.agents.series.evaluate import MAX_MINUTES, AnswerError, described, hour_of, weekday_of
 from quorum.agents.series.loading import printable
+from quorum.agents.state.entry import Bound
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, ClockTicked

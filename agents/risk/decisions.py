@@ -13,7 +13,7 @@ import msgspec
 
 from quorum.agents.common.money import CENT, ZERO, add, multiply, plain, to_cent, to_tick
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, approval_of, exit_approval, patience_s
+from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, patience_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.routing import choose_listing
@@ -71,7 +71,7 @@ def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: De
     instrument = risk.book.instruments[index]
     tick = instrument.tick_size
     return [
-        risk.derive(exit_approval(event, instrument.id, side, quantity, to_tick(price, tick)), cause)
+        risk.derive(_exit_approval(event, instrument.id, side, quantity, to_tick(price, tick)), cause)
         for side, quantity in _to_close(risk, event, index).items()
     ]
 
@@ -247,7 +247,7 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
     rests_s = risk.book.strategy.limit_expiry_s if sizing.limit_price else 0
     lasts_s = max(patience_s(risk.state.limits, risk.book.features.bar_s), rests_s)
     expires_at = risk.view.priced_at(sizing.index) + lasts_s * NS_PER_S
-    approval = approval_of(sizing, key, place_by, min(expires_at, LATEST_NS), risk.book.execution.style)
+    approval = _entry_approval(sizing, key, place_by, min(expires_at, LATEST_NS), risk.book.execution.style)
     return risk.derive(approval, cause)
 
 
@@ -265,3 +265,55 @@ def _rejection(
 ) -> Event:
     why = msgspec.structs.asdict(denial) | {"request": terms.request, "adds": terms.adds}
     return risk.emit(TradeRejected, cause, key, instrument=key, proposal=proposal, **why)
+
+
+def _entry_approval(sizing: Sizing, instrument: str, place_by: int, expires_at: int, style: str) -> TradeApproved:
+    """Return the approval of an entry as a draft for `Agent.derive`."""
+    return TradeApproved(
+        id="",
+        key=instrument,
+        occurred_at=0,
+        observed_at=0,
+        instrument=instrument,
+        proposal=sizing.proposal,
+        side=sizing.side,
+        quantity=plain(sizing.quantity),
+        price=plain(sizing.price),
+        reduce_only=False,
+        clamps=tuple(sizing.clamps),
+        stop_price=sizing.stop_price,
+        target_price=sizing.target_price,
+        stop_distance=sizing.stop_distance,
+        target_distance=sizing.target_distance,
+        max_notional=sizing.max_notional,
+        place_by=place_by,
+        expires_at=before_close(expires_at, sizing.closes_at),
+        limit_price=sizing.limit_price,
+        request=sizing.request,
+        style="" if style == "market" or sizing.limit_price else style,
+        routes=sizing.routes,
+        adds_to=plain(sizing.adds_to) or None,
+        checks=sizing.checks,
+        collar_price=sizing.collar_price,
+        closes_at=sizing.closes_at,
+    )
+
+
+def _exit_approval(
+    event: TradeProposed, instrument: str, side: int, quantity: Decimal, price: Decimal
+) -> TradeApproved:
+    """Return the approval to close a position on `side` as a draft for `Agent.derive`."""
+    return TradeApproved(
+        id="",
+        key=instrument,
+        occurred_at=0,
+        observed_at=0,
+        instrument=instrument,
+        proposal=event.id,
+        side="sell" if side > 0 else "buy",
+        quantity=plain(min(quantity, event.max_quantity) if event.exit_kind and event.max_quantity else quantity),
+        exit_kind=event.exit_kind,
+        price=plain(price),
+        reduce_only=True,
+        request=event.request,
+    )

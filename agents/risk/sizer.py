@@ -1,17 +1,54 @@
-"""Works out whether the market and the account allow an entry, how large it may be, and at which venue."""
+"""Sizes an entry: works out the notional that it asks for, and lets the checks cut it. docs/risk.md has the formulas.
+
+`order_pct` is the size of a fixed fraction and the most that any other method gets, so no estimate can make a trade
+huge. Confidence then scales the size down. A method that cannot measure its risk denies the entry.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from decimal import Decimal
+from math import sqrt
 
-from quorum.agents.common.money import ZERO, exact, multiply, to_tick
-from quorum.agents.common.records import PRICE
-from quorum.agents.common.sizing import Denial, Sizing, set_levels
+from quorum.agents.common.levels import MIN_DISTANCE, entry_price
+from quorum.agents.common.money import (
+    ONE,
+    ZERO,
+    add,
+    distance_on_tick,
+    divide,
+    exact,
+    level_on_tick,
+    multiply,
+    percent_of,
+    plain,
+    to_cent,
+    to_tick,
+)
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.records import ATR, BARS, PRICE, VARIANCE
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, SIDE_OF, Denial, Sizing
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.custom import own_checks
-from quorum.agents.risk.size import still_wanted, wanted
-from quorum.schemas.events.decisions import TradeProposed
+from quorum.agents.state.portfolio import Totals
+from quorum.agents.state.view import View
+from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.decisions import Clamp, TradeProposed
 from quorum.schemas.events.execution import Side
+
+VOLATILITY_BARS = 20
+"""Number of closed bars from which volatility counts as measured."""
+UNSTOPPED_ATR = 2.0
+"""Loss that is assumed of an entry without a stop."""
+NEAREST_STOP_ATR = 0.5
+"""A nearer stop is sized as if it were this far away, because the market runs through it."""
+PROBE = Decimal("0.1")
+"""Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
+_HALF = Decimal("0.5")
+_DAY_S = 86_400
+
+
+# Entries and exits
 
 
 def last_price(risk: Risk, index: int, proposed: float | None = None) -> Decimal:
@@ -39,8 +76,8 @@ def size_entry(
         order_pct=risk.state.limits.order_pct,
         adds_to=entry.adds_to,
     )
-    set_levels(sizing, event, tick)
-    notional = wanted(risk.view, risk.state.limits, event, sizing, unit, equity)
+    _set_levels(sizing, event, tick)
+    notional = _wanted(risk.view, risk.state.limits, event, sizing, unit, equity)
     if isinstance(notional, Denial):
         return notional
     sizing.wanted = notional
@@ -69,5 +106,163 @@ def resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
     if isinstance(entry, Denial):
         return entry
     sizing.price = to_tick(entry.price, entry.instrument.tick_size)
-    notional = still_wanted(risk.view, risk.state.limits, sizing, risk.view.unit(sizing.index), entry.equity)
+    notional = _still_wanted(risk.view, risk.state.limits, sizing, risk.view.unit(sizing.index), entry.equity)
     return notional if isinstance(notional, Denial) else risk.checks.cut(entry, sizing, notional, own_checks(risk))
+
+
+def _set_levels(sizing: Sizing, event: TradeProposed, tick: Decimal) -> None:
+    """Set an entry's stop, target and limit from its proposal, as prices or distances rounded to ticks."""
+    side = SIDE_OF[event.target]
+    if event.stop_price is not None:
+        sizing.stop_price = level_on_tick(exact(event.stop_price), tick, -side)
+    if event.target_price is not None:
+        sizing.target_price = level_on_tick(exact(event.target_price), tick, side)
+    if event.limit_price is not None:
+        sizing.limit_price = level_on_tick(exact(event.limit_price), tick, -side)
+    if event.stop_distance is not None:
+        sizing.stop_distance = distance_on_tick(exact(event.stop_distance), tick)
+    if event.target_distance is not None:
+        sizing.target_distance = distance_on_tick(exact(event.target_distance), tick)
+
+
+# The notional that an entry asks for
+
+
+def _wanted(
+    view: View, limits: RiskSettings, event: TradeProposed, sizing: Sizing, unit: Decimal, equity: Decimal
+) -> Decimal | Denial:
+    """Return the notional of an entry, and add each reduction to its clamps. `unit` is the notional of one unit."""
+    scalings = list(_scalings(limits, event))
+    if limits.order_quantity is not None:
+        notional = multiply(limits.order_quantity, unit)
+    elif limits.sizing == "fixed_fraction":
+        notional = _full(limits, equity)
+    else:
+        asked, full = _asked(view, limits, sizing, equity), _full(limits, equity)
+        if isinstance(asked, Denial):
+            return asked
+        if limits.sizing == "kelly" and asked < (probe := _probe(view, sizing.index, full, unit, scalings)):
+            notional = _reduce(sizing, "kelly_fraction", limits.kelly_fraction, full, probe, _doubt(view, limits))
+        else:
+            notional = _reduce(sizing, "order_pct", limits.order_pct, asked, full)
+    for name, value, factor in scalings:
+        before, notional = notional, multiply(notional, factor)
+        _reduce(sizing, name, value, before, notional)
+    return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
+
+
+def _still_wanted(view: View, limits: RiskSettings, sizing: Sizing, unit: Decimal, equity: Decimal) -> Decimal | Denial:
+    """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
+    notional = multiply(sizing.quantity, unit)
+    if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
+        notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(limits, equity))
+    if limits.sizing not in ("volatility", "risk_per_trade"):
+        return notional
+    asked = _asked(view, limits, sizing, equity)
+    name = "target_volatility_pct" if limits.sizing == "volatility" else "risk_per_trade_pct"
+    return asked if isinstance(asked, Denial) else _reduce(sizing, name, getattr(limits, name), notional, asked)
+
+
+def _asked(view: View, limits: RiskSettings, sizing: Sizing, equity: Decimal) -> Decimal | Denial:
+    """Return the notional that a method other than the fixed fraction asks for."""
+    if limits.sizing == "kelly":
+        best = kelly(view.portfolio.totals, limits.min_kelly_trades)
+        return multiply(equity, exact(limits.kelly_fraction * best))
+    if limits.sizing == "volatility":
+        budget_pct, risk = limits.target_volatility_pct, _yearly_volatility(view, sizing)
+    else:
+        budget_pct, risk = limits.risk_per_trade_pct, _loss_at_stop(view, sizing)
+    return risk if isinstance(risk, Denial) else divide(percent_of(equity, exact(budget_pct)), exact(risk))
+
+
+def _yearly_volatility(view: View, sizing: Sizing) -> float | Denial:
+    """Return the annualized standard deviation of returns."""
+    row, settings = view.market.rows[sizing.index], view.book.features
+    per_bar = sqrt(row.item(VARIANCE))
+    days = view.book.periods_per_year if settings.bar_s <= _DAY_S else 365
+    denial = _unmeasured(view, sizing, VOLATILITY_BARS, per_bar * float(sizing.price))
+    return denial or per_bar * sqrt(days * _DAY_S / settings.bar_s)
+
+
+def _loss_at_stop(view: View, sizing: Sizing) -> float | Denial:
+    """Return the share of the notional that is lost at the stop, with the fees and slippage of both fills."""
+    book, atr = view.book, view.market.rows.item(sizing.index, ATR)
+    price, side = float(sizing.price), SIGN[sizing.side]
+    if sizing.stop_price is None:
+        distance = float(sizing.stop_distance or UNSTOPPED_ATR * atr)
+    else:
+        limit = float(sizing.limit_price) if sizing.limit_price else None
+        distance = side * (entry_price(price, limit, side) - float(sizing.stop_price))
+    costs = 2 * (book.venue.at(book.instruments[sizing.index].id).taker_bps + book.venue.slippage_bps) / 10_000
+    return _unmeasured(view, sizing, book.features.atr, atr) or max(distance, NEAREST_STOP_ATR * atr) / price + costs
+
+
+def _unmeasured(view: View, sizing: Sizing, bars_needed: int, move: float) -> Denial | None:
+    """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
+    bars = int(view.market.rows.item(sizing.index, BARS))
+    if bars < bars_needed:
+        return Denial("volatility is not measured yet", "closed bars", str(bars_needed), str(bars))
+    tick = float(view.book.instruments[sizing.index].tick_size)
+    least = max(LEAST_MOVE_TICKS * tick, MIN_DISTANCE * float(sizing.price))
+    return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
+
+
+def _probe(view: View, index: int, full: Decimal, unit: Decimal, scalings: list[tuple[str, float, Decimal]]) -> Decimal:
+    """Return Kelly's least notional: enough that the venue still takes it once it is scaled and rounded."""
+    instrument = view.book.instruments[index]
+    lot = multiply(instrument.lot_size, unit)
+    smallest = add(max(instrument.min_notional, multiply(lot, _HALF)), lot)
+    for _, _, factor in scalings:
+        smallest = divide(smallest, factor or ONE)
+    return max(multiply(full, PROBE), smallest)
+
+
+def _doubt(view: View, limits: RiskSettings) -> str:
+    """Return why Kelly trades only its least size."""
+    totals = view.portfolio.totals
+    count = totals.wins + totals.losses
+    if count < limits.min_kelly_trades:
+        return f"only {count} of {limits.min_kelly_trades} trades have closed"
+    return f"{totals.wins} wins in {count} trades show {'too little edge' if totals.lost_pct else 'no loss yet'}"
+
+
+def kelly(totals: Totals, min_trades: int) -> float:
+    """Return the notional per unit of equity that maximizes growth, or 0 if the trades show no edge.
+
+    This is p / loss - (1 - p) / win (Thorp 2006, The Kelly Criterion in Blackjack, Sports Betting and the Stock
+    Market). The win rate p is lowered by its standard error, because betting too much costs more than too little.
+    """
+    count = totals.wins + totals.losses
+    if count < min_trades or not totals.won_pct or not totals.lost_pct:
+        return 0.0
+    rate = totals.wins / count
+    rate -= sqrt(rate * (1.0 - rate) / count)
+    win, loss = totals.won_pct / totals.wins / 100.0, totals.lost_pct / totals.losses / 100.0
+    return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
+
+
+def _full(limits: RiskSettings, equity: Decimal) -> Decimal:
+    """Return the notional of a fixed fraction."""
+    return percent_of(equity, exact(limits.order_pct))
+
+
+def _scalings(limits: RiskSettings, event: TradeProposed) -> Iterator[tuple[str, float, Decimal]]:
+    """Yield the name, the value and the factor of everything in the signal that scales the size."""
+    if limits.order_quantity is None:
+        if limits.scale_by_conviction:
+            yield "conviction", event.conviction, exact(event.conviction)
+        confidence = event.conviction if event.confidence is None else event.confidence
+        # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
+        if confidence < limits.confidence_threshold - 1e-9:
+            yield "confidence_threshold", limits.confidence_threshold, _HALF
+    if event.fraction is not None:
+        yield "fraction", event.fraction, exact(event.fraction)
+
+
+def _reduce(sizing: Sizing, name: str, value: float, before: Decimal, most: Decimal, reason: str = "") -> Decimal:
+    """Return the smaller notional, and record a clamp if that is `most`."""
+    if before <= most:
+        return before
+    figure = plain(exact(round(value, 6)))
+    sizing.clamps.append(Clamp(limit=name, value=figure, before=to_cent(before), after=to_cent(most), reason=reason))
+    return most

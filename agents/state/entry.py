@@ -10,7 +10,8 @@ import msgspec
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.sizing import Bound, Reason, Sizing
+from quorum.agents.common.order import Order
+from quorum.agents.common.sizing import Reason, Sizing
 from quorum.agents.state.view import View
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.decisions import Checked, TradeProposed
@@ -36,6 +37,21 @@ class Entry(msgspec.Struct):
     """Quantity that is held or in flight on this side of the instrument. `held` is its notional."""
     held: Decimal = ZERO
     passed: list[Checked] = []
+
+
+class Bound(msgspec.Struct, frozen=True):
+    """The largest notional that a limit allows for a new position."""
+
+    limit: str
+    value: Decimal
+    most: Decimal
+    reason: str = ""
+    after: Callable[[Decimal], Decimal | None] | None = None
+    """Returns what the limit measures once an entry of some notional has filled; None if that is infinite."""
+    is_notional: bool = True
+    """False for a limit on the quantity, which no fill price can break."""
+    is_eased_by: Callable[[Order], bool] | None = None
+    """For a limit that instruments share: returns whether an exit in another instrument makes room."""
 
 
 class Reading(msgspec.Struct, frozen=True, gc=False):

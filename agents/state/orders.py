@@ -9,9 +9,8 @@ from typing import Self
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO, add, multiply, subtract
+from quorum.agents.common.money import ZERO, add, level_on_tick, multiply, subtract
 from quorum.agents.common.order import PROTECTIVE, SIGN, Order
-from quorum.agents.common.sizing import level_on_tick
 from quorum.agents.common.snapshot import Moves, State
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled

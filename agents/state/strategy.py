@@ -174,10 +174,11 @@ class ExitsState(State, kw_only=True):
         super().move(fresh, moves)
 
 
-class RoutingState(State, kw_only=True):
-    """`due` is when the entries that wait for the bars of other venues, by first listing, are proposed again."""
+class WaitsState(State, kw_only=True):
+    """The instruments whose entries wait. `due` is when those that wait for bars are proposed again."""
 
-    waiting: list[str] = []
+    for_exits: list[str] = []
+    for_bars: list[str] = []
 
 
 class StrategyState(State, kw_only=True):
@@ -193,4 +194,4 @@ class StrategyState(State, kw_only=True):
     rule: RuleState
     model: ModelState
     exits: ExitsState
-    routing: RoutingState
+    waits: WaitsState

@@ -36,7 +36,7 @@ class RunningTotal:
     def value(self, but: Collection[int] = ()) -> Decimal:
         """Return the sum over all instruments but these."""
         amounts, total = self._amounts, self._sum
-        for k in self.stale.difference(but):
+        for k in sorted(self.stale.difference(but)):
             amount = self._amount_of(k)
             total, amounts[k] = _add(_subtract(total, amounts[k]), amount), amount
         self.stale.intersection_update(but)

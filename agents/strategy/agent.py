@@ -11,10 +11,9 @@ from math import inf, isnan, nan
 
 import numpy as np
 
-from quorum.agents.common.levels import atr_distance, nearest_stop, on_side
+from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
-from quorum.agents.common.sizing import conviction_of, entry_price
 from quorum.agents.common.snapshot import NEVER, Moves
 from quorum.agents.frame import Floats
 from quorum.agents.series.evaluate import Runtime
@@ -30,17 +29,18 @@ from quorum.agents.state.strategy import (
     Answers,
     ExitsState,
     ModelState,
-    RoutingState,
     RuleState,
     Signal,
     StrategyState,
     Target,
+    WaitsState,
 )
 from quorum.agents.state.view import View
 from quorum.agents.strategy.ahead import Ahead
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of, model_sha256
-from quorum.schemas.events.decisions import PositionWanted, TradeProposed
+from quorum.schemas.events.decisions import ConsensusReached, PositionWanted, TradeProposed
 from quorum.schemas.events.decisions import Target as TargetName
 
 NO_LEVEL = (0.0, inf)
@@ -65,7 +65,7 @@ class Strategy(Agent[StrategyState]):
             rule=RuleState(sides=[None] * n, reasons=[""] * n, ends_at=[NEVER] * n),
             model=ModelState(sides=[None] * n, reasons=[""] * n, model_sha256=digest, answers=answers),
             exits=ExitsState(positions={}, levels=np.full((n, 2), NO_LEVEL), proposed=[1.0] * n),
-            routing=RoutingState(),
+            waits=WaitsState(),
         )
         super().__init__(view, state)
         code = None if isinstance(settings.rule, str) else settings.rule
@@ -163,7 +163,7 @@ class Strategy(Agent[StrategyState]):
             instrument=instrument.id,
             mode=settings.mode,
             target=_NAME_OF[side],
-            conviction=conviction_of(self.book, backing),
+            conviction=_conviction_of(self.book, backing),
             confidence=backing.confidence if backing and backing.size_hint is not None else None,
             price=price,
             reason=reason,
@@ -218,3 +218,12 @@ def _parts(graph: Graph, values: Floats, forming: Floats) -> dict[str, Floats]:
     stages = [f"bars {graph.timeframes[0]}", f"in step {graph.in_step}", *map(str, graph.timeframes[1:])]
     nodes = (values[:, lo:hi] for lo, hi in pairwise(graph.offsets))
     return dict(zip((*graph.keys, *stages), (*nodes, *forming), strict=True))
+
+
+def _conviction_of(book: Book, vote: ConsensusReached | None) -> float:
+    """Return 1 if no models are asked, 0.5 without a vote, else the vote's confidence times its size hint."""
+    if not book.analysts.models:
+        return 1.0
+    if vote is None:
+        return 0.5
+    return vote.confidence * (vote.size_hint if vote.size_hint is not None else 1.0)

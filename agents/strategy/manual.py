@@ -9,10 +9,10 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quorum.agents.common.commands import TOO_OLD, is_old
-from quorum.agents.common.levels import FARTHEST, atr_distance, nearest_stop
+from quorum.agents.common.levels import FARTHEST, atr_distance, entry_price, nearest_stop
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import ATR, BARS, PRICE
-from quorum.agents.common.sizing import SIDE_OF, entry_price
+from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import next_side

@@ -12,8 +12,7 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.common.money import ZERO, exact, floor_to_step, to_tick
-from quorum.agents.common.sizing import level_on_tick
+from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed

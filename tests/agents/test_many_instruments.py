@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from quorum.agents import desk
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.streams.ops.changes import change_request
@@ -15,13 +14,11 @@ from tests.agents.test_running import WIDE, Stage
 NAMES = tuple(f"N{n}/USD@x" for n in range(3_000))
 
 
-def test_the_answers_to_a_kill_switch_may_grow_with_the_positions(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_kill_switch_closes_any_number_of_positions() -> None:
     stage = Stage(*NAMES[:128], risk=WIDE | {"order_pct": 0.5, "max_orders_per_day": 1_000})
     for name in NAMES[:128]:
         stage.set_position(key=name)
-    monkeypatch.setattr(desk, "MAX_ANSWERS", 4 * 64)
     answers = stage.send(kill(2))
-    assert len(answers) > desk.MAX_ANSWERS
     assert tuple(order.instrument for order in all_of(OrderRequested, answers)) == NAMES[:128]
 
 

@@ -22,11 +22,12 @@ from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import verdict
-from tests.agents.builders import BTC, ETH, bar, clock, make_book
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, resume, trade
 from tests.agents.invariants import Witness
 from tests.agents.markets import Market, books, markets, part
 from tests.agents.outside import COMMANDS, Outside
 from tests.agents.scene import Scene, all_of, kinds, only
+from tests.agents.trading import set_position
 from tests.tiers import sized
 
 ROOT = Path(__file__).parents[2]
@@ -312,3 +313,16 @@ def test_the_second_of_two_simultaneous_entries_hits_the_daily_limit() -> None:
     answers = two_at_once(risk={"max_orders_per_day": 1})
     assert only(OrderRequested, answers).instrument == BTC
     assert only(TradeRejected, answers).limit == "max_orders_per_day"
+
+
+def test_a_tick_that_is_delivered_twice_never_repeats_the_id_of_an_answer() -> None:
+    scene = Scene(make_book(breakers={"max_drawdown_pct": 1, "actions": {"drawdown": "alert"}}))
+    scene.send(clock(0), bar(1, 100.0))
+    set_position(scene, "long")
+    first = scene.desk.apply(trade(2, 50.0, 7, seq=20))
+    scene.restart()
+    for event in (trade(3, 100.0, 8, seq=21), resume(3)):
+        scene.desk.apply(event)
+    second = scene.desk.apply(trade(2, 50.0, 7, observed_at=at(4), seq=23))
+    assert kinds(first) == kinds(second) == ["BreakerTripped", "AlertRaised"]
+    assert not {event.id for event in first} & {event.id for event in second}

@@ -49,6 +49,6 @@ def _count(risk: Risk, event: Event, rule: Breaker, *, is_bad: bool) -> Iterable
         return ()
     window = risk.book.breakers.rate_window
     rate = (
-        100 * sum(sample(risk, rule, float(is_bad), window)) / window
+        100 * sample(risk, rule, float(is_bad), window).count(1.0) / window
     )  # of a full window, or the first failure would be 100 %
     return breach(risk, event, rule, rate) if is_bad else ()

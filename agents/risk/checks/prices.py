@@ -4,8 +4,20 @@ from __future__ import annotations
 
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, add, divide, exact, figure, magnitude, moved_by_bps, multiply, subtract
-from quorum.agents.common.sizing import Sizing, entry_price, level_on_tick, passed_level
+from quorum.agents.common.levels import entry_price
+from quorum.agents.common.money import (
+    ZERO,
+    add,
+    divide,
+    exact,
+    figure,
+    level_on_tick,
+    magnitude,
+    moved_by_bps,
+    multiply,
+    subtract,
+)
+from quorum.agents.common.sizing import Sizing, passed_level
 from quorum.agents.state.entry import Entry, Reading
 from quorum.agents.state.market import Quote
 from quorum.schemas.base import NS_PER_S, venue_of

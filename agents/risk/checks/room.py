@@ -24,8 +24,8 @@ from quorum.agents.common.money import (
     to_step,
     total,
 )
-from quorum.agents.common.sizing import Bound
-from quorum.agents.state.entry import Entry
+from quorum.agents.common.order import SIGN, Order
+from quorum.agents.state.entry import Bound, Entry
 from quorum.agents.state.view import View
 from quorum.schemas.book.book import Instrument
 
@@ -39,12 +39,13 @@ def position(entry: Entry, name: str) -> Iterable[Bound]:
 
 def gross(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional of all positions, long plus short."""
-    return (_share(entry, name, entry.view.risk.exact[name], _used(entry, View.largest_notional)),)
+    return (_share(entry, name, entry.view.risk.exact[name], _used(entry, View.largest_notional), _any_exit),)
 
 
 def net(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional on the entry's side less that of the hedges."""
-    return (_share(entry, name, entry.view.risk.exact[name], _used(entry, View.leaning, entry.side)),)
+    limit, used = entry.view.risk.exact[name], _used(entry, View.leaning, entry.side)
+    return (_share(entry, name, limit, used, lambda order: SIGN[order.side] == -entry.side),)
 
 
 def groups(entry: Entry, name: str) -> Iterator[Bound]:
@@ -52,7 +53,9 @@ def groups(entry: Entry, name: str) -> Iterator[Bound]:
     for label, group in entry.view.risk.limits.groups.items():
         if _is_named(entry.view, entry.index, group.instruments):
             used = _used(entry, _in_group, label)
-            yield _share(entry, f"{name}.{label}", exact(group.max_exposure_pct), used)
+            yield _share(
+                entry, f"{name}.{label}", exact(group.max_exposure_pct), used, _exit_among(entry, group.instruments)
+            )
 
 
 def _in_group(view: View, k: int, label: str) -> Decimal:
@@ -63,15 +66,17 @@ def quantity(entry: Entry, name: str) -> Iterator[Bound]:
     """Bound the units that are held, long plus short, in all listings that a limit names."""
     unit, view = multiply(entry.price, entry.instrument.multiplier), entry.view
     limits = [
-        (most, view.total(_units, key, but=view.listings[entry.index]))
+        (most, view.total(_units, key, but=view.listings[entry.index]), key)
         for key, most in view.risk.limits.max_quantity.items()
         if _is_named(view, entry.index, [key])
     ]
     if limits:
-        most, elsewhere = min(limits, key=lambda limit: subtract(*limit))
+        most, elsewhere, key = min(limits, key=lambda limit: subtract(limit[0], limit[1]))
         used = add(entry.held, multiply(elsewhere, unit))
-        room = subtract(multiply(most, unit), used)
-        yield Bound(name, most, room, after=lambda notional: divide(add(used, notional), unit), is_notional=False)
+        room, eases = subtract(multiply(most, unit), used), _exit_among(entry, [key])
+        yield Bound(
+            name, most, room, after=lambda size: divide(add(used, size), unit), is_notional=False, is_eased_by=eases
+        )
 
 
 def _units(view: View, k: int, key: str) -> Decimal:
@@ -83,10 +88,18 @@ def _is_named(view: View, k: int, names: Container[str]) -> bool:
     return any(view.book.instruments[each].is_among(names) for each in view.listings[k])
 
 
-def order(entry: Entry, name: str) -> Iterable[Bound]:
+def _any_exit(order: Order) -> bool:
+    return True
+
+
+def _exit_among(entry: Entry, names: Container[str]) -> Callable[[Order], bool]:
+    return lambda order: _is_named(entry.view, order.index, names)
+
+
+def order_notional(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional of the order."""
     most = entry.view.risk.exact[name]
-    return (Bound(name, most, most, after=lambda notional: notional),)
+    return (Bound(name, most, most, after=lambda size: size),)
 
 
 def leverage(entry: Entry, name: str) -> Iterable[Bound]:
@@ -98,7 +111,9 @@ def leverage(entry: Entry, name: str) -> Iterable[Bound]:
         left = subtract(free, multiply(notional, fee))
         return divide(notional, left) if left > ZERO else None
 
-    return (Bound(name, Decimal(instrument.leverage), floor_to_step(most, COST_STEP), after=after),)
+    return (
+        Bound(name, Decimal(instrument.leverage), floor_to_step(most, COST_STEP), after=after, is_eased_by=_any_exit),
+    )
 
 
 def cash(entry: Entry, name: str) -> Iterable[Bound]:
@@ -106,7 +121,11 @@ def cash(entry: Entry, name: str) -> Iterable[Bound]:
     least, free = entry.view.risk.exact[name], subtract(_free(entry), _fees_due(entry))
     rate = add(_initial(entry.instrument), _fee(entry.view, entry.index))
     most = floor_to_step(divide(subtract(free, percent_of(entry.equity, least)), rate), COST_STEP)
-    return (Bound(name, least, most, after=lambda size: _pct(subtract(free, multiply(size, rate)), entry.equity)),)
+
+    def after(size: Decimal) -> Decimal | None:
+        return _pct(subtract(free, multiply(size, rate)), entry.equity)
+
+    return (Bound(name, least, most, after=after, is_eased_by=_any_exit),)
 
 
 def initial_margin(entry: Entry, name: str) -> Iterator[Bound]:
@@ -125,7 +144,13 @@ def _margin(entry: Entry, name: str, rate_of: Callable[[Instrument], Decimal]) -
         others = view.total(_margin_of, rate_of, but=view.listings[entry.index])
         limit, used = view.risk.exact[name], add(others, multiply(entry.held, rate))
         most = to_step(divide(subtract(percent_of(entry.equity, limit), used), rate), COST_STEP)
-        yield Bound(name, limit, most, after=lambda size: _pct(add(used, multiply(size, rate)), entry.equity))
+        yield Bound(
+            name,
+            limit,
+            most,
+            after=lambda size: _pct(add(used, multiply(size, rate)), entry.equity),
+            is_eased_by=lambda order: view.book.instruments[order.index].kind != "spot",
+        )
 
 
 def _margin_of(view: View, k: int, rate_of: Callable[[Instrument], Decimal]) -> Decimal:
@@ -152,7 +177,7 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
 
     if at_risk or risks:
         most = divide(subtract(spare, percent_of(at_risk, least)), add(takes, percent_of(risks, least)))
-        yield Bound(name, least, floor_to_step(most, COST_STEP), after=after)
+        yield Bound(name, least, floor_to_step(most, COST_STEP), after=after, is_eased_by=_any_exit)
 
 
 def withdrawable(view: View) -> Decimal:
@@ -196,10 +221,14 @@ def _loss(instrument: Instrument, side: int) -> Decimal:
     return subtract(1, multiply(_maintenance(instrument), side))
 
 
-def _share(entry: Entry, name: str, limit: Decimal, used: Decimal) -> Bound:
+def _share(
+    entry: Entry, name: str, limit: Decimal, used: Decimal, is_eased_by: Callable[[Order], bool] | None = None
+) -> Bound:
     """Return the bound that keeps `used` plus the entry within `limit` percent of equity."""
     most = subtract(percent_of(entry.equity, limit), used)
-    return Bound(name, limit, most, "", lambda notional: _pct(add(used, notional), entry.equity))
+    return Bound(
+        name, limit, most, "", lambda notional: _pct(add(used, notional), entry.equity), is_eased_by=is_eased_by
+    )
 
 
 def _pct(part: Decimal, whole: Decimal) -> Decimal | None:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from decimal import Decimal
 
 from msgspec.structs import asdict, replace
 
-from quorum.agents.common.money import ZERO, add, divide, figure, multiply, plain, to_cent
+from quorum.agents.common.money import ZERO, add, divide, figure, floor_to_step, level_on_tick, multiply, plain, to_cent
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.sizing import SIDE_OF, Bound, Denial, Sizing, cut_to_limits, level_on_tick
+from quorum.agents.common.sizing import SCALINGS, SIDE_OF, WAITING_FOR_EXITS, Denial, Sizing
 from quorum.agents.risk.checks.prices import collar_price
-from quorum.agents.state.entry import Entry, Reduces, Rejects
+from quorum.agents.state.entry import Bound, Entry, Reduces, Rejects
 from quorum.agents.state.view import View
-from quorum.schemas.events.decisions import Checked, TradeProposed
+from quorum.schemas.book.book import Instrument
+from quorum.schemas.events.decisions import Checked, Clamp, TradeProposed
 
 OwnChecks = Callable[[int, Sizing, Decimal], list[Bound] | Denial]
 """Returns what a risk file's checks make of an entry, given the time and the notional that the table allows."""
@@ -69,7 +70,9 @@ class Checks:
             if isinstance(answer, Denial):
                 return answer
             caps = answer
-        cut = cut_to_limits(notional, unit, instrument, bounds + caps, sizing.clamps)
+        if waits := _awaited(entry, notional, bounds + caps):
+            return Denial(WAITING_FOR_EXITS, waits.limit, figure(waits.value))
+        cut = _cut_to_limits(notional, unit, instrument, bounds + caps, sizing.clamps)
         if isinstance(cut, Denial):
             return replace(cut, checks=tuple(_without_room(entry, bounds))) if self._logs else cut
         sizing.quantity, room = cut
@@ -94,6 +97,21 @@ class Checks:
         return [bound for row in self._reducing for bound in row.measure(entry, row.setting)]
 
 
+def _awaited(entry: Entry, notional: Decimal, bounds: list[Bound]) -> Bound | None:
+    """Return a limit that would cut an entry now, but leaves it more room once a working exit has filled.
+
+    Only the strategy's new positions wait. Nothing would propose a manual trade, an add or a roll again.
+    """
+    terms, cutting = entry.terms, [bound for bound in bounds if bound.most < notional]
+    if not cutting or entry.is_trial or isinstance(terms, Sizing) or terms.request or terms.max_quantity:
+        return None
+    own = entry.view.listings[entry.index]
+    exits = [order for order in entry.view.awaited_exits(entry.now) if order.index not in own]
+    lowest = min(bound.most for bound in cutting)
+    tightest = [bound for bound in cutting if bound.most == lowest]
+    return tightest[0] if all(each.is_eased_by and any(map(each.is_eased_by, exits)) for each in tightest) else None
+
+
 def _measured(bound: Bound, notional: Decimal, reason: str = "") -> Checked:
     """Return a limit and what it measures once an entry of this notional has filled."""
     value = bound.after(notional) if bound.after else None
@@ -107,3 +125,28 @@ def _without_room(entry: Entry, bounds: list[Bound]) -> Iterator[Checked]:
     unit = multiply(entry.price, instrument.multiplier)
     smallest = multiply(level_on_tick(divide(instrument.min_notional, unit), lot, 1) or lot, unit)
     return (_measured(bound, smallest, "too small") for bound in bounds if bound.most < smallest)
+
+
+def _cut_to_limits(
+    notional: Decimal, unit: Decimal, instrument: Instrument, bounds: Sequence[Bound], clamps: list[Clamp]
+) -> tuple[Decimal, Decimal] | Denial:
+    """Return the quantity of a new position in whole lots, and its lowest bound; or why it is denied.
+
+    `unit` is the notional of one unit. Each bound that cuts the notional is added to `clamps`.
+    """
+    for bound in bounds:
+        if notional > bound.most:
+            after = max(bound.most, ZERO)
+            value, before = plain(bound.value), to_cent(notional)
+            clamps.append(
+                Clamp(limit=bound.limit, value=value, before=before, after=to_cent(after), reason=bound.reason)
+            )
+            notional = after
+    quantity = floor_to_step(divide(notional, unit), instrument.lot_size)
+    if not quantity or multiply(quantity, unit) < instrument.min_notional:
+        smallest = "min_notional" if quantity else "lot_size"
+        cuts = [clamp for clamp in clamps if clamp.limit not in SCALINGS]
+        limit, value = (cuts[-1].limit, cuts[-1].value) if cuts else (smallest, getattr(instrument, smallest))
+        why = cuts[-1].reason if cuts else ""
+        return Denial("too small", limit, str(value), why or str(to_cent(notional)))
+    return quantity, plain(min([bound.most for bound in bounds if bound.is_notional]))

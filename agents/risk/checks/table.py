@@ -57,5 +57,5 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Reduces("initial margin", "max_initial_margin_pct", room.initial_margin, _margined),
     Reduces("maintenance margin", "max_maintenance_margin_pct", room.maintenance_margin, _margined),
     Reduces("distance to liquidation", "min_liquidation_distance_pct", room.cross_distance, _margined),
-    Reduces("order notional", "max_order_notional", room.order),
+    Reduces("order notional", "max_order_notional", room.order_notional),
 )

@@ -1,0 +1,80 @@
+"""An entry that needs the room of an exit waits for its fill. The book holds 600 BTC at 100, and may hold 70,000."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from quorum.agents.common.sizing import WAITING_FOR_EXITS
+from quorum.schemas.events.decisions import TradeApproved, TradeRejected
+from quorum.schemas.events.execution import OrderRequested
+from tests.agents.answers import filled, vote
+from tests.agents.builders import BTC, ETH, bar, clock, make_book, pause
+from tests.agents.scene import Scene, all_of, only
+from tests.agents.trading import LOOSE_LIMITS, fill_all
+
+GROSS = {"max_exposure_pct": 70}
+
+
+def leaving(**risk: Any) -> tuple[Scene, OrderRequested]:
+    """Return a book whose exit from BTC is working, and that exit."""
+    limits = LOOSE_LIMITS | {"order_pct": 60, "max_price_age_s": 120} | risk
+    scene = Scene(make_book([BTC, ETH], risk=limits, strategy={"hold_exits": True}))
+    scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
+    fill_all(scene, scene.send(vote(1, "BUY")))
+    return scene, only(OrderRequested, scene.send(vote(1.1, "HOLD")))
+
+
+@pytest.mark.parametrize(
+    "limit",
+    [
+        GROSS,
+        {"max_net_exposure_pct": 70},
+        {"min_cash_pct": 30},
+        {"groups": {"coins": {"instruments": [BTC, ETH], "max_exposure_pct": 70}}},
+    ],
+    ids=lambda limit: next(iter(limit)),
+)
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_entry_gets_its_full_size_once_the_exit_has_filled(limit: dict[str, Any], restarts: bool) -> None:
+    scene, exit_order = leaving(**limit)
+    assert only(TradeRejected, scene.send(vote(1.2, "BUY", ETH))).reason == WAITING_FOR_EXITS
+    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, "200", 1.3))) == []
+    if restarts:
+        scene.restart()
+    entry = only(OrderRequested, scene.send(filled(exit_order, 100, "400", 1.4, number=1)))
+    assert (entry.instrument, entry.quantity) == (ETH, 600)
+
+
+@pytest.mark.parametrize(
+    ("limit", "quantity"),
+    [
+        ({"max_exposure_pct": 120}, 600),
+        (GROSS | {"max_order_notional": 5000}, 50),
+        ({"groups": {"one": {"instruments": [ETH], "max_exposure_pct": 20}}}, 200),
+    ],
+    ids=["there is room", "another limit is tighter", "the exit is outside the group"],
+)
+def test_an_entry_does_not_wait_in_vain(limit: dict[str, Any], quantity: int) -> None:
+    scene, _ = leaving(**limit)
+    assert only(TradeApproved, scene.send(vote(1.2, "BUY", ETH))).quantity == quantity
+
+
+def test_an_entry_takes_the_room_that_there_is_if_the_exit_does_not_fill() -> None:
+    scene, _ = leaving(**GROSS)
+    scene.send(vote(1.2, "BUY", ETH))
+    assert all_of(OrderRequested, scene.market([100.0, 100.0], 2, ETH)) == []
+    assert only(OrderRequested, scene.market([100.0], 4, ETH)).quantity == 100
+
+
+def test_an_entry_that_has_waited_is_judged_again() -> None:
+    scene, exit_order = leaving(**GROSS)
+    scene.send(vote(1.2, "BUY", ETH), pause(1.3))
+    assert only(TradeRejected, scene.send(filled(exit_order, 100, minutes=1.4))).reason == "paused"
+
+
+def test_an_entry_that_is_no_longer_wanted_is_dropped() -> None:
+    scene, exit_order = leaving(**GROSS)
+    scene.send(vote(1.2, "BUY", ETH), vote(1.3, "HOLD", ETH))
+    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, minutes=1.4))) == []

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -16,7 +17,7 @@ import numpy as np
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.records import WAKES_STRATEGY
 from quorum.agents.common.seen import SeenEntries
-from quorum.agents.common.snapshot import NEVER, Moves
+from quorum.agents.common.snapshot import NEVER, Moves, Timed
 from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
 from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, with_similar_trades
@@ -51,6 +52,7 @@ MAX_CAUSES = 1024
 
 _SHARED = frozenset((*MARKET_EVENTS, NewsPublished, TweetPosted))
 """Inputs whose ids are chosen by feeds."""
+_DUE = attrgetter("due")
 _Bound = tuple[Handler, Agent[Any]]
 
 
@@ -126,7 +128,8 @@ class Desk:
         off = self._modules_off()
         states = [agent.state for agent in self.agents.values()]
         states += [part for state in states for name, part in state.parts().items() if name not in off]
-        self._timed = tuple(state for state in states if state is not view.portfolio and state is not breakers)
+        timed = (state for state in states if isinstance(state, Timed))
+        self._timed = tuple(state for state in timed if state is not view.portfolio and state is not breakers)
         view.changed.update(view.index_of.values())
         gap.set_wake(self.strategy, None)
         view.changed.clear()
@@ -206,11 +209,7 @@ class Desk:
                 agent.answered[entry.id] = entry.seq << 32
 
     def _look_ahead(self) -> None:
-        due = NEVER
-        for state in self._timed:
-            if state.due < due:  # noqa: PLR1730 # `min` would cost more than all the rest
-                due = state.due
-        breakers = self.risk.state.breakers
+        due, breakers = min(map(_DUE, self._timed)), self.risk.state.breakers
         self.dispatch_due = min(due, breakers.due) if breakers.day_at == NEVER else due
         self.due = min(due, breakers.due, self.portfolio.state.due)
 

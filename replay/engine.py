@@ -106,7 +106,7 @@ class Engine:
             jit.expect(len(frame))
             self._start(int(frame.observed_at[0]))
             if self._predictor is not None and self._predicted < self.rows + len(frame):
-                self._push_all(self._predictor.answers(frame.cut(self._predicted - self.rows, len(frame))))
+                self._push(*self._predictor.answers(frame.cut(self._predicted - self.rows, len(frame))))
                 self._predicted = self.rows + len(frame)
             self._run_frame(frame)
             yield frame
@@ -179,7 +179,7 @@ class Engine:
         events = self.exchange.on_row(frame, row)
         if not events:
             return False
-        self._push_all(events)
+        self._push(*events)
         before, pending = (frame.observed_at.item(row), MARKET_RANK), self._pending
         while pending and pending[0][:2] < before:
             self._process(heappop(pending)[3])
@@ -218,7 +218,7 @@ class Engine:
         if rank == PAUSE_RANK:
             self._horizon = self.pacer.horizon(due) if self.pacer is not None else NEVER
         elif rank == FILLS_RANK and self.exchange.due == due:
-            self._push_all(self.exchange.on_time(due))
+            self._push(*self.exchange.on_time(due))
         elif rank == CLOCK_RANK:
             self._tick(due)
         else:
@@ -264,7 +264,7 @@ class Engine:
         if type(event) in ARCHIVED:
             self._next_input()
             if type(event) is FundingSettled:
-                self._push_all(self.exchange.on_funding(event))
+                self._push(*self.exchange.on_funding(event))
         entry = replace(event, book=self.desk.book.name, seq=self.seq)
         self.log.journal(entry)
         answers = self.desk.apply(entry)
@@ -282,25 +282,22 @@ class Engine:
         for event in answers:
             kind = type(event)
             if kind is OrderRequested:
-                self._push_all(self.exchange.submit(event))  # type: ignore[arg-type]
+                self._push(*self.exchange.submit(event))  # type: ignore[arg-type]
             elif kind is VerdictRequested:
                 self._push(self.gateway.answer(event))  # type: ignore[arg-type]
             elif kind is CancelRequested:
-                self._push_all(self.exchange.cancel(event))  # type: ignore[arg-type]
+                self._push(*self.exchange.cancel(event))  # type: ignore[arg-type]
             elif type(event) is RuleFailed:
                 reason = f"{event.file} at {moment(event.observed_at)} UTC: {event.error}"
                 raise StoppedError("rule", event.cause, event.seq, reason)
             elif type(event) is BreakerTripped and event.rule == "custom_failed":
                 raise StoppedError("risk", event.cause, event.seq, f"{moment(event.observed_at)} UTC: {event.reason}")
 
-    def _push_all(self, events: Iterable[Event]) -> None:
+    def _push(self, *events: Event) -> None:
+        """Add events to the pending ones, each to be processed at its `observed_at`."""
         for event in events:
-            self._push(event)
-
-    def _push(self, event: Event) -> None:
-        """Add an event to the pending ones, to be processed at its `observed_at`."""
-        self._pushed += 1
-        heappush(self._pending, (event.observed_at, RANK_OF[type(event)], self._pushed, event))
+            self._pushed += 1
+            heappush(self._pending, (event.observed_at, RANK_OF[type(event)], self._pushed, event))
 
     def _next_input(self) -> None:
         """Read the next text or command from the archive and add it to the pending events."""

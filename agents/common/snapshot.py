@@ -82,15 +82,13 @@ class Moves:
 
 
 class State(msgspec.Struct, kw_only=True, dict=True):
-    """What an agent, or one of its modules, remembers. `due` is the time of the next clock tick that it needs, in ns.
+    """What an agent, or one of its modules, remembers.
 
     A cached property is an index over the fields. It is no part of a snapshot.
     """
 
     by_instrument: ClassVar[tuple[str, ...]] = ()
     """Fields with one value or row per instrument, in the book's order."""
-
-    due: int = NEVER
 
     def parts(self) -> dict[str, State]:
         """Return the states of the modules, by the name of their field."""
@@ -104,3 +102,10 @@ class State(msgspec.Struct, kw_only=True, dict=True):
             setattr(self, name, arranged(value, getattr(fresh, name)))
         for name, part in self.parts().items():
             part.move(getattr(fresh, name), moves)
+
+
+class Timed(State, kw_only=True):
+    """A state that waits for the clock."""
+
+    due: int = NEVER
+    """Time of the next clock tick that it needs, in ns."""

@@ -16,7 +16,7 @@ from quorum.agents.common.calendar import weekday_of
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.regime import regime_of
 from quorum.agents.common.sizing import Sizing
-from quorum.agents.common.snapshot import NEVER, Moves, State
+from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
 from quorum.agents.memory.conditions import conditions_of
 from quorum.agents.memory.history import History, Stored
 from quorum.agents.memory.search import matches
@@ -55,7 +55,7 @@ class TradesState(State, kw_only=True):
     """What was recalled for the last proposed entry. Risk judges the entry by it."""
 
 
-class LessonsState(State, kw_only=True):
+class LessonsState(Timed, kw_only=True):
     """`due` is the time of the next review or expiry."""
 
     lessons: dict[str, Lesson]

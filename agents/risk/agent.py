@@ -14,7 +14,7 @@ from quorum.agents.common.limits import losses
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import Limits
 from quorum.agents.common.sizing import limits_with, permitted
-from quorum.agents.common.snapshot import NEVER, Moves, State
+from quorum.agents.common.snapshot import NEVER, Moves, Timed
 from quorum.agents.risk.breakers.windows import RING, Search
 from quorum.agents.risk.checks.run import Checks
 from quorum.agents.risk.checks.table import CHECKS
@@ -59,7 +59,7 @@ class Risk(Agent[RiskState]):
         state = RiskState(
             limits=book.risk,
             authority=Authority(),
-            refusals=State(),
+            refusals=Timed(),
             expiry=ExpiryState(expiring=[], rolls={}),
             breakers=BreakersState(marks=np.full(2, float(book.cash)), open_until=np.zeros(2, np.int64)),
             rolling=RollingState(
@@ -70,7 +70,7 @@ class Risk(Agent[RiskState]):
                 equity=np.zeros(1),
             ),
             fills=FillsState(at=np.zeros(n, np.int64), prices=np.zeros(n)),
-            gaps=State(),
+            gaps=Timed(),
             slippage=SlippageState(expected={}, first_fills={}),
             custom=CustomState(halted={}),
         )

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import msgspec
 
-from quorum.agents.common.snapshot import NEVER, Moves, State
+from quorum.agents.common.snapshot import NEVER, Moves, Timed
 from quorum.agents.rollout.record import TrackRecord, objection
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import Panel, View
@@ -74,7 +74,7 @@ class Trial(msgspec.Struct, kw_only=True):
     """Name and version of the incumbent against which the record's lead was measured."""
 
 
-class RolloutState(State, kw_only=True):
+class RolloutState(Timed, kw_only=True):
     """`due` is the time at which the next round closes."""
 
     trials: dict[str, Trial]

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, add, level_on_tick, multiply, subtract
 from quorum.agents.common.order import PROTECTIVE, SIGN, Order
-from quorum.agents.common.snapshot import Moves, State
+from quorum.agents.common.snapshot import Moves, Timed
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 
@@ -59,7 +59,7 @@ def _level(start: Decimal, distance: Decimal | None, side: int, tick: Decimal) -
     return level_on_tick(level, tick, side) if level > ZERO else None
 
 
-class OrdersState(State, kw_only=True):
+class OrdersState(Timed, kw_only=True):
     """Orders by id: working orders, and the latest finished ones, oldest first."""
 
     by_instrument = ("sides",)

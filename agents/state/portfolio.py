@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, plain, subtract
 from quorum.agents.common.position import OpenTrade, Position
-from quorum.agents.common.snapshot import State
+from quorum.agents.common.snapshot import Timed
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
@@ -28,7 +28,7 @@ class Totals(msgspec.Struct, kw_only=True):
     """Sum of the losers' returns, as a positive number."""
 
 
-class PortfolioState(State, kw_only=True):
+class PortfolioState(Timed, kw_only=True):
     """`due` is the time of the next equity mark."""
 
     by_instrument = ("positions", "trades", "exposures")

@@ -11,7 +11,7 @@ import numpy as np
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.sizing import Sizing
-from quorum.agents.common.snapshot import NEVER, Moves, State
+from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
 from quorum.schemas.book.risk import RiskSettings
 
 Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal"]
@@ -46,7 +46,7 @@ class Constraint(msgspec.Struct, gc=False):
         return self.reason if self.source in ("operator", "breaker") else self.source
 
 
-class BreakersState(State, kw_only=True):
+class BreakersState(Timed, kw_only=True):
     """`due` is the time of the next reset or midnight."""
 
     marks: np.ndarray
@@ -99,7 +99,7 @@ class SlippageState(State, kw_only=True):
     first_fills: dict[str, float]
 
 
-class CustomState(State, kw_only=True):
+class CustomState(Timed, kw_only=True):
     """`due` is the time of the next equity mark or midnight."""
 
     peak: float = 0.0
@@ -117,7 +117,7 @@ class Roll(NamedTuple):
     is_manual: bool
 
 
-class ExpiryState(State, kw_only=True):
+class ExpiryState(Timed, kw_only=True):
     """`due` is the time at which the next future is closed."""
 
     expiring: list[str]
@@ -126,7 +126,7 @@ class ExpiryState(State, kw_only=True):
     """Those of them whose position is still closing."""
 
 
-class RiskState(State, kw_only=True):
+class RiskState(Timed, kw_only=True):
     """`due` is the time at which the next confirmation expires."""
 
     limits: RiskSettings
@@ -145,13 +145,13 @@ class RiskState(State, kw_only=True):
     booked_fills: SeenFills = msgspec.field(default_factory=SeenFills)
     booked_payments: SeenFills = msgspec.field(default_factory=SeenFills)
     """Funding and adjustments. They are kept apart, so that hourly funding does not push out the fills."""
-    refusals: State
+    refusals: Timed
     """Its `due` is the time at which the next wait for a venue to open ends."""
     expiry: ExpiryState
     breakers: BreakersState
     rolling: RollingState
     fills: FillsState
-    gaps: State
+    gaps: Timed
     slippage: SlippageState
     custom: CustomState
 

@@ -9,7 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.snapshot import NEVER, Moves, State
+from quorum.agents.common.snapshot import NEVER, Moves, Timed
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import ExitKind
 
@@ -52,7 +52,7 @@ class Signal(msgspec.Struct, gc=False):
     """Whether it was for a fraction of a full position."""
 
 
-class Answers(State, kw_only=True):
+class Answers(Timed, kw_only=True):
     """What the book's rule or model wants."""
 
     sides: list[int | None]
@@ -156,7 +156,7 @@ class Managed(msgspec.Struct, kw_only=True):
     """Time of its next `Close`, or of the end of a pause."""
 
 
-class ExitsState(State, kw_only=True):
+class ExitsState(Timed, kw_only=True):
     """`due` is the earliest of `positions`."""
 
     by_instrument = ("levels", "proposed")
@@ -174,14 +174,14 @@ class ExitsState(State, kw_only=True):
         super().move(fresh, moves)
 
 
-class WaitsState(State, kw_only=True):
+class WaitsState(Timed, kw_only=True):
     """The instruments whose entries wait. `due` is when those that wait for bars are proposed again."""
 
     for_exits: list[str] = []
     for_bars: list[str] = []
 
 
-class StrategyState(State, kw_only=True):
+class StrategyState(Timed, kw_only=True):
     """`due` is the time at which the next vote expires."""
 
     by_instrument = ("signals",)

@@ -9,7 +9,7 @@ import numpy as np
 
 from quorum.agents.common.accuracy import NO_OUTCOMES, Accuracy, calibrated
 from quorum.agents.common.scorecards import Scorecards
-from quorum.agents.common.snapshot import NEVER, Moves, State
+from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
@@ -29,7 +29,7 @@ class SeenText(msgspec.Struct, kw_only=True):
     vetted: bool = False
 
 
-class QuestionsState(State, kw_only=True):
+class QuestionsState(Timed, kw_only=True):
     """`due` is the time of the next scheduled question."""
 
     by_instrument = ("asked_at", "asked_price", "news_asked_at")
@@ -45,7 +45,7 @@ class QuestionsState(State, kw_only=True):
     """Texts within the window, oldest first, at most `MAX_SEEN_TEXTS`."""
 
 
-class ScreenState(State, kw_only=True):
+class ScreenState(Timed, kw_only=True):
     """`due` is the next deadline of the screening model."""
 
     asked: dict[str, VerdictRequested]
@@ -67,7 +67,7 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
     atr: float = 0.0
 
 
-class ConsensusState(State, kw_only=True):
+class ConsensusState(Timed, kw_only=True):
     """Open questions by id, in the order in which they were asked."""
 
     open: dict[str, OpenQuestion]
@@ -106,7 +106,7 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     """Highest and lowest price since the prediction, as of the last snapshot. `Excursions` has the current ones."""
 
 
-class OutcomesState(State, kw_only=True):
+class OutcomesState(Timed, kw_only=True):
     """`due` is the time of the next measurement."""
 
     open: list[Prediction]

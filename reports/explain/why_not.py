@@ -257,6 +257,7 @@ NEEDS = {
     "volatility is not measured yet": "more bars",
     "the price stands still": "a price that moves",
     "waiting for the other venues' bars": "the same bar from every venue",
+    "waiting for an exit to make room": "an exit in another instrument to fill",
     "the old position is still closing": "the earlier orders to end",
     "the position has changed since": "a confirmation before the position changed",
     "new settings": "a confirmation before the settings changed",

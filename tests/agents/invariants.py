@@ -219,7 +219,7 @@ class Witness:
         if order.role in ("entry", "exit"):
             self._unfilled[order.id] = (order.instrument, order.quantity if order.side == "buy" else -order.quantity)
 
-    def _heading(self, index: int) -> int:
+    def _expected_side(self, index: int) -> int:
         """Return the side that the working orders lead to, or the side held if there are none."""
         working = [order for order in self.desk.orders.state.working.values() if order.index == index]
         entries = [order.side for order in working if order.role == "entry" and not order.canceling]
@@ -237,11 +237,12 @@ class Witness:
         assert accounts.cash == Fraction(desk.book.cash) + earned - cost
         for position in accounts.positions:
             assert position.quantity or not position.cost
-        for index, heading in enumerate(desk.orders.state.sides):
+        for index, side in enumerate(desk.orders.state.sides):
             listings = desk.orders.listings[index]
-            assert heading == sum(map(self._heading, listings if index == listings[0] else [index]))
+            assert side == sum(map(self._expected_side, listings if index == listings[0] else [index]))
         states = [agent.state for agent in desk.agents.values()]
         states += [part for state in states for part in state.parts().values()]
+        states = [state for state in states if hasattr(state, "due")]
         assert desk.due == min(state.due for state in states)
         breakers = desk.risk.state.breakers
         scanned = (accounts, breakers) if breakers.day_at == breakers.due else (accounts,)

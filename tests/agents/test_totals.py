@@ -29,7 +29,7 @@ def test_a_total_has_the_same_digits_whatever_came_before(changes: list[tuple[in
         running.stale.add(k)
         found, wanted = running.value(but), sum(Fraction(each) for j, each in enumerate(amounts) if j not in but)
         assert str(found) == str(RunningTotal(amounts.__getitem__, 4).value(but))
-        assert abs(Fraction(found) - wanted) <= abs(wanted) / 10**33
+        assert abs(Fraction(found) - wanted) * 10**33 <= abs(Fraction(wanted))
 
 
 @pytest.mark.parametrize("limits", [{}, {"min_cash_pct": 1, "max_net_exposure_pct": 90}])
@@ -44,7 +44,12 @@ def test_an_order_values_no_position_that_has_not_changed(
         set_position(scene, side, key=names[0])
     scene.send(bar(2, 110.0, key=names[5]))
     valued, unit = set(), View.unit
-    monkeypatch.setattr(View, "unit", lambda view, k: valued.add(k) or unit(view, k))  # type: ignore[func-returns-value]
+
+    def noted(view: View, k: int) -> Decimal:
+        valued.add(k)
+        return unit(view, k)
+
+    monkeypatch.setattr(View, "unit", noted)
     scene.desk.apply(proposal(2, "short", 100.0, names[0]))
     assert valued == {0, 5}
     assert scene.desk.view.equity() == 100_100

@@ -40,7 +40,7 @@ class LiveOrder(Engine):
     """Replay in the only order that a live journal can have: a fill follows the row that shows it."""
 
     def _match_row(self, frame: Frame, row: int) -> bool:
-        self._push_all(self.exchange.on_row(frame, row))
+        self._push(*self.exchange.on_row(frame, row))
         return False
 
     def _finish(self) -> None:

@@ -32,7 +32,7 @@ def _is_needless(risk: Risk, order: Order, reason: str) -> bool:
 
 def on_verdict(risk: Risk, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
     """Count a model's answer, unless the model is in shadow mode."""
-    if event.model in risk.view.panel(event.question).shadows:
+    if not risk.book.breakers.max_failed_verdicts_pct or event.model in risk.view.panel(event.question).shadows:
         return ()
     return _count(risk, event, "failed_verdicts", is_bad=type(event) is VerdictFailed)
 

@@ -23,7 +23,6 @@ from quorum.agents.risk.breakers.windows import (
     ROLLING,
     Windows,
     extremes,
-    measure,
 )
 from quorum.agents.state.risk import Constraint
 from quorum.schemas.base import Event
@@ -59,7 +58,7 @@ def _measure_losses_from(risk: Risk, equity: float) -> None:
 
 def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
     """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""
-    copies = Windows._make(array.copy() for array in _windows(risk))
+    copies = Windows._make(map(np.ndarray.copy, _windows(risk)))
     hi = min(hi, lo + risk.search.rows_ahead)
     row = _measure(risk, frame, lo, hi, copies)
     risk.search.checked = (hi, copies) if row == hi else None
@@ -116,7 +115,7 @@ def _windows(risk: Risk) -> Windows:
 
 def _open(risk: Risk) -> Iterable[tuple[tuple[int, int], Constraint]]:
     """Yield this module's open breakers, each with its row and column."""
-    for trip in risk.state.set_by("breaker"):
+    for trip in risk.state.set_by("breaker") if risk.state.constraints else ():
         k = risk.index_of.get(trip.instrument) if trip.instrument else 0
         if k is not None and trip.reason in ROLLING and find(risk, trip.reason, trip.instrument):
             yield (k, ROLLING.index(trip.reason)), trip
@@ -128,6 +127,6 @@ def _measure(risk: Risk, frame: Frame, lo: int, hi: int, windows: Windows) -> in
     found.is_open.fill(0)
     for cell, _ in _open(risk):
         found.is_open[cell] = 1
-    return measure(
+    return risk.search.measure.call(
         frame.columns, lo, hi, windows, risk.search.slot_ns, portfolio.exposures, portfolio.cash_float, found
     )

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 from numpy import full
 
-from quorum.agents.common.kernels import inlined, kernel
+from quorum.agents.common.kernels import Specialized, inlined, kernel
 from quorum.agents.common.limits import equity_with, fall_pct, is_later, is_whole
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
@@ -173,6 +173,6 @@ class Search:
         limits = np.array([book.breakers.limit(rule) or inf for rule in ROLLING], np.float64)
         shape = len(book.instruments), len(ROLLING)
         self.found = Breaches(limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape))
-        self.rows_ahead = MIN_ROWS_AHEAD
+        self.measure, self.rows_ahead = Specialized(measure), MIN_ROWS_AHEAD
         self.checked: tuple[int, Windows] | None = None
         """Where the last look ahead ended and the windows at that row, if nothing tripped."""

@@ -44,7 +44,7 @@ def test_an_entry_gets_its_full_size_once_the_exit_has_filled(limit: dict[str, A
     if restarts:
         scene.restart()
     entry = only(OrderRequested, scene.send(filled(exit_order, 100, "400", 1.4, number=1)))
-    assert (entry.instrument, entry.quantity) == (ETH, 600)
+    assert (entry.instrument, str(entry.quantity)) == (ETH, "600")
 
 
 @pytest.mark.parametrize(

@@ -231,7 +231,7 @@ def _items_test(test_name: Test | None, test_item: Test, extra: dict[str, Any]) 
             return _wrong(value, "a map" if test_name else "a tuple")
         if len(value) > limit:
             return Fault("", f"{len(value):,} items is over the limit of {limit:,}")
-        for name, item in value.items() if test_name else enumerate(value):
+        for name, item in value.items() if isinstance(value, dict) else enumerate(value):
             if fault := (test_name and test_name(name)) or test_item(item):
                 return Fault(f".{name}{fault.path}" if test_name else f"[{name}]{fault.path}", fault.reason)
         return None

@@ -49,7 +49,9 @@ def store_forming(r: Floats, g: Forming) -> None:
 @inlined
 def price_of(kind: int, values: Floats, i: int) -> float:
     """Return a bar's close, a trade's price, or the midpoint of a quote."""
-    return values[i, 3] if kind == BAR else values[i, 0] if kind == TRADE else 0.5 * (values[i, 0] + values[i, 1])
+    if kind == BAR:
+        return float(values[i, 3])
+    return float(values[i, 0] if kind == TRADE else 0.5 * (values[i, 0] + values[i, 1]))
 
 
 @inlined

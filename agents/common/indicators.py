@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from math import sqrt
 
-from quorum.agents.common.bars import add_full_bar, build_bar, price_of
+from quorum.agents.common.bars import Forming, add_full_bar, build_bar, price_of
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.records import Closed, Row, Settings, row_of, settings_of, store_row
 from quorum.agents.frame import BAR, Floats
@@ -28,7 +28,9 @@ def smoothed(mean: float, value: float, count: float, period: float, weight: flo
 
     `mean` must be 0 before the first value.
     """
-    return mean + (value - mean) * (1.0 / count if count <= period else weight)
+    if count <= period:
+        return mean + (value - mean) * (1.0 / count)
+    return mean + (value - mean) * weight
 
 
 @inlined
@@ -109,7 +111,8 @@ def step(row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: 
     if kind == BAR and values[i, 5] == bar_s * NS_PER_S:  # the usual bar, kept apart for speed
         latest, is_new = add_full_bar(g, number // NS_PER_S, values, i, bar_s)
         if is_new:
-            return Row(latest.close, 1.0, close_bar(closed, latest.high, latest.low, latest.close, settings), latest)
+            done = Forming(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, latest.done_until, latest.feed)  # fewer live registers
+            return Row(latest.close, 1.0, close_bar(closed, latest.high, latest.low, latest.close, settings), done)
         return Row(row.price, 0.0, closed, latest)
     latest, closes_earlier, closes_latest = build_bar(g, kind, number, occurred_at, values, i, bar_s)
     if closes_earlier:

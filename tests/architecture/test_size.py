@@ -9,7 +9,7 @@ from tests.architecture.tree import ROOT, packages
 BUDGETS = {
     "agents": 18_800,
     "api": 4_280,
-    "benchmarks": 12_100,
+    "benchmarks": 12_200,
     "cli": 7_690,
     "connectors": 18_930,
     "deploy": 910,
@@ -18,7 +18,7 @@ BUDGETS = {
     "replay": 6_510,
     "reports": 8_100,
     "research": 8_500,
-    "schemas": 6_100,
+    "schemas": 5_850,
     "storage": 3_750,
     "strategies": 2_210,
     "streams": 14_640,

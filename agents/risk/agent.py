@@ -125,6 +125,8 @@ class Risk(Agent[RiskState]):
     def impose(self, constraint: Constraint) -> None:
         """Put a constraint in force, in place of one of the same name."""
         self.state.constraints.setdefault(constraint.instrument, {})[constraint.name] = constraint
+        if constraint.source == "breaker":
+            self.state.tripped.add(constraint.instrument)
         self._note_change(constraint)
 
     def lift(self, name: str, instrument: str = "") -> None:
@@ -134,6 +136,7 @@ class Risk(Agent[RiskState]):
             self._note_change(named.pop(name))
             if not named:
                 del self.state.constraints[instrument]
+                self.state.tripped.discard(instrument)
             if name == "refusal" and self.state.refusals.due < NEVER:
                 self.time_refusals()
 

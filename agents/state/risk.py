@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from functools import cached_property
 from typing import Literal, NamedTuple, Self
 
 import msgspec
@@ -164,6 +165,11 @@ class RiskState(Timed, kw_only=True):
         """Return a constraint if it is in force."""
         named = self.constraints.get(instrument)
         return named.get(name) if named else None
+
+    @cached_property
+    def tripped(self) -> set[str]:
+        """The instruments that may have an open breaker; an empty name is the whole book."""
+        return {each.instrument for each in self.set_by("breaker")}
 
     def set_by(self, source: Source) -> list[Constraint]:
         """Return the constraints from one source, those of the whole book first."""

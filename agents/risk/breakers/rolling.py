@@ -58,10 +58,12 @@ def _measure_losses_from(risk: Risk, equity: float) -> None:
 
 def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
     """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""
-    copies = Windows._make(map(np.ndarray.copy, _windows(risk)))
-    hi = min(hi, lo + risk.search.rows_ahead)
+    hi, (moves, *others) = min(hi, lo + risk.search.rows_ahead), _windows(risk)
+    used = np.unique(frame.instrument[lo:hi]) if hi - lo < len(moves) // 2 else slice(None)  # rings are large
+    copies = Windows(risk.search.moves, *map(np.ndarray.copy, others))
+    copies.moves[used] = moves[used]
     row = _measure(risk, frame, lo, hi, copies)
-    risk.search.checked = (hi, copies) if row == hi else None
+    risk.search.checked = (hi, used, copies) if row == hi else None
     return row
 
 
@@ -69,7 +71,9 @@ def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
     """Apply the rows that a scan has passed. `next_row` must have just checked them."""
     risk.search.rows_ahead = min(max(2 * (hi - lo), MIN_ROWS_AHEAD), MAX_ROWS_AHEAD)
     if risk.search.checked and risk.search.checked[0] == hi:
-        for array, checked in zip(_windows(risk), risk.search.checked[1], strict=True):
+        (_, used, copies), (moves, *others) = risk.search.checked, _windows(risk)
+        moves[used] = copies.moves[used]
+        for array, checked in zip(others, copies[1:], strict=True):
             array[:] = checked
         _note_breaches(risk)
     elif lo < hi:
@@ -115,10 +119,11 @@ def _windows(risk: Risk) -> Windows:
 
 def _open(risk: Risk) -> Iterable[tuple[tuple[int, int], Constraint]]:
     """Yield this module's open breakers, each with its row and column."""
-    for trip in risk.state.set_by("breaker") if risk.state.constraints else ():
-        k = risk.index_of.get(trip.instrument) if trip.instrument else 0
-        if k is not None and trip.reason in ROLLING and find(risk, trip.reason, trip.instrument):
-            yield (k, ROLLING.index(trip.reason)), trip
+    for instrument in risk.state.tripped:
+        k = risk.index_of.get(instrument) if instrument else 0
+        for column, breaker in enumerate(ROLLING):
+            if k is not None and (trip := find(risk, breaker, instrument)):
+                yield (k, column), trip
 
 
 def _measure(risk: Risk, frame: Frame, lo: int, hi: int, windows: Windows) -> int:

@@ -260,7 +260,7 @@ class S3Store:
             wait=lambda state: backoff_s(state.attempt_number, PAUSE_S, math.inf),
         )
         try:
-            return retrying(self._call, key, attempt)
+            return retrying(lambda: self._call(key, attempt))
         except RetryError:
             reason = f"{self.endpoint} broke the connection {ATTEMPTS} times; try again later"
             raise StoreError(f"{self.where}/{key}: {reason}") from None

@@ -21,7 +21,7 @@ BUDGETS = {
     "schemas": 5_850,
     "storage": 3_750,
     "strategies": 2_210,
-    "streams": 14_640,
+    "streams": 14_070,
     "testkit": 5_150,
     "tests": 85_000,
 }

@@ -200,7 +200,7 @@ class Desk:
             del self._causes[next(iter(self._causes))]
 
     def _keep_ids_apart(self, entry: Event) -> None:
-        """Number the answers to an entry from its place in the journal on, if an earlier entry had its id.
+        """Keep derived ids unique when a feed repeats an id, by numbering the answers from a higher start.
 
         An answer's id is derived from its cause's. A feed may send a tick twice, and a post may copy an article's id.
         """

@@ -4,6 +4,7 @@
 
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
 from it, before the next. A handler runs as the agent whose package it is in. Market data goes to `desk.apply_row`.
+A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "OrderCanceled": _ENDED, "OrderExpired": _ENDED,
     "OrderFilled": (fills.on_order_filled, rates.on_venue_answer, slippage.on_order_filled, faults.on_order_filled,
         gap.on_order_filled, schedules.on_order_filled, lifecycle.on_venue_answer, Portfolio.on_order_filled,
-        exits.on_order_filled, stops.on_order_filled),
+        exits.on_order_filled, stops.on_order_filled, expiry.on_order_filled),
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
     "FundingPaid": (Portfolio.on_funding_paid,),
     "PositionChanged": (fills.on_position_changed, faults.on_position_changed, losses.on_position_changed,

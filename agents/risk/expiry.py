@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorum.agents.common.money import ZERO, add
+from quorum.agents.common.order import PROTECTIVE
+from quorum.agents.common.position import sign
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Roll
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
 
 
@@ -25,8 +29,20 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
             k = risk.index_of[name]
             if name not in before and (held := view.portfolio.quantity(k)):
                 has_stop = any(order.role == "stop" for order in view.orders.working_in.get(k, {}).values())
-                state.rolls[name] = Roll(held, has_stop, view.is_manual(k))
+                state.rolls[name] = Roll(
+                    held if view.orders.sides[k] == sign(held) else ZERO, has_stop, view.is_manual(k)
+                )
         risk.follow_contracts(now)
+    return ()
+
+
+def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
+    """Note what has closed a position that is being rolled."""
+    roll, order = risk.state.expiry.rolls.get(event.key), risk.view.orders.known(event.order)
+    if roll and order:
+        roll.is_stopped |= order.role in PROTECTIVE
+        if order.role == "exit" and not order.exit_kind:
+            roll.closed = add(roll.closed, event.quantity)
     return ()
 
 

@@ -104,7 +104,7 @@ class OrdersState(Timed, kw_only=True):
         return orders
 
     def side_protected_by(self, order_id: str) -> int:
-        """Return the side of the positions that a stop, a target or a time exit closes; 0 for any other order."""
+        """Return the side of the positions that a stop, a target or one of `exits` closes in full, else 0."""
         order = self.known(order_id)
         if order is not None and (order.role in PROTECTIVE or (order.exit_kind and order.closes_all)):
             return -SIGN[order.side]

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from decimal import Decimal
 from functools import cached_property
-from typing import Literal, NamedTuple, Self
+from typing import Literal, Self
 
 import msgspec
 import numpy as np
 
 from quorum.agents.common.authority import Authority
+from quorum.agents.common.money import ZERO
 from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.sizing import Sizing
 from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
@@ -110,12 +111,17 @@ class CustomState(Timed, kw_only=True):
     """Breakers that have tripped or failed, each with the time from which it is checked again."""
 
 
-class Roll(NamedTuple):
-    """A position as it was when the book began to close it."""
+class Roll(msgspec.Struct):
+    """A position in a future that the book has begun to close because it expires."""
 
     quantity: Decimal
+    """Signed quantity at that time; 0 if the book was leaving the position anyway."""
     has_stop: bool
     is_manual: bool
+    closed: Decimal = ZERO
+    """Quantity that the roll's own exits have closed. No more is opened in the next contract."""
+    is_stopped: bool = False
+    """Whether its stop or target has traded since."""
 
 
 class ExpiryState(Timed, kw_only=True):

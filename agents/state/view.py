@@ -187,18 +187,18 @@ class View:
         return quantity
 
     def leaning(self, index: int, side: int) -> Decimal:
-        """Return the most that an instrument may add to a side. A hedge counts once it has filled, until it exits."""
+        """Return an instrument's largest possible net notional on a side. A hedge counts from its fill to its exit."""
         orders = self.orders.under_way(index)
         exits = total(order.left for order in orders if order.role == "exit" and SIGN[order.side] == side)
         hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
         return multiply(subtract(self.open_on(index, side), hedge), self.unit(index))
 
     def awaited_exits(self, now: int) -> Iterator[Order]:
-        """Yield the working exits that an entry may wait for: those no older than an entry may become."""
+        """Yield the working exits that an entry may wait for. Those older than an entry's lifetime are stuck."""
         oldest = now - patience_s(self.risk.limits, self.book.features.bar_s) * NS_PER_S
-        return (
-            order for order in self.orders.working.values() if order.role == "exit" and order.requested_at >= oldest
-        )
+        for order in self.orders.working.values():
+            if order.role == "exit" and order.requested_at >= oldest and order.index in self.portfolio.held:
+                yield order
 
     def is_kept(self, position: Managed) -> bool:
         """Return whether the book holds a position and is not leaving it."""

@@ -47,14 +47,14 @@ class Size(NamedTuple):
 def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
     """Return the side that the book is on, the side to propose, and when to look again if these are the same.
 
-    `held` is the side that the working orders lead to. A side that awaits confirmation counts instead. The last value
-    is the number of closed bars from which an increase that has to wait may go; NEVER if none waits for a bar.
+    `held` is the side that the working orders lead to. If that is flat, a side that awaits confirmation counts instead.
+    The last value is a number of closed bars, or NEVER if no entry waits for a bar.
     """
     view, from_bar = strategy.view, strategy.entry_bars
     is_flat = False
     for constraint in view.constraints_on(k) if view.risk.constraints else ():
         if constraint.source == "confirmation":
-            held = constraint.side or held
+            held = held or constraint.side
         elif constraint.source == "refusal":
             from_bar = max(from_bar, constraint.until_bar)
         is_flat |= constraint.effect == "flat"

@@ -98,7 +98,10 @@ class Add(NamedTuple):
 
 
 class Close(NamedTuple):
-    """Close the position once the price is `at` or the time is `when`, in ns. Its side then waits for a new signal."""
+    """Close the position once the price is `at` or better, or the time is `when`, in ns.
+
+    Its side then waits for a new signal. To close at a worse price, move the stop there with `Tighten`.
+    """
 
     reason: str
     at: Decimal = NO_PRICE

@@ -29,13 +29,14 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
     """Once the old contract is closed, ask for a position in the next one that is no larger, or say why not."""
     old, roll = strategy.book.instruments[strategy.index_of[event.key]], strategy.view.risk.expiry.rolls.get(event.key)
-    if event.quantity or roll is None or not old.roll_to:
+    if event.quantity or roll is None or not roll.quantity or not old.roll_to:
         return ()
     k = strategy.index_of[old.roll_to]
     if objection := _objection(strategy, event, roll, k):
         text = f"{old.id} was closed, but not rolled into {old.roll_to}: {objection}"
         return (strategy.emit(AlertRaised, event, old.id, severity="warning", text=text),)
-    quantity = divide(multiply(magnitude(roll.quantity), old.multiplier), strategy.book.instruments[k].multiplier)
+    closed = min(roll.closed, magnitude(roll.quantity))
+    quantity = divide(multiply(closed, old.multiplier), strategy.book.instruments[k].multiplier)
     return close_gap(
         strategy, k, event, f"roll from {old.id}", Size(sign(roll.quantity), quantity, {"conviction": 1.0})
     )
@@ -43,16 +44,18 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 
 def _objection(strategy: Strategy, event: PositionChanged, roll: Roll, k: int) -> str:
     """Return why a position is not rolled into the `k`-th instrument, or an empty string."""
-    side = sign(roll.quantity)
-    if roll.is_manual:
-        return "it was a manual trade; request it again"
-    if strategy.view.orders.side_protected_by(event.order):
-        return "its stop or target was reached first"
-    if strategy.view.market.rows.item(k, BARS) < strategy.book.features.atr:
-        return "that contract has too few bars; check its feed"
-    if strategy.view.kept_flat_by(k, but="roll") or strategy.target(k).nearest(side) != side:
-        return "the strategy would close that position at once"
+    view, side = strategy.view, sign(roll.quantity)
+    would_close = view.kept_flat_by(k, but="roll") or strategy.target(k).nearest(side) != side
+    objections = {
+        "it was a manual trade; request it again": roll.is_manual,
+        "its stop or target was reached first": roll.is_stopped,
+        "something else has closed it first": not roll.closed,
+        "the strategy no longer wants it": strategy.target(strategy.index_of[event.key]).nearest(side) != side,
+        "that contract has too few bars; check its feed": view.market.rows.item(k, BARS) < strategy.book.features.atr,
+        "the strategy would close that position at once": would_close,
+    }
+    if found := [text for text, holds in objections.items() if holds]:
+        return found[0]
     terms = strategy.proposal(k, side, "")
-    if roll.has_stop and not (terms.stop_price or terms.stop_distance):
-        return "the new position would have no stop; set strategy.stop_atr"
-    return ""
+    has_stop = terms.stop_price or terms.stop_distance
+    return "the new position would have no stop; set strategy.stop_atr" if roll.has_stop and not has_stop else ""

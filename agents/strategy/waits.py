@@ -1,4 +1,4 @@
-"""Proposes an entry again as soon as what it has waited for is over: exits in other instruments, or other venues' bars.
+"""Proposes an entry again once what it has waited for is over: exits in other instruments, or other venues' bars.
 
 Risk judges it anew, at the prices and limits of that moment. If the strategy no longer wants it, nothing is proposed.
 """
@@ -39,14 +39,15 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
-    """Propose the entries that have waited for exits once the last has filled.
+    """Propose the entries that have waited for exits once no exit is left to wait for.
 
-    The second half of a reversal also waits for its exit if that is at another venue.
+    Until then, each is proposed at its next bar. The entry of a reversal also waits for an exit at another venue.
     """
     view, state, order = strategy.view, strategy.state.waits, strategy.view.orders.known(event.order)
-    if order is None or order.role != "exit":
+    if order is None or order.role == "entry":
         return ()
-    waiting = [event.instrument] if not event.quantity and len(strategy.listings[order.index]) > 1 else []
+    is_routed_exit = order.role == "exit" and len(strategy.listings[order.index]) > 1
+    waiting = [event.instrument] if is_routed_exit and not event.quantity else []
     if state.for_exits and not any(view.awaited_exits(event.observed_at)):
         waiting, state.for_exits = waiting + state.for_exits, []
     return _propose(strategy, event, waiting)

@@ -39,7 +39,7 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     min_step_atr: AverageRanges = 0.25
     """Smallest move of a trailing stop or a rule's stop, in ATRs."""
     max_hold_min: Minutes | None = None
-    """Time after which a position is closed, in minutes."""
+    """Time after which a position is closed, in minutes. A roll into the next future starts it again."""
     take_profits: tuple[TakeProfit, ...] = ()
     """Gains at which parts of a position are closed, as in `[{at_atr: 2, close_pct: 50}]`."""
     add_every_atr: AverageRanges | None = None

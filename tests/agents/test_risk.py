@@ -10,10 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.decisions import Clamp, ConfirmationRequested, TradeApproved
+from quorum.schemas.events.decisions import Clamp, ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import filled, proposal, rejected
+from tests.agents.answers import filled, proposal, rejected, vote
 from tests.agents.builders import (
     BTC,
     ETH,
@@ -27,7 +27,7 @@ from tests.agents.builders import (
     rules,
 )
 from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import rejection_of, risk_of, risk_scene, set_position
+from tests.agents.trading import fill_all, rejection_of, risk_of, risk_scene, set_position
 
 # Sizing
 
@@ -348,3 +348,25 @@ def test_the_scene_catches_an_approval_beyond_a_limit() -> None:
     risk_of(scene).state.exact["max_position_pct"] = Decimal(100)
     with pytest.raises(AssertionError):
         scene.send(proposal(1, "long", 100.0))
+
+
+def test_an_entry_that_awaits_confirmation_does_not_hold_back_the_exit_of_its_reversal() -> None:
+    limits = {"order_pct": 10, "confirm_above_notional": 6000, "confirm_within_s": 3600}
+    scene = Scene(make_book([{"id": BTC, "shortable": True}], risk=limits))
+    scene.send(clock(0), bar(1, 100.0))
+    fill_all(scene, scene.send(vote(1, "BUY", size_hint=0.5)))
+    answers = scene.send(vote(2, "SELL"))
+    assert all_of(ConfirmationRequested, answers)
+    while exits := all_of(OrderRequested, answers):
+        answers = scene.send(rejected(exits[0]))
+    assert only(OrderRequested, scene.send(bar(3, 100.0))).role == "exit"
+
+
+def test_a_rejection_lists_every_loss_limit_that_is_broken() -> None:
+    limits = {"max_daily_loss_pct": 2, "max_drawdown_pct": 2}
+    scene = Scene(make_book([BTC, ETH], risk={"order_pct": 20}, breakers=limits))
+    scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
+    set_position(scene, "long")
+    scene.send(bar(2, 80.0), bar(2, 100.0, key=ETH))
+    rejection = only(TradeRejected, scene.send(proposal(2, "long", 100.0, ETH)))
+    assert {check.limit for check in rejection.checks} >= limits.keys()

@@ -272,20 +272,22 @@ FORGED = [
 def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
     agent = breakers()
     agent.book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
-    tripped, raised = board.breach(agent, CAUSE, rule, 5.2)
+    tripped, raised = board.trip(agent, CAUSE, rule, 5.2)
     assert isinstance(raised, AlertRaised)
     assert (kind_of(raised), len(kinds_of(tripped, raised))) == (None, 1)
 
 
 @pytest.mark.parametrize("text", ["cash is not conserved", *FORGED])
 def test_what_the_breakers_emit_is_one_alert_of_the_right_kind_whatever_it_quotes(text: str) -> None:
-    assert kinds_of(*board.breach(breakers(), CAUSE, "rolling_loss", 5.2)) == ["loss"]
-    assert kinds_of(*board.breach(breakers(), CAUSE, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
+    assert kinds_of(*board.trip(breakers(), CAUSE, "rolling_loss", 5.2)) == ["loss"]
+    assert kinds_of(*board.trip(breakers(), CAUSE, "data_gap", 61, BOOK.instruments[0].id)) == ["stale-data"]
+    forgetful = breakers()
+    forgetful.state.booked_payments.forgotten_at = full(FundingPaid).occurred_at
     difference = replace(full(DifferenceFound), text=text, advice=text)
     assert kinds_of(*faults.on_difference_found(breakers(), difference)) == ["invariant"]
     assert kinds_of(*faults._on_broken(breakers(), CAUSE, text)) == ["invariant"]
     assert kinds_of(*faults.on_stray_fill(breakers(), replace(full(OrderFilled), key=text))) == ["invariant"]
-    assert kinds_of(*faults.on_forgotten_fill(breakers(), replace(full(FundingPaid), id=text))) == ["invariant"]
+    assert kinds_of(*faults.unbookable(forgetful, replace(full(FundingPaid), id=text)) or ()) == ["invariant"]
     assert kinds_of(*faults.on_rule_failed(breakers(), replace(full(RuleFailed), file=text, error=text))) == ["rule"]
 
 

@@ -32,17 +32,20 @@ def breaker(entry: Entry) -> Reading | None:
 
 
 def daily_loss(entry: Entry) -> Reading:
-    """Measure the loss since midnight UTC. Its breaker decides, because that watches every price."""
-    view, most = entry.view, entry.view.book.breakers.max_daily_loss_pct
-    return Reading(
-        view.open_breaker(entry.index, *HALTS) != "daily_loss", f"{most:g}", f"{view.loss_pct(DAY_START):.4f}"
-    )
+    """Measure the loss since midnight UTC."""
+    return _loss(entry, "daily_loss", DAY_START)
 
 
 def drawdown(entry: Entry) -> Reading:
-    """Measure the loss since the peak of equity. Its breaker decides, too."""
-    view, most = entry.view, entry.view.book.breakers.max_drawdown_pct
-    return Reading(view.open_breaker(entry.index, *HALTS) != "drawdown", f"{most:g}", f"{view.loss_pct(HIGHEST):.4f}")
+    """Measure the loss since the peak of equity."""
+    return _loss(entry, "drawdown", HIGHEST)
+
+
+def _loss(entry: Entry, name: str, mark: int) -> Reading:
+    """Its breaker decides whether the check passes, because that watches every price."""
+    view, opened = entry.view, entry.view.risk.constraint(name)
+    is_halted = opened is not None and opened.effect in HALTS
+    return Reading(not is_halted, f"{view.book.breakers.limit(name):g}", f"{view.loss_pct(mark):.4f}")
 
 
 def restricted(entry: Entry) -> Reading:

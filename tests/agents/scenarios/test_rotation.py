@@ -12,7 +12,7 @@ from quorum.schemas.events.execution import OrderRequested
 from tests.agents.answers import filled, vote
 from tests.agents.builders import BTC, ETH, bar, clock, make_book, pause
 from tests.agents.scene import Scene, all_of, only
-from tests.agents.trading import LOOSE_LIMITS, fill_all
+from tests.agents.trading import LOOSE_LIMITS, fill_all, orders_in
 
 GROSS = {"max_exposure_pct": 70}
 
@@ -78,3 +78,12 @@ def test_an_entry_that_is_no_longer_wanted_is_dropped() -> None:
     scene, exit_order = leaving(**GROSS)
     scene.send(vote(1.2, "BUY", ETH), vote(1.3, "HOLD", ETH))
     assert all_of(OrderRequested, scene.send(filled(exit_order, 100, minutes=1.4))) == []
+
+
+def test_an_entry_goes_on_when_a_stop_is_faster_than_the_exit() -> None:
+    limits = LOOSE_LIMITS | GROSS | {"order_pct": 60, "max_price_age_s": 120}
+    scene = Scene(make_book([BTC, ETH], risk=limits, strategy={"hold_exits": True}))
+    scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
+    orders = orders_in(scene.send(vote(1, "BUY", stop_price=90.0)))
+    scene.send(filled(orders["entry"], 100), vote(1.1, "HOLD"), vote(1.2, "BUY", ETH))
+    assert only(OrderRequested, scene.send(filled(orders["stop"], 90, minutes=1.3))).quantity == 564

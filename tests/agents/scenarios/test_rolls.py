@@ -1,0 +1,82 @@
+"""A roll carries over only what the book still wanted and its own exit has closed. It starts long 2 contracts."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.execution import LIQUIDATION, OrderRequested
+from quorum.schemas.events.operations import AlertRaised
+from tests.agents.answers import accepted, filled, vote
+from tests.agents.builders import bar, clock, make_book, minutes_of
+from tests.agents.scene import Scene, all_of, only
+from tests.agents.test_derivatives import FAR, NEAR, future
+from tests.agents.trading import LOOSE_LIMITS, orders_in
+
+
+class Rolling(Scene):
+    def __init__(self, **sections: Any) -> None:
+        strategy, risk = {"stop_atr": 5, "bias_ttl_min": 1000}, LOOSE_LIMITS | {"max_price_age_s": 10**5}
+        contracts = [future(NEAR, 30, roll_to=FAR), future(FAR, 900)]
+        super().__init__(make_book(contracts, strategy=strategy, risk=risk, **sections))
+        self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, key) for minute in range(1, 6) for key in (NEAR, FAR)))
+        orders = orders_in(self.send(vote(5, "BUY", NEAR)))
+        self.stop, self.due = orders["stop"], minutes_of(self.desk.book.instruments[0].closes_at)
+        self.send(accepted(self.stop), filled(orders["entry"], 100))
+
+    def begin(self) -> OrderRequested:
+        return only(OrderRequested, self.send(clock(self.due)))
+
+
+def rolled(answers: list[Event]) -> Decimal:
+    return sum((order.quantity for order in all_of(OrderRequested, answers) if order.role == "entry"), Decimal(0))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_exit_that_fills_in_parts_is_rolled_whole(restarts: bool) -> None:
+    book = Rolling()
+    order = book.begin()
+    book.send(filled(order, 100, "0.5"))
+    if restarts:
+        book.restart()
+    assert rolled(book.send(filled(order, 100, "1.5", number=1))) == 2
+
+
+def test_a_position_that_the_strategy_was_leaving_is_not_rolled() -> None:
+    book = Rolling()
+    order = orders_in(book.send(vote(book.due - 0.01, "SELL", NEAR)))["exit"]
+    book.send(clock(book.due))
+    assert not rolled(book.send(filled(order, 100, minutes=book.due)))
+
+
+def test_a_position_is_not_rolled_if_the_vote_turns_while_it_closes() -> None:
+    book = Rolling()
+    order = book.begin()
+    answers = book.send(vote(book.due, "SELL", NEAR), filled(order, 100))
+    assert not rolled(answers)
+    assert "no longer wants" in only(AlertRaised, answers).text
+
+
+def test_a_position_whose_stop_has_traded_in_part_is_not_rolled() -> None:
+    book = Rolling()
+    order = book.begin()
+    answers = book.send(filled(book.stop, 90, "1.8", book.due), filled(order, 90, "0.2"))
+    assert not rolled(answers)
+    assert "stop or target" in only(AlertRaised, answers).text
+
+
+def test_a_liquidated_position_is_not_proposed_again() -> None:
+    book = Rolling()
+    answers = book.desk.apply(replace(filled(book.begin(), 90), order=LIQUIDATION))
+    assert any("something else" in alert.text for alert in all_of(AlertRaised, answers))
+
+
+def test_a_profit_that_was_taken_is_not_rolled() -> None:
+    book = Rolling(exits={"take_profits": [{"at_atr": 1, "close_pct": 50}]})
+    part = only(OrderRequested, book.send(bar(book.due - 0.01, 103.0, key=NEAR)))
+    order = book.begin()
+    assert rolled(book.send(filled(part, 103, minutes=book.due), filled(order, 103, "1"))) == 1

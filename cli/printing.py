@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 FAILED = 1
 """Exit code of a command that ran, and found a fault or left work undone."""
+LONGEST_WHOLE_WORD = 24
 UNLIMITED_WIDTH = 10_000
 _FIGURE = re.compile(r"$|[-+$\N{MINUS SIGN}\N{EN DASH}]*(\d|$)")
 
@@ -73,11 +74,12 @@ def print_table(
 
     table, rows = Table(box=SIMPLE, padding=(0, 1, 0, 0), show_header=any(headings)), list(rows)
     for heading, *cells in zip_longest(headings, *rows, fillvalue=""):
+        widest = max(map(len, [*str(heading).split(), *"\n".join(map(str, cells)).split("\n")]))
         if _are_figures(cells):
-            widest = max(map(len, [*str(heading).split(), *"\n".join(map(str, cells)).split("\n")]))
             table.add_column(heading, justify="right", min_width=widest, overflow="fold")
-        else:
-            table.add_column(heading, overflow="fold")
+        else:  # a name that is folded cannot be copied
+            word = max(map(len, " ".join(map(str, (heading, *cells))).split()), default=0)
+            table.add_column(heading, min_width=min(word, LONGEST_WHOLE_WORD), overflow="fold")
     for row in rows:
         table.add_row(*row)
     console = Console(file, highlight=False)

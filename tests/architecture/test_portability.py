@@ -14,7 +14,7 @@ UNIX_ONLY = re.compile(
 WITH_A_WAY_FOR_WINDOWS = {"api/server.py", "connectors/files/locks.py", "replay/run.py", "strategies/confined.py"}
 NEEDS_UNIX = (
     "testkit/drills/",
-    "cli/venue/conformance.py",
+    "testkit/conformance/supervised.py",
     "connectors/feeds/tail.py",
     "connectors/models/own/",  # Python voters and local models
     "connectors/store/cache.py",  # archives on S3

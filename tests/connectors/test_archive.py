@@ -1,5 +1,7 @@
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import numpy as np
@@ -119,14 +121,17 @@ def test_writing_a_source_again_changes_nothing_and_another_is_added(tmp_path: P
 def test_an_interrupted_write_leaves_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     filled: list[Path] = []
 
-    def interrupted(_store: FolderStore, part: Path, _key: str, _data: bytes, *, synced: bool) -> None:
-        part.parent.mkdir(parents=True)
-        part.write_bytes(b"half a file")
-        filled.append(part)
-        if len(filled) == 2:
-            raise KeyboardInterrupt
+    staged = FolderStore._staged
 
-    monkeypatch.setattr(FolderStore, "_fill", interrupted)
+    @contextmanager
+    def interrupted(store: FolderStore, key: str, data: bytes, *, synced: bool) -> Iterator[Path]:
+        with staged(store, key, data, synced=synced) as part:
+            filled.append(part)
+            if len(filled) == 2:
+                raise KeyboardInterrupt
+            yield part
+
+    monkeypatch.setattr(FolderStore, "_staged", interrupted)
     with pytest.raises(KeyboardInterrupt):
         write(tmp_path, "bars", table("bars", [bar(day=31 * month) for month in range(4)]), "a")
     assert len(filled) == 2

@@ -35,7 +35,7 @@ def test_a_remedy_uses_only_commands_from_its_page(name: str) -> None:
 
 
 def test_mistakes_get_one_sentence(monkeypatch: pytest.MonkeyPatch) -> None:
-    assert "choose one of stopped-book, " in refusal("ops", "drill", "stoped-book")
+    assert "did you mean stopped-book?" in refusal("ops", "drill", "stoped-book")
     assert "this shell is in no drill" in refusal("ops", "drill", "done")
     monkeypatch.setenv(DRILL_ADDRESS, "http://127.0.0.1:9/token")
     assert "the drill has ended" in refusal("ops", "drill", "restart", "desk")

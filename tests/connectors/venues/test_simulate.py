@@ -19,7 +19,7 @@ from quorum.cli.venue.simulate import simulate
 from quorum.connectors.feeds.exchange import Exchange
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.testkit.venue.faults import FAULTS
 from quorum.testkit.venue.server import Request, serve
@@ -123,5 +123,5 @@ def test_control_sets_prices_pays_funding_and_explains_mistakes() -> None:
     ],
 )
 def test_bad_options_are_explained(options: dict[str, Any], words: str) -> None:
-    with pytest.raises(VenueError, match=words):
+    with pytest.raises(QuorumError, match=words):
         simulate(**options)

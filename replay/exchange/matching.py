@@ -91,7 +91,8 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
     level, order_type = order.level, order.request.order_type
     first, last = (start - level, end - level) if buys else (level - start, level - end)  # how much worse than level
     if order_type == "stop":
-        return Hit(start, phase) if first >= 0.0 else Hit(level, phase, "taker", end) if last >= 0.0 else None
+        worst = end if last > first else None  # also if another order has just traded at this trigger
+        return Hit(start if first >= 0.0 else level, phase, "taker", worst) if max(first, last) >= 0.0 else None
     if first > 0.0 and last > 0.0:
         return None
     gap_price = start if first <= 0.0 and moment.kind == BAR else level  # ticks have no gap between them

@@ -103,7 +103,8 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     max_quantity: Annotated[dict[str, Quantity], MANY] = {}
     """Largest quantity of a position, by instrument. A symbol without `@venue` covers every venue."""
     min_cash_pct: PercentOfAll | None = None
-    """Cash that must stay free after an entry and its fee, in percent of equity. With 0, the book borrows nothing."""
+    """Cash that must stay free after an entry and its fee, in percent of equity. With 0, no entry is approved
+    on credit. Entries in flight can still exceed it by as much as their prices move before they fill."""
     max_initial_margin_pct: Percent | None = None
     """Maximum initial margin of all perpetuals and futures, in percent of equity."""
     max_maintenance_margin_pct: Percent | None = None

@@ -124,6 +124,13 @@ _BUY_AT_105: tuple[float, Command] = (60, order("s", "buy", "2", stop="105", red
         _overrun(50),
     ),
     Scene(
+        "every stop at one trigger pays it",
+        [bar(0, FLAT), bar(1, "100 101 91 99")],
+        [LONG, *((60, order(name, "sell", "1", stop="95", reduce=True)) for name in "st")],
+        [IN_LONG, "s filled 1 @ 93 as taker at 120s", "t filled 1 @ 93 as taker at 120s"],
+        _overrun(50),
+    ),
+    Scene(
         "100 fills at the bar's worst price",
         [bar(0, FLAT), bar(1, "100 101 91 99")],
         [LONG, _SELL_AT_95],

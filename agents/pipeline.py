@@ -60,7 +60,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "TradeRejected": (waits.on_trade_rejected, rule.on_trade_rejected, model.on_trade_rejected, gap.on_trade_rejected,
         constraints.on_trade_rejected, trades.on_trade_rejected, custom.on_trade_rejected, exits.on_trade_rejected),
     "TradeApproved": (trades.on_trade_approved, constraints.on_trade_approved, lifecycle.on_trade_approved,
-        schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved),
+        schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved, waits.on_trade_approved),
     "OrderRequested": (slippage.on_order_requested,), "ScheduleEnded": (manual.on_progress, exits.on_progress),
     "OrderAccepted": (rates.on_venue_answer, lifecycle.on_venue_answer, exits.on_progress),
     "OrderRejected": (rates.on_venue_answer, constraints.on_order_rejected, *_ENDED),

@@ -74,7 +74,6 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     side: Side
     quantity: Decimal
     approval: str
-    requested_at: int = 0
     status: Status = "requested"
     filled: Decimal = ZERO
     canceling: bool = False

@@ -115,7 +115,7 @@ class Orders(Agent[OrdersState]):
             replaces=order.replaces,
             exit_kind=order.exit_kind,
         )
-        request, order.requested_at = self.derive(draft, cause), cause.observed_at
+        request = self.derive(draft, cause)
         self.state.working[request.id] = self.state.working_in.setdefault(order.index, {})[request.id] = order
         if role not in PROTECTIVE:
             self.update_side(order.index, self.view.portfolio.positions[order.index].quantity)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import BAR_WAIT_NS, RETRY_S, WAITING_FOR_BARS, When, proposed_again
+from quorum.agents.common.sizing import BAR_WAIT_NS, RETRY_S, WAITING_FOR_BARS, WAITING_FOR_EXITS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -27,6 +27,9 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
+
+EXIT_BARS = 3
+"""Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
 
 # Operators
 
@@ -78,6 +81,8 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     if when is When.NEXT_BAR or (when is When.LATER and may_grow):
         until = event.observed_at + BAR_WAIT_NS if event.reason == WAITING_FOR_BARS else NEVER
         _wait(risk, k, event.reason, bars=1, until=until)
+    elif when is When.EXIT:
+        _wait(risk, k, event.reason, bars=EXIT_BARS)
     elif when is When.LATER:
         _wait(risk, k, event.reason, bars=_retry_bars(risk))
     elif when is When.EVENT:
@@ -118,9 +123,20 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
 
 
 def on_room_made(risk: Risk, event: PositionChanged | BreakerReset | RulesChanged) -> Iterable[Event]:
-    """End every wait, as there may be room now. The reset of a breaker that only alerts changes nothing."""
-    if risk.state.constraints and (type(event) is not BreakerReset or event.action != "alert"):
-        risk.lift_all("refusal")
+    """End every wait, as there may be room now. The reset of a breaker that only alerts changes nothing.
+
+    After a fill, a wait for an exit ends at a clock tick, which comes after all bars of that moment. The entry then
+    has their prices, and the rule's answer to them.
+    """
+    if not risk.state.constraints or (type(event) is BreakerReset and event.action == "alert"):
+        return ()
+    for wait in risk.state.set_by("refusal"):
+        if wait.reason != WAITING_FOR_EXITS or type(event) is not PositionChanged:
+            risk.lift("refusal", wait.instrument)
+        elif (order := risk.view.orders.known(event.order)) is None or order.role != "entry":
+            wait.until, wait.until_bar = event.observed_at, NEVER
+            risk.state.refusals.due = min(risk.state.refusals.due, wait.until)
+            risk.view.changed.add(risk.index_of[wait.instrument])
     return ()
 
 

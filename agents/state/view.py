@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection
 from decimal import Decimal
 from math import fsum
 from typing import NamedTuple, get_args
@@ -11,9 +11,8 @@ from quorum.agents.common.calendar import calendars
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import ZERO, add, exact, multiply, negative, subtract, total
-from quorum.agents.common.order import SIGN, Order
+from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
-from quorum.agents.common.sizing import patience_s
 from quorum.agents.common.snapshot import State
 from quorum.agents.frame import Floats
 from quorum.agents.state.market import MarketState
@@ -23,7 +22,7 @@ from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
 from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import NS_PER_MIN, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart
 
@@ -192,13 +191,6 @@ class View:
         exits = total(order.left for order in orders if order.role == "exit" and SIGN[order.side] == side)
         hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
         return multiply(subtract(self.open_on(index, side), hedge), self.unit(index))
-
-    def awaited_exits(self, now: int) -> Iterator[Order]:
-        """Yield the working exits that an entry may wait for. Those older than an entry's lifetime are stuck."""
-        oldest = now - patience_s(self.risk.limits, self.book.features.bar_s) * NS_PER_S
-        for order in self.orders.working.values():
-            if order.role == "exit" and order.requested_at >= oldest and order.index in self.portfolio.held:
-                yield order
 
     def is_kept(self, position: Managed) -> bool:
         """Return whether the book holds a position and is not leaving it."""

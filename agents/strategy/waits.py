@@ -15,7 +15,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import TradeRejected
+from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
@@ -30,27 +30,30 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
-    """Propose the entries that have waited for bars."""
-    state = strategy.state.waits
-    if event.observed_at < state.due:
-        return ()
-    waiting, state.for_bars, state.due = state.for_bars, [], NEVER
-    return _propose(strategy, event, waiting)
+    """Propose the entries whose wait for an exit risk has ended, and those that have waited long enough for bars."""
+    state, constraint = strategy.state.waits, strategy.view.risk.constraint
+    over = [name for name in state.for_exits if not constraint("refusal", name)]
+    for name in over:
+        state.for_exits.remove(name)
+    if event.observed_at >= state.due:
+        over, state.for_bars, state.due = over + state.for_bars, [], NEVER
+    return _propose(strategy, event, over) if over else ()
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
-    """Propose the entries that have waited for exits once no exit is left to wait for.
-
-    Until then, each is proposed at its next bar. The entry of a reversal also waits for an exit at another venue.
-    """
-    view, state, order = strategy.view, strategy.state.waits, strategy.view.orders.known(event.order)
-    if order is None or order.role == "entry":
+    """Propose the second half of a reversal once its exit has closed the position at another venue."""
+    order = strategy.view.orders.known(event.order)
+    if event.quantity or order is None or order.role != "exit" or len(strategy.listings[order.index]) == 1:
         return ()
-    is_routed_exit = order.role == "exit" and len(strategy.listings[order.index]) > 1
-    waiting = [event.instrument] if is_routed_exit and not event.quantity else []
-    if state.for_exits and not any(view.awaited_exits(event.observed_at)):
-        waiting, state.for_exits = waiting + state.for_exits, []
-    return _propose(strategy, event, waiting)
+    return _propose(strategy, event, [event.instrument])
+
+
+def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
+    """Forget the wait of an entry that has gone out at a bar."""
+    waiting, name = strategy.state.waits.for_exits, strategy.view.instruments[strategy.lead_of[event.instrument]]
+    if name in waiting and not event.reduce_only:
+        waiting.remove(name)
+    return ()
 
 
 def _propose(strategy: Strategy, cause: Event, instruments: list[str]) -> list[Event]:

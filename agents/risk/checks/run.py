@@ -9,6 +9,7 @@ from msgspec.structs import asdict, replace
 
 from quorum.agents.common.money import ZERO, add, divide, figure, floor_to_step, level_on_tick, multiply, plain, to_cent
 from quorum.agents.common.order import SIGN
+from quorum.agents.common.records import BARS
 from quorum.agents.common.sizing import SCALINGS, SIDE_OF, WAITING_FOR_EXITS, Denial, Sizing
 from quorum.agents.risk.checks.prices import collar_price
 from quorum.agents.state.entry import Bound, Entry, Reduces, Rejects
@@ -100,13 +101,18 @@ class Checks:
 def _awaited(entry: Entry, notional: Decimal, bounds: list[Bound]) -> Bound | None:
     """Return a limit that would cut an entry now, but leaves it more room once a working exit has filled.
 
-    Only the strategy's new positions wait. Nothing would propose a manual trade, an add or a roll again.
+    Only the strategy's new positions wait: nothing would propose a manual trade, an add or a roll again. One that has
+    just waited in vain takes the room that there is.
     """
     terms, cutting = entry.terms, [bound for bound in bounds if bound.most < notional]
     if not cutting or entry.is_trial or isinstance(terms, Sizing) or terms.request or terms.max_quantity:
         return None
-    own = entry.view.listings[entry.index]
-    exits = [order for order in entry.view.awaited_exits(entry.now) if order.index not in own]
+    view, own = entry.view, entry.view.listings[entry.index]
+    wait = view.risk.constraint("refusal", view.instruments[own[0]])
+    if wait and wait.reason == WAITING_FOR_EXITS and view.market.rows.item(own[0], BARS) >= wait.until_bar:
+        return None
+    held = view.portfolio.held.difference(own)
+    exits = [order for order in view.orders.working.values() if order.role == "exit" and order.index in held]
     lowest = min(bound.most for bound in cutting)
     tightest = [bound for bound in cutting if bound.most == lowest]
     return tightest[0] if all(each.is_eased_by and any(map(each.is_eased_by, exits)) for each in tightest) else None

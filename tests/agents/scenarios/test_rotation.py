@@ -10,7 +10,7 @@ from quorum.agents.common.sizing import WAITING_FOR_EXITS
 from quorum.schemas.events.decisions import TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from tests.agents.answers import filled, vote
-from tests.agents.builders import BTC, ETH, bar, clock, make_book, pause
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import LOOSE_LIMITS, fill_all, orders_in
 
@@ -40,10 +40,12 @@ def leaving(**risk: Any) -> tuple[Scene, OrderRequested]:
 def test_an_entry_gets_its_full_size_once_the_exit_has_filled(limit: dict[str, Any], restarts: bool) -> None:
     scene, exit_order = leaving(**limit)
     assert only(TradeRejected, scene.send(vote(1.2, "BUY", ETH))).reason == WAITING_FOR_EXITS
-    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, "200", 1.3))) == []
+    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, "200", 1.3), clock(1.3))) == []
+    scene.send(filled(exit_order, 100, "400", 1.4, number=1))
     if restarts:
         scene.restart()
-    entry = only(OrderRequested, scene.send(filled(exit_order, 100, "400", 1.4, number=1)))
+    assert scene.desk.due == at(1.4)
+    entry = only(OrderRequested, scene.send(clock(1.4)))
     assert (entry.instrument, str(entry.quantity)) == (ETH, "600")
 
 
@@ -68,16 +70,23 @@ def test_an_entry_takes_the_room_that_there_is_if_the_exit_does_not_fill() -> No
     assert only(OrderRequested, scene.market([100.0], 4, ETH)).quantity == 100
 
 
+def test_an_entry_is_sized_at_the_bar_that_comes_with_the_fill_however_long_the_weekend() -> None:
+    scene, exit_order = leaving(**GROSS)
+    scene.send(vote(1.2, "BUY", ETH), clock(50))
+    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, minutes=51), bar(51, 120.0, key=ETH))) == []
+    assert only(OrderRequested, scene.send(clock(51))).quantity == 500
+
+
 def test_an_entry_that_has_waited_is_judged_again() -> None:
     scene, exit_order = leaving(**GROSS)
     scene.send(vote(1.2, "BUY", ETH), pause(1.3))
-    assert only(TradeRejected, scene.send(filled(exit_order, 100, minutes=1.4))).reason == "paused"
+    assert only(TradeRejected, scene.send(filled(exit_order, 100, minutes=1.4), clock(1.4))).reason == "paused"
 
 
 def test_an_entry_that_is_no_longer_wanted_is_dropped() -> None:
     scene, exit_order = leaving(**GROSS)
     scene.send(vote(1.2, "BUY", ETH), vote(1.3, "HOLD", ETH))
-    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, minutes=1.4))) == []
+    assert all_of(OrderRequested, scene.send(filled(exit_order, 100, minutes=1.4), clock(1.4))) == []
 
 
 def test_an_entry_goes_on_when_a_stop_is_faster_than_the_exit() -> None:
@@ -86,4 +95,4 @@ def test_an_entry_goes_on_when_a_stop_is_faster_than_the_exit() -> None:
     scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
     orders = orders_in(scene.send(vote(1, "BUY", stop_price=90.0)))
     scene.send(filled(orders["entry"], 100), vote(1.1, "HOLD"), vote(1.2, "BUY", ETH))
-    assert only(OrderRequested, scene.send(filled(orders["stop"], 90, minutes=1.3))).quantity == 564
+    assert only(OrderRequested, scene.send(filled(orders["stop"], 90, minutes=1.3), clock(1.3))).quantity == 564

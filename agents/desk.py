@@ -6,7 +6,7 @@ market data that no agent waits for.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from operator import attrgetter
 from typing import Any
@@ -161,7 +161,7 @@ class Desk:
         """Pass an event to every handler of its type, and return their answers."""
         return _call(self._routes.get(type(event), ()), event)
 
-    def follow(self, entry: Event, answers: list[Event], before: Iterable[Event] = ()) -> list[Event]:
+    def follow(self, entry: Event, answers: Sequence[Event], before: Iterable[Event] = ()) -> list[Event]:
         """Finish a journal entry that has these answers, and return all events that follow from it.
 
         `before` are earlier ones that have been dispatched already.
@@ -182,7 +182,7 @@ class Desk:
         self._look_ahead()
         return emitted
 
-    def _dispatch(self, answers: list[Event], emitted: list[Event], depth: int = 0) -> None:
+    def _dispatch(self, answers: Sequence[Event], emitted: list[Event], depth: int = 0) -> None:
         """Dispatch each answer, and everything that follows from it, before the next answer to the same event.
 
         If one event leads to two proposals, the second is therefore sized after the first has been approved.

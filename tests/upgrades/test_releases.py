@@ -26,7 +26,7 @@ PLANTED = {
         "is not the state that the journal leads to",
     ),
     "a field of the paper account is renamed": (
-        "streams/paper/state.py",
+        "streams/paper/account.py",
         "    fills: int = 0\n",
         '    fills: int = msgspec.field(default=0, name="answers")\n',
         "loses state.offsets.fills",

@@ -20,6 +20,7 @@ from confluent_kafka import KafkaError as Code
 from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of
@@ -37,6 +38,8 @@ OVERHEAD_BYTES = 400
 """Memory that a record takes besides its value, in bytes."""
 IDLE_TIMEOUT_S = 30.0
 """Seconds without new records after which a backlog goes on without the partitions that deliver none."""
+CHECK_EVERY_S = 5.0
+"""Seconds between checks that no input topic has been deleted."""
 log = getLogger("quorum.inputs")
 _time = itemgetter(0)
 Position = tuple[int, ...]
@@ -86,6 +89,7 @@ class Inputs:
         self._held: list[tuple[int, Record, Head, _Source]] = []
         """Records that have not been returned, with their times."""
         self._is_full = False
+        self._checked_at = time.monotonic()
         bounds = bounds_of(kafka, self.places)
         for topic, n in self.places:
             (low, high), at = bounds[topic, n], offsets.get(topic, {}).get(str(n))
@@ -172,6 +176,8 @@ class Inputs:
         self._is_full = len(messages) >= MAX_RECORDS
         read_before = sum(source.read for source in self._incomplete)
         self._add(messages)
+        if time.monotonic() - self._checked_at > CHECK_EVERY_S:
+            self._check_topics()
         self._held.sort(key=_time)  # stable: records of the same time stay in order of arrival
         if read_before != sum(source.read for source in self._incomplete):
             self._received_at = time.monotonic()
@@ -183,6 +189,18 @@ class Inputs:
                     source.blocked_at = source.read
                     log.error(blocked(source.at.topic, source.at.partition, source.read))
             self._update_incomplete()
+
+    def _check_topics(self) -> None:
+        """Raise KafkaError if a topic that had records is gone or has shrunk. A new reader then starts it again.
+
+        The client does not always report this. It only stops fetching, and knows no end of the partition any more.
+        """
+        self._checked_at, sources = time.monotonic(), self._sources.values()
+        known = {(topic, n): end for topic, n, end in self.ends()}
+        if any(each.read and known.get((each.topic, each.at.partition)) == -1 for each in sources):
+            for source, end in zip(sources, self.current_ends(), strict=True):
+                if end < source.read:
+                    raise KafkaError(f"topic {source.topic} was recreated or truncated while it was being read")
 
     def _add(self, messages: Sequence[Any]) -> None:
         """Hold the records, each with the time by which it is merged."""

@@ -1,0 +1,42 @@
+"""The sequencer's reader of inputs, on a real broker."""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+import pytest
+from confluent_kafka import KafkaException
+from confluent_kafka.admin import AdminClient
+
+from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import TOPICS
+from quorum.streams.journal import inputs
+from quorum.streams.journal.inputs import Inputs
+from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.wire import PAPER_FILLS
+from tests.integration.test_forged import forge
+from tests.patience import PATIENCE_S, wait_for
+
+
+def test_a_deleted_topic_is_noticed_and_read_again_from_its_start(
+    kafka: Kafka, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(inputs, "CHECK_EVERY_S", 0.2)
+    topics, values = [topic for topic in TOPICS if topic.name == PAPER_FILLS], list[bytes | None]()
+
+    def has_read(reader: Inputs, value: bytes) -> bool:
+        values.extend(record.value for record, _ in reader.poll(0.1))
+        return value in values
+
+    forge(kafka, PAPER_FILLS, 0, b"1", b"2", b"3")
+    with closing(Inputs(kafka, topics, {}, "earliest")) as reader:
+        wait_for(lambda: has_read(reader, b"3"))
+        admin, name = AdminClient(kafka.client()), kafka.name(PAPER_FILLS)
+        admin.delete_topics([name])[name].result(PATIENCE_S)
+        with pytest.raises((KafkaError, KafkaException)):  # the sequencer then starts again
+            wait_for(lambda: has_read(reader, b"new"))
+    wait_for(lambda: bool(create_topics(kafka)))
+    forge(kafka, PAPER_FILLS, 0, b"new")
+    with closing(Inputs(kafka, topics, {PAPER_FILLS: {"0": 3}}, "earliest")) as reader:
+        wait_for(lambda: has_read(reader, b"new"))

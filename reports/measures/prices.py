@@ -8,13 +8,14 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.frame import BAR, TRADE, Columns, Floats, Frame, Ints
+from quorum.agents.common.bars import Forming, build_bar, forming_of, price_of, store_forming
+from quorum.agents.common.kernels import in_place
+from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 
-State = tuple[Ints, Ints, Floats, Ints]
-"""By instrument: end of the current interval (0 before the first row), last time, last price, and newest bar."""
+State = tuple[Ints, Ints, Floats, Floats]
+"""By instrument: end of the current interval (0 before the first row), last time, last price, and latest bar."""
 Samples = tuple[Ints, Ints, Floats]
 """Instrument, time and price of each sample."""
 SCHEMA = pa.schema([("instrument", pa.string()), ("time", pa.int64()), ("price", pa.float64())])
@@ -27,18 +28,19 @@ class PriceSampler:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
         self._every = book.mark_every_min * NS_PER_MIN
-        self._bar_ns = book.features.bar_s * NS_PER_S
+        self._bar_s = book.features.bar_s
         self._samples: list[list[tuple[int, float]]] = [[] for _ in self._instruments]
         self._rows = 0
         count = len(self._instruments)
-        self._state: State = (np.zeros(count, np.int64), np.zeros(count, np.int64), np.zeros(count), np.full(count, -1))
+        bars = np.zeros((count, len(Forming._fields)))
+        self._state: State = (np.zeros(count, np.int64), np.zeros(count, np.int64), np.zeros(count), bars)
 
     def process(self, frame: Frame, total_rows: int) -> None:
         """Sample a frame as far as the desk has processed it. `total_rows` counts the rows of all frames so far."""
         rows, self._rows = total_rows - self._rows, total_rows
         instruments, times, prices = np.empty(rows, np.int64), np.empty(rows, np.int64), np.empty(rows)
         samples = instruments, times, prices
-        found = sample(frame.columns, rows, self._every, self._bar_ns, self._state, samples)
+        found = sample(frame.columns, rows, self._every, self._bar_s, self._state, samples)
         columns = (instruments[:found], times[:found], prices[:found])
         for k, *sampled in zip(*(column.tolist() for column in columns), strict=True):
             self._add(k, *sampled)
@@ -67,44 +69,25 @@ class PriceSampler:
         pq.write_table(pa.table(arrays, schema=SCHEMA), path, compression="zstd")
 
 
-@inlined
-def price_in(kind: int, values: Floats, row: int) -> float:
-    """Return the price in a row: a bar's close, a trade's price, or the middle of a quote."""
-    if kind == BAR:
-        return values[row, 3]  # type: ignore[no-any-return]
-    return values[row, 0] if kind == TRADE else 0.5 * (values[row, 0] + values[row, 1])  # type: ignore[no-any-return]
-
-
-@kernel
-def sample(frame: Columns, rows: int, every: int, bar_ns: int, state: State, samples: Samples) -> int:
+@in_place
+def sample(frame: Columns, rows: int, every: int, bar_s: int, state: State, samples: Samples) -> int:
     """Sample the first price of each instrument, and the last of each interval that ends within the first `rows` rows.
 
     Returns the number of samples. As for the agents, a late bar sets no price.
     """
-    kind, instrument, number, _, observed_at, values = frame
+    kind, instrument, number, occurred_at, observed_at, values = frame
     ends, times, prices, bars = state
     sampled, sampled_times, sampled_prices = samples
-    found = i = 0
-    while i < rows:
-        k, first, shown = instrument[i], i, -1
-        end, price, bar = ends[k], prices[k], bars[k]
-        while i < rows and instrument[i] == k:
-            if observed_at[i] >= end:
-                if end > 0:
-                    price = price if shown < 0 else price_in(kind[shown], values, shown)
-                    sampled_times[found] = observed_at[i - 1] if i > first else times[k]
-                else:
-                    price, sampled_times[found] = price_in(kind[i], values, i), observed_at[i]
-                sampled[found], sampled_prices[found] = k, price
-                found += 1
-                end = (observed_at[i] // every + 1) * every
-            if kind[i] != BAR or values[i, 5] != bar_ns:
-                shown = i
-            elif number[i] // bar_ns > bar:
-                bar, shown = number[i] // bar_ns, i
-            i += 1
-            while i < rows and kind[i] != BAR and instrument[i] == k and observed_at[i] < end:  # reads no values
-                shown, i = i, i + 1
-        ends[k], times[k], bars[k] = end, observed_at[i - 1], bar
-        prices[k] = price if shown < 0 else price_in(kind[shown], values, shown)
+    found = 0
+    for i in range(rows):
+        k, now, price = instrument[i], observed_at[i], price_of(kind[i], values, i)
+        if now >= ends[k]:
+            sampled[found] = k
+            sampled_times[found], sampled_prices[found] = (times[k], prices[k]) if ends[k] else (now, price)
+            ends[k], found = (now // every + 1) * every, found + 1
+        latest, _, is_new = build_bar(forming_of(bars[k]), kind[i], number[i], occurred_at[i], values, i, bar_s)
+        store_forming(bars[k], latest)
+        times[k] = now
+        if is_new or kind[i] != BAR or values[i, 5] != bar_s * NS_PER_S:
+            prices[k] = price
     return found

@@ -43,9 +43,9 @@ def _audit(run: Path) -> tuple[int, int, int]:
     return audited.journal_entries, audited.market_events, audited.derived_events
 
 
-def _replace(old: bytes, new: bytes) -> Callable[[Lines], None]:
+def _replace(old: bytes, new: bytes, start: int = 0) -> Callable[[Lines], None]:
     def tamper(lines: Lines) -> None:
-        at = next(i for i, line in enumerate(lines) if old in line)
+        at = next(i for i, line in enumerate(lines) if i >= start and old in line)
         lines[at] = lines[at].replace(old, new, 1)
 
     return tamper
@@ -68,7 +68,11 @@ def _drop_first(kind: bytes) -> Callable[[Lines], None]:
         ("log/orders.jsonl", _replace(b'"quantity":"', b'"quantity":"9'), "orders.jsonl differs"),
         ("log/risk-decisions.jsonl", lambda lines: lines.pop(), "rebuilt"),
         ("log/portfolio.jsonl", lambda lines: lines.append(lines[-1]), "does not emit"),
-        ("archive/bars/bars.jsonl", _replace(b'"high": 30', b'"high": 31'), "differs"),
+        (
+            "archive/bars/bars.jsonl",
+            _replace(b'"high": 30', b'"high": 31', 1),
+            "differs",
+        ),  # no indicator reads the first
         ("archive/bars/bars.jsonl", lambda lines: lines.pop(30), "differs"),
     ],
 )

@@ -60,7 +60,7 @@ def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
     """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""
     hi, (moves, *others) = min(hi, lo + risk.search.rows_ahead), _windows(risk)
     used = np.unique(frame.instrument[lo:hi]) if hi - lo < len(moves) // 2 else slice(None)  # rings are large
-    copies = Windows(risk.search.moves, *map(np.ndarray.copy, others))
+    copies = Windows._make((risk.search.moves, *map(np.ndarray.copy, others)))
     copies.moves[used] = moves[used]
     row = _measure(risk, frame, lo, hi, copies)
     risk.search.checked = (hi, used, copies) if row == hi else None

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.decisions import Clamp, ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import BreakerTripped, Clamp, ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from tests.agents.answers import filled, proposal, rejected, vote
@@ -370,3 +370,12 @@ def test_a_rejection_lists_every_loss_limit_that_is_broken() -> None:
     scene.send(bar(2, 80.0), bar(2, 100.0, key=ETH))
     rejection = only(TradeRejected, scene.send(proposal(2, "long", 100.0, ETH)))
     assert {check.limit for check in rejection.checks} >= limits.keys()
+
+
+@pytest.mark.parametrize(("price", "trips"), [(60, False), (199, False), (201, True), (9, True)])
+def test_a_fill_inside_a_bar_that_has_crashed_is_plausible(price: int, trips: bool) -> None:
+    scene = risk_scene()
+    order = only(OrderRequested, scene.send(proposal(1, "long", 100.0)))
+    scene.send(bar(2, 20.0))
+    answers = scene.desk.apply(filled(order, price, minutes=2))
+    assert bool(all_of(BreakerTripped, answers)) is trips

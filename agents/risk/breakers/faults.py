@@ -29,8 +29,7 @@ def on_position_changed(risk: Risk, event: PositionChanged) -> list[Event]:
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> list[Event]:
     """Block new positions after an implausible fill. The fill is still booked, since the money may have moved."""
-    k = risk.index_of[event.key]
-    return _on_broken(risk, event, implausible(event, risk.view.price(k), float(risk.book.instruments[k].tick_size)))
+    return _on_broken(risk, event, implausible(event, risk.view))
 
 
 def on_position_adjusted(risk: Risk, event: PositionAdjusted) -> list[Event]:

@@ -10,12 +10,13 @@ from decimal import Decimal
 
 from quorum.agents.common.money import ZERO, add, magnitude, multiply, subtract
 from quorum.agents.common.order import SIGN, Order
+from quorum.agents.common.records import CLOSE, PRICE, RETURN
 from quorum.agents.state.view import View
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import EXTERNAL, OrderFilled, PositionAdjusted, forced_by
 
 MOST_MOVE = 2
-"""Maximum ratio between a fill's price and the last price, in either direction."""
+"""Maximum ratio between a fill's price and the recent prices, in either direction."""
 
 
 def broken_by(event: PositionChanged, view: View) -> str:
@@ -55,9 +56,16 @@ def is_owners(fill: OrderFilled, held: Decimal) -> bool:
     return is_external and fill.quantity > multiply(held, Decimal(-SIGN[fill.side]))
 
 
-def implausible(fill: OrderFilled, price: float, tick: float) -> str:
-    """Return what is implausible about a fill at the last price `price`, or an empty string."""
-    low, high = price / MOST_MOVE - tick, price * MOST_MOVE + tick
+def implausible(fill: OrderFilled, view: View) -> str:
+    """Return what is implausible about a fill's price, or an empty string.
+
+    A stop may have filled anywhere in the last bar, so the last two closes count as well as the last price.
+    """
+    k, item = view.index_of[fill.key], view.market.rows.item
+    price, tick, growth = item(k, PRICE), float(view.book.instruments[k].tick_size), 1.0 + item(k, RETURN)
+    close = item(k, CLOSE) or price
+    recent = price, close, close / growth if growth > 0.0 else close
+    low, high = min(recent) / MOST_MOVE - tick, max(recent) * MOST_MOVE + tick
     if not price or low < float(fill.price) < high or low <= fill.price <= high:  # floats compare far faster
         return ""
     return f"an order filled at {fill.price} while the price was {price:g}"

@@ -74,7 +74,7 @@ def test_any_response_bytes_yield_an_opinion_or_a_failure(
     wire: Wire, server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "WAIT_S", 0.001)
-    desk = Desk(settings_of(wire, server))
+    desk = Desk(settings_of(wire, server), per_day_usd=None)  # all examples would share the default budget
     seen: dict[type[Any], int] = {Opinion: 0, Failure: 0}
 
     @settings(max_examples=sized(60, nightly=150), deadline=None, suppress_health_check=list(HealthCheck))

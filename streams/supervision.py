@@ -1,4 +1,4 @@
-"""The worker loop: runs a part turn by turn until it is told to stop, and builds a new one after any failure.
+"""The worker loop. It runs each part of a worker until shutdown, and restarts a part that fails.
 
 A part keeps nothing that it cannot read back from Kafka, so a restart is the same as a first start.
 """

@@ -50,7 +50,7 @@ def to_step(value: Decimal, step: Decimal) -> Decimal:
 
 def to_tick(price: Decimal, tick: Decimal) -> Decimal:
     """Round a price or a distance to the nearest tick, at least one."""
-    return multiply(_nearest(divide(price, tick)), tick) if price > tick else tick
+    return to_step(price, tick) if price > tick else tick
 
 
 def floor_to_step(value: Decimal, step: Decimal) -> Decimal:

@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
+from quorum.agents.common.bars import price_of
 from quorum.agents.common.kernels import kernel
-from quorum.agents.frame import BAR, TRADE, Floats, Frame, Ints
+from quorum.agents.frame import Floats, Frame, Ints
 
 
 @kernel
 def first_reach(kind: Ints, instrument: Ints, values: Floats, levels: Floats, lo: int) -> int:
     """Return the first row from `lo` on whose price reaches its instrument's level, or the number of rows."""
     for i in range(lo, len(kind)):
-        if kind[i] == BAR:
-            price = values[i, 3]
-        else:
-            price = values[i, 0] if kind[i] == TRADE else 0.5 * (values[i, 0] + values[i, 1])
-        if levels[instrument[i], 0] * price >= levels[instrument[i], 1]:
+        if levels[instrument[i], 0] * price_of(kind[i], values, i) >= levels[instrument[i], 1]:
             return i
     return len(kind)
 

@@ -12,8 +12,9 @@ from math import inf
 
 import numpy as np
 
+from quorum.agents.common.bars import price_of
 from quorum.agents.common.kernels import Specialized, inlined, kernel
-from quorum.agents.frame import BAR, TRADE, Columns, Floats, Frame, Ints
+from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.state.voting import Prediction
 
 
@@ -22,7 +23,7 @@ def reach(kind: int, occurred_at: int, values: Floats, i: int) -> tuple[int, flo
     """Return when the market event in row `i` began, and its high, low and last price. A quote has its midpoint."""
     if kind == BAR:
         return occurred_at - int(values[i, 5]), values[i, 1], values[i, 2], values[i, 3]
-    price = values[i, 0] if kind == TRADE else 0.5 * (values[i, 0] + values[i, 1])
+    price = price_of(kind, values, i)
     return occurred_at, price, price, price
 
 

@@ -9,7 +9,7 @@ import gc
 import json
 import sys
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -37,10 +37,13 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.strategies.runtime import REPLAY
 
-try:
+PACKAGE = Path(quorum.__file__).parent
+"""Its files say which modules the checkout has. An import cannot: an editable install supplies missing ones."""
+
+if (PACKAGE / "storage").is_dir():
     from quorum.storage.archive.sources import archived_inputs, open_archive
     from quorum.storage.log import FileLog
-except ModuleNotFoundError:  # a commit from before storage/
+else:  # a commit from before storage/
     _sources, _log = map(import_module, ("quorum.replay.archive.sources", "quorum.replay.log"))
     globals().update(archived_inputs=_sources.archived_inputs, open_archive=_sources.open_archive, FileLog=_log.FileLog)
 
@@ -123,7 +126,7 @@ def engine_of(book: Book) -> Iterator[tuple[Engine, Venue, FileLog]]:
     with TemporaryDirectory() as folder:
         log, venue = FileLog(Path(folder)), Venue(book)
         gateway, more = ReplayGateway(book, RecordedVerdicts(), offline_voters(book)), []
-        with suppress(ModuleNotFoundError):  # older commits ask in batches, which is faster for them
+        if (PACKAGE / "replay/cassette/ahead.py").is_file():  # older commits ask in batches, which is faster for them
             more.append(import_module("quorum.replay.cassette.ahead").ask_ahead(book, gateway, are_logged=True))
         gc.disable()
         yield Engine(Desk(book, REPLAY), venue, gateway, log, *more), venue, log
@@ -162,7 +165,7 @@ def path_to_order(book: Book, frame: Frame) -> tuple[int, int]:
         list(engine.run([frame]))
         log.close()
     at = [order.observed_at for order in venue.received if order.role == "exit"][1]
-    row, root, files = int(frame.observed_at.searchsorted(at)), str(Path(quorum.__file__).parent), list[str]()
+    row, root, files = int(frame.observed_at.searchsorted(at)), str(PACKAGE), list[str]()
 
     def count(called: FrameType, what: str, _: object) -> None:
         if called.f_code is Venue.submit.__code__:
@@ -236,6 +239,12 @@ def references() -> int:
     return len({(type(agent), type(other)) for agent in agents for other in agents_held_by(agent)})
 
 
+def foreign_files() -> list[Path]:
+    """Return the files of Quorum that were loaded from another checkout."""
+    names = (getattr(module, "__file__", None) for name, module in sys.modules.items() if name.startswith("quorum."))
+    return [path for path in map(Path, filter(None, names)) if not path.is_relative_to(PACKAGE)]
+
+
 def main() -> None:
     """Print the figures."""
     book, example = reversing_book(1), parse_book(EXAMPLE)
@@ -249,6 +258,8 @@ def main() -> None:
     }
     alone = parse_book(EXAMPLE | {"analysts": {}, "strategy": EXAMPLE["strategy"] | {"mode": "advisory"}})
     figures["files"], figures["calls"] = path_to_order(alone, market_of(alone)[1])
+    if foreign := foreign_files():
+        raise SystemExit(f"{foreign[0]} was loaded, but is not in {PACKAGE}; uninstall that checkout.")
     json.dump(figures, sys.stdout)
 
 

@@ -89,6 +89,7 @@ class Desk:
         self._has_market_handlers = any(kind in self._routes for kind in MARKET_EVENTS)
         """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
         self._has_windows = rolling.__name__ not in self._off
+        self._answered = [agent.answered for agent in self.agents.values()]
         self._seen = SeenEntries()
         self._causes: dict[str, None] = {}
         self.due = NEVER
@@ -175,8 +176,8 @@ class Desk:
                     self._dispatch(answers, emitted)
             self.view.changed.clear()
         if emitted:
-            for agent in self.agents.values():
-                agent.answered.clear()
+            for answered in filter(None, self._answered):
+                answered.clear()
             if type(entry) in _SHARED:
                 self._remember_cause(entry)
         self._look_ahead()
@@ -205,8 +206,8 @@ class Desk:
         An answer's id is derived from its cause's. A feed may send a tick twice, and a post may copy an article's id.
         """
         if entry.id in self._causes:
-            for agent in self.agents.values():
-                agent.answered[entry.id] = entry.seq << 32
+            for answered in self._answered:
+                answered[entry.id] = entry.seq << 32
 
     def _look_ahead(self) -> None:
         due, breakers = min(map(_DUE, self._timed)), self.risk.state.breakers

@@ -60,4 +60,4 @@ class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
 
 def sign(value: Decimal | float) -> int:
     """Return 1 for a long position, -1 for a short one, else 0."""
-    return (value > 0) - (value < 0)
+    return 1 if value > 0 else -1 if value < 0 else 0

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import OrderedDict
 from decimal import Decimal
 
+from msgspec.structs import replace
+
 from quorum.agents.common.money import ZERO, add, plain
 from quorum.agents.common.order import MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, Levels, Order
 from quorum.agents.common.position import sign
@@ -65,9 +67,13 @@ class Orders(Agent[OrdersState]):
 
     def protect(self, cause: Event, entry_id: str, entry: Order) -> list[Event]:
         """Request the stop and the target of an entry, except those that are working and not being canceled."""
+        if not entry.protection:
+            return []
+        working = self.state.working_in.get(entry.index, {}).values()
+        covered = [order.role for order in working if order.protects == entry_id and not order.canceling]
         answers: list[Event] = []
         for role, levels in entry.protection.items():
-            if self.protection_of(entry_id, role):
+            if role in covered:
                 continue
             attempts = entry.attempts.get(role, 0)
             entry.attempts = entry.attempts | {role: min(attempts, MAX_ATTEMPTS) + 1}
@@ -91,7 +97,6 @@ class Orders(Agent[OrdersState]):
     ) -> OrderRequested:
         """Request an order. `approval` is given only for an entry, and limits its notional and its lifetime."""
         key, role = self.book.instruments[order.index].id, order.role
-        limit = (approval.limit_price or approval.collar_price) if approval else None
         draft = OrderRequested(
             id="",
             key=key,
@@ -99,22 +104,28 @@ class Orders(Agent[OrdersState]):
             observed_at=0,
             instrument=key,
             side=order.side,
-            order_type=_ORDER_TYPE[role] if limit is None else "limit",
+            order_type=_ORDER_TYPE[role],
             quantity=plain(order.quantity),
             role=role,
             approval=order.approval,
-            limit_price=limit,
-            trigger_price=levels.price if levels else None,
-            trigger_distance=levels.distance if levels else None,
             protects=order.protects,
-            max_notional=approval.max_notional if approval else None,
             reduce_only=role != "entry",
-            place_by=approval.place_by if approval else 0,
-            expires_at=approval.expires_at if approval else 0,
             post_only=order.post_only,
             replaces=order.replaces,
             exit_kind=order.exit_kind,
         )
+        if levels:
+            draft = replace(draft, trigger_price=levels.price, trigger_distance=levels.distance)
+        if approval:
+            limit = approval.limit_price or approval.collar_price
+            draft = replace(
+                draft,
+                order_type="market" if limit is None else "limit",
+                limit_price=limit,
+                max_notional=approval.max_notional,
+                place_by=approval.place_by,
+                expires_at=approval.expires_at,
+            )
         request = self.derive(draft, cause)
         self.state.working[request.id] = self.state.working_in.setdefault(order.index, {})[request.id] = order
         if role not in PROTECTIVE:
@@ -123,12 +134,13 @@ class Orders(Agent[OrdersState]):
 
     def cancel_entries(self, cause: Event, reason: str, index: int | None, side: Side | None = None) -> list[Event]:
         """Cancel the entries that are still filling, and end their schedules. None is every instrument or side."""
-        state, answers = self.state, list[Event]()
+        state = self.state
+        answers: list[Event] = []
         for order_id, order in (state.working if index is None else state.working_in.get(index, {})).items():
             if order.role == "entry" and not order.canceling and side in (None, order.side):
                 answers.append(self.cancel(cause, order_id, order, reason))
                 self.update_side(order.index, self.view.portfolio.quantity(order.index))
-        for approval, schedule in list(state.schedules.items()):
+        for approval, schedule in list(state.schedules.items()) if state.schedules else ():
             if index in (None, schedule.index) and side in (None, schedule.terms.side):
                 key, filled = schedule.terms.instrument, plain(schedule.filled)
                 del state.schedules[approval]
@@ -163,13 +175,16 @@ class Orders(Agent[OrdersState]):
 
     def _expected_side(self, index: int, held: Decimal) -> int:
         """Return the side of the last entry under way, or else that of the position unless an exit closes it."""
-        entered, kept = 0, sign(held)
-        for order in self.state.under_way(index):
+        state, entered, is_closed = self.state, 0, False
+        for order in state.working_in.get(index, {}).values():
             if order.role == "entry" and not order.canceling:
                 entered = SIGN[order.side]
-            elif order.closes_all:
-                kept = 0
-        return entered or kept
+            elif order.role == "exit":
+                is_closed = is_closed or order.closes_all
+        for schedule in state.schedules.values():
+            if schedule.index == index:
+                entered = SIGN[schedule.terms.side]
+        return entered or (0 if is_closed else sign(held))
 
     def protection_of(self, entry_id: str, role: OrderRole) -> dict[str, Order]:
         """Return the stops, or the targets, of an entry that are working and not being canceled."""

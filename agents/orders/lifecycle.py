@@ -7,10 +7,9 @@ pauses the book or changes its limits, or another side is called for.
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
-from typing import cast
+from operator import attrgetter
 
 import msgspec
 
@@ -58,6 +57,7 @@ from quorum.schemas.events.operations import AlertRaised
 
 MAX_DONE = 256
 """Number of finished orders that are remembered for late events, and one more for each working order."""
+_PROTECTS = attrgetter("protects")
 
 
 # Requests
@@ -152,14 +152,14 @@ def cancel_unhedged(orders: Orders, event: PositionChanged) -> list[Event]:
 
 def _cancel_idle(orders: Orders, cause: Event, index: int, held: Decimal) -> list[Event]:
     """Cancel stops and targets that have nothing to close and whose entry is no longer working."""
-    working, side = orders.state.working_in.get(index, {}), sign(held)
+    working = orders.state.working_in.get(index, {})
     return [
         orders.cancel(cause, order_id, order, "position closed")
         for order_id, order in working.items()
         if order.role in PROTECTIVE
         and not order.canceling
         and order.protects not in working
-        and (side != -SIGN[order.side] or _is_unfilled_child(orders, order.protects))
+        and (sign(held) != -SIGN[order.side] or _is_unfilled_child(orders, order.protects))
     ]
 
 
@@ -204,18 +204,21 @@ def _broken_promise(orders: Orders, event: Event, order_id: str) -> Event:
 def on_venue_answer(orders: Orders, event: OrderAccepted | OrderFilled) -> Iterable[Event]:
     """Update an order that was accepted or filled. `on_position_changed` handles the consequences of a fill."""
     known = orders.state.known(event.order)
-    if known and known.role == "entry" and type(event) is OrderFilled and not known.filled:
-        known.first_price = event.price
     takes_over = known and known.moves_to and known.status == "requested"
-    order, answers = _move(orders, event, known), list[Event]()
+    answers: list[Event] = []
     if type(event) is OrderFilled:
+        if known and known.role == "entry" and not known.filled:
+            known.first_price = event.price
+        order = _move(orders, event, known)
         index, change = orders.index_of[event.key], add if event.side == "buy" else subtract
         orders.update_side(index, change(orders.view.portfolio.positions[index].quantity, event.quantity))
+        if order and order.filled > order.quantity:
+            text = f"order {event.order}: {order.filled} of {order.quantity} filled; reconcile the executor"
+            answers.append(orders.emit(AlertRaised, event, event.key, severity="critical", text=text))
+    else:
+        order = _move(orders, event, known)
     if order is None:
         return () if forced_by(event.order) else (_broken_promise(orders, event, event.order),)
-    if type(event) is OrderFilled and order.filled > order.quantity:
-        text = f"order {event.order}: {order.filled} of {order.quantity} filled; reconcile the executor"
-        answers.append(orders.emit(AlertRaised, event, event.key, severity="critical", text=text))
     return answers + _take_over(orders, event, order) if takes_over else answers
 
 
@@ -305,7 +308,9 @@ def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
         answers = orders.cancel_entries(event, f"its {order.role} has traded", index, OTHER[order.side])
     if orders.state.unprotected:
         orders.state.unprotected = [entry for entry in orders.state.unprotected if _is_held(orders, entry)]
-    return answers + _cancel_idle(orders, event, index, event.quantity)
+    if index in orders.state.working_in:
+        answers += _cancel_idle(orders, event, index, event.quantity)
+    return answers
 
 
 def _is_held(orders: Orders, entry_id: str) -> bool:
@@ -317,14 +322,14 @@ def _is_held(orders: Orders, entry_id: str) -> bool:
 def _finish(orders: Orders, order_id: str) -> None:
     """Move an order to the finished ones. Forget the oldest, but no entry whose stop or target is working or owed."""
     state = orders.state
-    done, index = cast("OrderedDict[str, Order]", state.done), state.working_in
+    done, index = state.done, state.working_in
     order = done[order_id] = state.working.pop(order_id)
     del index[order.index][order_id]
     if not index[order.index]:
         del index[order.index]
     while len(done) > MAX_DONE + len(state.working) + len(state.unprotected):
-        oldest, entry = done.popitem(last=False)
-        if oldest in state.unprotected or any(each.protects == oldest for each in index.get(entry.index, {}).values()):
+        entry = done.pop(oldest := next(iter(done)))
+        if oldest in state.unprotected or oldest in map(_PROTECTS, index.get(entry.index, {}).values()):
             done[oldest] = entry
 
 

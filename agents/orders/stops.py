@@ -13,7 +13,8 @@ from quorum.schemas.events.execution import ExitKind, OrderFilled
 
 def follow(orders: Orders, entry: Event) -> list[Event]:
     """Request the stops that are not where they should be, in the instruments that a journal entry has changed."""
-    view, answers = orders.view, list[Event]()
+    view = orders.view
+    answers: list[Event] = []
     for k in sorted(view.changed):
         position = view.strategy.exits.positions.get(view.instruments[k])
         if position and (kind := position.stop_kind) and "stop" not in position.pauses and view.is_kept(position):

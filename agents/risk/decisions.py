@@ -11,7 +11,7 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import CENT, ZERO, add, multiply, plain, to_cent, to_tick
+from quorum.agents.common.money import CENT, ZERO, add, exact, multiply, plain, to_cent, to_tick
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, patience_s
 from quorum.agents.common.snapshot import NEVER
@@ -25,6 +25,8 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.fields import LATEST_NS
 
 _DISPLACED = Denial("a newer proposal takes its place")
+_CLOSES = {"long": (-1,), "short": (1,), "flat": (1, -1)}
+"""The sides that a proposal closes, by its target."""
 
 # Proposals
 
@@ -36,7 +38,7 @@ def on_trade_proposed(risk: Risk, event: TradeProposed) -> list[Event]:
     which fills first or what a resting stop has closed in the meantime.
     """
     index = risk.index_of[event.instrument]
-    price, wanted = last_price(risk, index, event.price), SIDE_OF[event.target]
+    price, wanted = exact(event.price or risk.view.price(index)), SIDE_OF[event.target]
     if event.request:
         return _on_manual_proposal(risk, event, index, price)
     answers: list[Event] = []
@@ -60,20 +62,33 @@ def on_trade_proposed(risk: Risk, event: TradeProposed) -> list[Event]:
     return [*answers, *exits, _approve(risk, event, sizing)]
 
 
-def _to_close(risk: Risk, event: TradeProposed, index: int) -> dict[int, Decimal]:
-    """Return the quantity that a proposal closes, by side."""
-    sides = (-wanted,) if (wanted := SIDE_OF[event.target]) else (1, -1)
-    return {side: quantity for side in sides if (quantity := risk.view.at_stake(index, side)) > ZERO}
+def _to_close(risk: Risk, event: TradeProposed, index: int) -> Decimal:
+    """Return the largest quantity that a proposal closes on one side."""
+    return max(risk.view.at_stake(index, side) for side in _CLOSES[event.target]) or ZERO
 
 
 def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
     """Approve the exits of a proposal."""
-    instrument = risk.book.instruments[index]
-    tick = instrument.tick_size
-    return [
-        risk.derive(_exit_approval(event, instrument.id, side, quantity, to_tick(price, tick)), cause)
-        for side, quantity in _to_close(risk, event, index).items()
-    ]
+    instrument, most = risk.book.instruments[index], event.max_quantity if event.exit_kind else None
+    approvals: list[Event] = []
+    for side in _CLOSES[event.target]:
+        if (quantity := risk.view.at_stake(index, side)) > ZERO:
+            draft = TradeApproved(
+                id="",
+                key=instrument.id,
+                occurred_at=0,
+                observed_at=0,
+                instrument=instrument.id,
+                proposal=event.id,
+                side="sell" if side > 0 else "buy",
+                quantity=plain(min(quantity, most) if most else quantity),
+                exit_kind=event.exit_kind,
+                price=plain(to_tick(price, instrument.tick_size)),
+                reduce_only=True,
+                request=event.request,
+            )
+            approvals.append(risk.derive(draft, cause))
+    return approvals
 
 
 def _routed_entry(risk: Risk, event: TradeProposed) -> Sizing | Denial:
@@ -91,7 +106,7 @@ def _routed_entry(risk: Risk, event: TradeProposed) -> Sizing | Denial:
 
 def _on_manual_proposal(risk: Risk, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
     """Decide on a manual trade as a whole: a reversal that is denied or has to wait closes nothing."""
-    closes, is_entry = max(_to_close(risk, event, index).values(), default=ZERO), event.target != "flat"
+    closes, is_entry = _to_close(risk, event, index), event.target != "flat"
     if is_entry:
         sizing = size_entry(risk, event, index, price)
     elif closes:
@@ -242,13 +257,44 @@ def _reset_due(risk: Risk) -> None:
 
 
 def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
-    key = risk.book.instruments[sizing.index].id
-    place_by = cause.observed_at + risk.state.limits.max_order_delay_s * NS_PER_S
-    rests_s = risk.book.strategy.limit_expiry_s if sizing.limit_price else 0
-    lasts_s = max(patience_s(risk.state.limits, risk.book.features.bar_s), rests_s)
-    expires_at = risk.view.priced_at(sizing.index) + lasts_s * NS_PER_S
-    approval = _entry_approval(sizing, key, place_by, min(expires_at, LATEST_NS), risk.book.execution.style)
-    return risk.derive(approval, cause)
+    book, limits = risk.book, risk.state.limits
+    key, style, lasts_s = (
+        book.instruments[sizing.index].id,
+        book.execution.style,
+        patience_s(limits, book.features.bar_s),
+    )
+    if sizing.limit_price:
+        lasts_s = max(lasts_s, book.strategy.limit_expiry_s)
+    expires_at = min(risk.view.priced_at(sizing.index) + lasts_s * NS_PER_S, LATEST_NS)
+    draft = TradeApproved(
+        id="",
+        key=key,
+        occurred_at=0,
+        observed_at=0,
+        instrument=key,
+        proposal=sizing.proposal,
+        side=sizing.side,
+        quantity=plain(sizing.quantity),
+        price=plain(sizing.price),
+        reduce_only=False,
+        clamps=tuple(sizing.clamps),
+        stop_price=sizing.stop_price,
+        target_price=sizing.target_price,
+        stop_distance=sizing.stop_distance,
+        target_distance=sizing.target_distance,
+        max_notional=sizing.max_notional,
+        place_by=cause.observed_at + limits.max_order_delay_s * NS_PER_S,
+        expires_at=before_close(expires_at, sizing.closes_at),
+        limit_price=sizing.limit_price,
+        request=sizing.request,
+        style="" if style == "market" or sizing.limit_price else style,
+        routes=sizing.routes,
+        adds_to=plain(sizing.adds_to) if sizing.adds_to else None,
+        checks=sizing.checks,
+        collar_price=sizing.collar_price,
+        closes_at=sizing.closes_at,
+    )
+    return risk.derive(draft, cause)
 
 
 def _reject(risk: Risk, event: TradeProposed, denial: Denial) -> Event:
@@ -265,55 +311,3 @@ def _rejection(
 ) -> Event:
     why = msgspec.structs.asdict(denial) | {"request": terms.request, "adds": terms.adds}
     return risk.emit(TradeRejected, cause, key, instrument=key, proposal=proposal, **why)
-
-
-def _entry_approval(sizing: Sizing, instrument: str, place_by: int, expires_at: int, style: str) -> TradeApproved:
-    """Return the approval of an entry as a draft for `Agent.derive`."""
-    return TradeApproved(
-        id="",
-        key=instrument,
-        occurred_at=0,
-        observed_at=0,
-        instrument=instrument,
-        proposal=sizing.proposal,
-        side=sizing.side,
-        quantity=plain(sizing.quantity),
-        price=plain(sizing.price),
-        reduce_only=False,
-        clamps=tuple(sizing.clamps),
-        stop_price=sizing.stop_price,
-        target_price=sizing.target_price,
-        stop_distance=sizing.stop_distance,
-        target_distance=sizing.target_distance,
-        max_notional=sizing.max_notional,
-        place_by=place_by,
-        expires_at=before_close(expires_at, sizing.closes_at),
-        limit_price=sizing.limit_price,
-        request=sizing.request,
-        style="" if style == "market" or sizing.limit_price else style,
-        routes=sizing.routes,
-        adds_to=plain(sizing.adds_to) or None,
-        checks=sizing.checks,
-        collar_price=sizing.collar_price,
-        closes_at=sizing.closes_at,
-    )
-
-
-def _exit_approval(
-    event: TradeProposed, instrument: str, side: int, quantity: Decimal, price: Decimal
-) -> TradeApproved:
-    """Return the approval to close a position on `side` as a draft for `Agent.derive`."""
-    return TradeApproved(
-        id="",
-        key=instrument,
-        occurred_at=0,
-        observed_at=0,
-        instrument=instrument,
-        proposal=event.id,
-        side="sell" if side > 0 else "buy",
-        quantity=plain(min(quantity, event.max_quantity) if event.exit_kind and event.max_quantity else quantity),
-        exit_kind=event.exit_kind,
-        price=plain(price),
-        reduce_only=True,
-        request=event.request,
-    )

@@ -6,7 +6,6 @@ huge. Confidence then scales the size down. A method that cannot measure its ris
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from decimal import Decimal
 from math import sqrt
 
@@ -15,7 +14,6 @@ from quorum.agents.common.money import (
     ONE,
     ZERO,
     add,
-    distance_on_tick,
     divide,
     exact,
     level_on_tick,
@@ -26,10 +24,11 @@ from quorum.agents.common.money import (
     to_tick,
 )
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.records import ATR, BARS, PRICE, VARIANCE
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS, SIDE_OF, Denial, Sizing
+from quorum.agents.common.records import ATR, BARS, VARIANCE
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Denial, Sizing
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.custom import own_checks
+from quorum.agents.state.entry import Entry
 from quorum.agents.state.portfolio import Totals
 from quorum.agents.state.view import View
 from quorum.schemas.book.risk import RiskSettings
@@ -51,20 +50,22 @@ _DAY_S = 86_400
 # Entries and exits
 
 
-def last_price(risk: Risk, index: int, proposed: float | None = None) -> Decimal:
-    """Return a proposal's price, or else the instrument's last, as a decimal."""
-    return exact(proposed or risk.view.market.rows.item(index, PRICE))
+def last_price(risk: Risk, index: int) -> Decimal:
+    """Return an instrument's last price as a decimal."""
+    return exact(risk.view.price(index))
 
 
 def size_entry(
     risk: Risk, event: TradeProposed, index: int, price: Decimal, *, is_trial: bool = False
 ) -> Sizing | Denial:
-    """Return the size of the new position, or why it is denied. A trial leaves out the book's own risk checks."""
+    """Return the size of the new position, with its levels rounded to ticks, or why it is denied.
+
+    A trial leaves out the book's own risk checks.
+    """
     entry = risk.checks.admit(event, event.observed_at, index, price, is_trial=is_trial)
     if isinstance(entry, Denial):
         return entry
-    instrument, side, equity = entry.instrument, entry.side, entry.equity
-    unit, tick = multiply(price, instrument.multiplier), instrument.tick_size
+    side, tick = entry.side, entry.instrument.tick_size
     sizing = Sizing(
         proposal=event.id,
         index=index,
@@ -76,8 +77,17 @@ def size_entry(
         order_pct=risk.state.limits.order_pct,
         adds_to=entry.adds_to,
     )
-    _set_levels(sizing, event, tick)
-    notional = _wanted(risk.view, risk.state.limits, event, sizing, unit, equity)
+    if event.stop_price is not None:
+        sizing.stop_price = level_on_tick(exact(event.stop_price), tick, -side)
+    if event.target_price is not None:
+        sizing.target_price = level_on_tick(exact(event.target_price), tick, side)
+    if event.limit_price is not None:
+        sizing.limit_price = level_on_tick(exact(event.limit_price), tick, -side)
+    if event.stop_distance is not None:
+        sizing.stop_distance = plain(to_tick(exact(event.stop_distance), tick))
+    if event.target_distance is not None:
+        sizing.target_distance = plain(to_tick(exact(event.target_distance), tick))
+    notional = _wanted(entry, event, sizing)
     if isinstance(notional, Denial):
         return notional
     sizing.wanted = notional
@@ -106,42 +116,26 @@ def resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
     if isinstance(entry, Denial):
         return entry
     sizing.price = to_tick(entry.price, entry.instrument.tick_size)
-    notional = _still_wanted(risk.view, risk.state.limits, sizing, risk.view.unit(sizing.index), entry.equity)
+    notional = _still_wanted(entry, sizing)
     return notional if isinstance(notional, Denial) else risk.checks.cut(entry, sizing, notional, own_checks(risk))
-
-
-def _set_levels(sizing: Sizing, event: TradeProposed, tick: Decimal) -> None:
-    """Set an entry's stop, target and limit from its proposal, as prices or distances rounded to ticks."""
-    side = SIDE_OF[event.target]
-    if event.stop_price is not None:
-        sizing.stop_price = level_on_tick(exact(event.stop_price), tick, -side)
-    if event.target_price is not None:
-        sizing.target_price = level_on_tick(exact(event.target_price), tick, side)
-    if event.limit_price is not None:
-        sizing.limit_price = level_on_tick(exact(event.limit_price), tick, -side)
-    if event.stop_distance is not None:
-        sizing.stop_distance = distance_on_tick(exact(event.stop_distance), tick)
-    if event.target_distance is not None:
-        sizing.target_distance = distance_on_tick(exact(event.target_distance), tick)
 
 
 # The notional that an entry asks for
 
 
-def _wanted(
-    view: View, limits: RiskSettings, event: TradeProposed, sizing: Sizing, unit: Decimal, equity: Decimal
-) -> Decimal | Denial:
-    """Return the notional of an entry, and add each reduction to its clamps. `unit` is the notional of one unit."""
-    scalings = list(_scalings(limits, event))
+def _wanted(entry: Entry, event: TradeProposed, sizing: Sizing) -> Decimal | Denial:
+    """Return the notional of an entry, and add each reduction to its clamps."""
+    view, limits, unit = entry.view, entry.view.risk.limits, entry.unit
+    scalings = _scalings(limits, event)
     if limits.order_quantity is not None:
         notional = multiply(limits.order_quantity, unit)
     elif limits.sizing == "fixed_fraction":
-        notional = _full(limits, equity)
+        notional = _full(entry)
     else:
-        asked, full = _asked(view, limits, sizing, equity), _full(limits, equity)
+        asked, full = _asked(entry, sizing), _full(entry)
         if isinstance(asked, Denial):
             return asked
-        if limits.sizing == "kelly" and asked < (probe := _probe(view, sizing.index, full, unit, scalings)):
+        if limits.sizing == "kelly" and asked < (probe := _probe(entry, full, scalings)):
             notional = _reduce(sizing, "kelly_fraction", limits.kelly_fraction, full, probe, _doubt(view, limits))
         else:
             notional = _reduce(sizing, "order_pct", limits.order_pct, asked, full)
@@ -151,20 +145,21 @@ def _wanted(
     return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
 
 
-def _still_wanted(view: View, limits: RiskSettings, sizing: Sizing, unit: Decimal, equity: Decimal) -> Decimal | Denial:
+def _still_wanted(entry: Entry, sizing: Sizing) -> Decimal | Denial:
     """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
-    notional = multiply(sizing.quantity, unit)
+    limits, notional = entry.view.risk.limits, multiply(sizing.quantity, entry.unit)
     if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
-        notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(limits, equity))
+        notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(entry))
     if limits.sizing not in ("volatility", "risk_per_trade"):
         return notional
-    asked = _asked(view, limits, sizing, equity)
+    asked = _asked(entry, sizing)
     name = "target_volatility_pct" if limits.sizing == "volatility" else "risk_per_trade_pct"
     return asked if isinstance(asked, Denial) else _reduce(sizing, name, getattr(limits, name), notional, asked)
 
 
-def _asked(view: View, limits: RiskSettings, sizing: Sizing, equity: Decimal) -> Decimal | Denial:
+def _asked(entry: Entry, sizing: Sizing) -> Decimal | Denial:
     """Return the notional that a method other than the fixed fraction asks for."""
+    view, limits, equity = entry.view, entry.view.risk.limits, entry.equity
     if limits.sizing == "kelly":
         best = kelly(view.portfolio.totals, limits.min_kelly_trades)
         return multiply(equity, exact(limits.kelly_fraction * best))
@@ -207,11 +202,10 @@ def _unmeasured(view: View, sizing: Sizing, bars_needed: int, move: float) -> De
     return Denial("the price stands still", "move per bar", f"{least:g}", f"{move:g}") if move < least else None
 
 
-def _probe(view: View, index: int, full: Decimal, unit: Decimal, scalings: list[tuple[str, float, Decimal]]) -> Decimal:
+def _probe(entry: Entry, full: Decimal, scalings: list[tuple[str, float, Decimal]]) -> Decimal:
     """Return Kelly's least notional: enough that the venue still takes it once it is scaled and rounded."""
-    instrument = view.book.instruments[index]
-    lot = multiply(instrument.lot_size, unit)
-    smallest = add(max(instrument.min_notional, multiply(lot, _HALF)), lot)
+    lot = multiply(entry.instrument.lot_size, entry.unit)
+    smallest = add(max(entry.instrument.min_notional, multiply(lot, _HALF)), lot)
     for _, _, factor in scalings:
         smallest = divide(smallest, factor or ONE)
     return max(multiply(full, PROBE), smallest)
@@ -241,22 +235,24 @@ def kelly(totals: Totals, min_trades: int) -> float:
     return max(0.0, rate / max(loss, MIN_DISTANCE) - (1.0 - rate) / win)
 
 
-def _full(limits: RiskSettings, equity: Decimal) -> Decimal:
+def _full(entry: Entry) -> Decimal:
     """Return the notional of a fixed fraction."""
-    return percent_of(equity, exact(limits.order_pct))
+    return percent_of(entry.equity, entry.view.risk.exact["order_pct"])
 
 
-def _scalings(limits: RiskSettings, event: TradeProposed) -> Iterator[tuple[str, float, Decimal]]:
-    """Yield the name, the value and the factor of everything in the signal that scales the size."""
+def _scalings(limits: RiskSettings, event: TradeProposed) -> list[tuple[str, float, Decimal]]:
+    """Return the name, the value and the factor of everything in the signal that scales the size."""
+    scalings = []
     if limits.order_quantity is None:
         if limits.scale_by_conviction:
-            yield "conviction", event.conviction, exact(event.conviction)
+            scalings.append(("conviction", event.conviction, exact(event.conviction)))
         confidence = event.conviction if event.confidence is None else event.confidence
         # The mean of three votes of 0.7 is 0.6999999999999998, which is not meant to be below 0.7.
         if confidence < limits.confidence_threshold - 1e-9:
-            yield "confidence_threshold", limits.confidence_threshold, _HALF
+            scalings.append(("confidence_threshold", limits.confidence_threshold, _HALF))
     if event.fraction is not None:
-        yield "fraction", event.fraction, exact(event.fraction)
+        scalings.append(("fraction", event.fraction, exact(event.fraction)))
+    return scalings
 
 
 def _reduce(sizing: Sizing, name: str, value: float, before: Decimal, most: Decimal, reason: str = "") -> Decimal:

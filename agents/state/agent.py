@@ -44,16 +44,18 @@ class Agent(Generic[S]):
 
     def emit(self, kind: type[E], cause: Event, /, key: str = "", **fields: Any) -> E:  # noqa: ANN401
         """Create a derived event. Its id follows from the cause, the book, this agent and the index of the answer."""
-        fields["id"], fields["key"] = "", key or self.book.name
-        fields["occurred_at"] = fields["observed_at"] = 0
-        return self.derive(kind(**fields), cause)
+        return self.derive(kind(id="", key=key or self.book.name, occurred_at=0, observed_at=0, **fields), cause)
 
     def refusal(self, command: Event, text: str) -> AlertRaised:
         """Create the warning that a command has no effect."""
         return self.emit(AlertRaised, command, severity="warning", text=text[:MAX_NOTE_CHARS], refuses=command.id)
 
     def derive(self, draft: E, cause: Event) -> E:
-        """Complete a draft, which has its key and its own fields, as a derived event. Cheaper than `emit`."""
+        """Complete a draft, which has its key and its own fields, as a derived event.
+
+        This is cheaper than `emit`, and than building the event with its envelope: Python passes more than 15 keywords
+        through a dict, which takes longer than the copy.
+        """
         cause_id, at = cause.id, cause.observed_at
         index = self.answered[cause_id] = self.answered.get(cause_id, -1) + 1
         event_id, book = derived_id(cause_id, self.author, index), self.book.name

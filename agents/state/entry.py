@@ -30,6 +30,8 @@ class Entry(msgspec.Struct):
     instrument: Instrument
     side: int
     price: Decimal
+    unit: Decimal
+    """Notional of one unit at that price."""
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
     calendar: Calendar | None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import NamedTuple
 
 import msgspec
@@ -79,9 +80,9 @@ class MarketState(State, kw_only=True):
     """Vetted texts within the window, oldest first."""
     ingestion: IngestionState
 
-    @property
+    @cached_property
     def prices(self) -> Floats:
-        """Last prices, by instrument."""
+        """Last prices, by instrument: a view of `rows`."""
         return self.rows[:, PRICE]
 
 

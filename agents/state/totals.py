@@ -11,7 +11,7 @@ from quorum.agents.common.money import CONTEXT, ZERO
 from quorum.agents.frame import Floats
 
 _UNROUNDED = Context(prec=MAX_PREC)
-_add, _subtract, _rounded = _UNROUNDED.add, _UNROUNDED.subtract, CONTEXT.normalize
+_add, _subtract = _UNROUNDED.add, _UNROUNDED.subtract
 
 
 class RunningTotal:
@@ -43,4 +43,4 @@ class RunningTotal:
         self._sum = total
         for k in but:
             total = _subtract(total, amounts[k])
-        return _rounded(total) if total else ZERO
+        return CONTEXT.normalize(total) if total else ZERO

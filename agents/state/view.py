@@ -10,7 +10,7 @@ from typing import NamedTuple, get_args
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
-from quorum.agents.common.money import ZERO, add, exact, multiply, negative, subtract, total
+from quorum.agents.common.money import CONTEXT, ZERO, add, exact, multiply, negative, subtract, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import State
@@ -94,11 +94,15 @@ class View:
         but: Collection[int] = (),
         is_priced: bool = True,
     ) -> Decimal:
-        """Return the sum of `amount_of(view, index, *terms)` over the instruments with a position or orders.
+        """Return the sum of `amount_of(view, index, *terms)` over the book's instruments.
 
         The instruments in `but` are left out. An amount may depend only on the settings and on that instrument's
         position, orders and, if `is_priced`, price. It is worked out again only when one of these has changed.
+        It must be zero for an instrument without a position or orders.
         """
+        if len(self.instruments) == 1:  # nothing stays the same between two orders, so a cache would only cost
+            amount = ZERO if but else amount_of(self, 0, *terms)
+            return CONTEXT.normalize(amount) if amount else ZERO
         running = self._totals.get((amount_of, terms))
         if running is None:
             running = self._totals[amount_of, terms] = RunningTotal(

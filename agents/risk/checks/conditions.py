@@ -17,17 +17,17 @@ FAILED = Reading(passed=False)
 
 def killed(entry: Entry) -> Reading | None:
     """Fail while the kill switch is pulled."""
-    return FAILED if not entry.is_trial and entry.view.risk.constraint("kill switch") else None
+    return FAILED if "kill switch" in entry.view.risk.constraints.get("", ()) and not entry.is_trial else None
 
 
 def paused(entry: Entry) -> Reading | None:
     """Fail while an operator has paused the book."""
-    return FAILED if not entry.is_trial and entry.view.risk.constraint("paused") else None
+    return FAILED if "paused" in entry.view.risk.constraints.get("", ()) and not entry.is_trial else None
 
 
 def breaker(entry: Entry) -> Reading | None:
     """Fail while a breaker halts the book or the instrument."""
-    rule = entry.view.open_breaker(entry.index, *HALTS)
+    rule = entry.view.risk.constraints and entry.view.open_breaker(entry.index, *HALTS)
     return Reading(passed=False, limit=rule) if rule else None
 
 
@@ -76,8 +76,7 @@ def short_sale(entry: Entry) -> Reading | None:
 
 def old_position(entry: Entry) -> Reading | None:
     """Fail while an earlier position or entry on this side has not ended. An add waits only for orders."""
-    orders = entry.view.orders
-    is_busy = orders.under_way(entry.index) if entry.terms.adds else entry.adds_to
+    is_busy = entry.view.orders.under_way(entry.index) if entry.terms.adds else entry.adds_to
     return FAILED if is_busy else None
 
 
@@ -131,7 +130,7 @@ def isolated_distance(entry: Entry) -> Reading | None:
     instrument, price = entry.instrument, entry.price
     if instrument.kind == "spot" or instrument.margin_mode == "cross" or not price:
         return None
-    new = Holding(instrument, Decimal(entry.side), multiply(multiply(price, instrument.multiplier), entry.side), price)
+    new = Holding(instrument, Decimal(entry.side), multiply(entry.unit, entry.side), price)
     parts = (part for part in (new, entry.view.holding(entry.index)) if multiply(part.quantity, entry.side) > ZERO)
     move = min(multiply(subtract(price, price_after(part, cushion(part, ZERO, ()))), entry.side) for part in parts)
     least, distance = entry.view.risk.exact["min_liquidation_distance_pct"], divide(multiply(move, 100), price)

@@ -44,10 +44,8 @@ def _distance(entry: Entry, reference: Decimal, most: Decimal) -> Reading:
 
 
 def collar_price(entry: Entry) -> Decimal | None:
-    """Return the worst tick within all collars, or None if fills are not bounded."""
+    """Return the worst tick within all collars, or None if the venue cannot bound a fill."""
     limits, side = entry.view.risk.limits, entry.side
-    if not limits.collar_last_bps and not limits.collar_mid_bps:
-        return None
     account = entry.view.book.accounts.get(venue_of(entry.instrument.id))
     if account and account.kind == "metatrader":  # it refuses a limit that would trade at once
         return None

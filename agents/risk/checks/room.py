@@ -64,7 +64,7 @@ def _in_group(view: View, k: int, label: str) -> Decimal:
 
 def quantity(entry: Entry, name: str) -> Iterator[Bound]:
     """Bound the units that are held, long plus short, in all listings that a limit names."""
-    unit, view = multiply(entry.price, entry.instrument.multiplier), entry.view
+    unit, view = entry.unit, entry.view
     limits = [
         (most, view.total(_units, key, but=view.listings[entry.index]), key)
         for key, most in view.risk.limits.max_quantity.items()
@@ -225,10 +225,9 @@ def _share(
     entry: Entry, name: str, limit: Decimal, used: Decimal, is_eased_by: Callable[[Order], bool] | None = None
 ) -> Bound:
     """Return the bound that keeps `used` plus the entry within `limit` percent of equity."""
-    most = subtract(percent_of(entry.equity, limit), used)
-    return Bound(
-        name, limit, most, "", lambda notional: _pct(add(used, notional), entry.equity), is_eased_by=is_eased_by
-    )
+    equity = entry.equity
+    most = subtract(percent_of(equity, limit), used)
+    return Bound(name, limit, most, after=lambda size: _pct(add(used, size), equity), is_eased_by=is_eased_by)
 
 
 def _pct(part: Decimal, whole: Decimal) -> Decimal | None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
+from itertools import repeat
+from operator import attrgetter
 
 from msgspec.structs import asdict, replace
 
@@ -19,6 +21,7 @@ from quorum.schemas.events.decisions import Checked, Clamp, TradeProposed
 
 OwnChecks = Callable[[int, Sizing, Decimal], list[Bound] | Denial]
 """Returns what a risk file's checks make of an entry, given the time and the notional that the table allows."""
+_MOST, _IS_NOTIONAL = attrgetter("most"), attrgetter("is_notional")
 
 
 class Checks:
@@ -26,12 +29,14 @@ class Checks:
 
     def __init__(self, view: View, table: Iterable[Rejects | Reduces]) -> None:
         """Select the rows. Build another when the limits change."""
-        self._view, self._logs = view, view.risk.limits.log_checks
+        limits = view.risk.limits
+        self._view, self._logs = view, limits.log_checks
+        self._has_collar = bool(limits.collar_last_bps or limits.collar_mid_bps)
         rows = [row for row in table if row.only is None or row.only(view.book)]
-        settings = asdict(view.book.breakers) | asdict(view.risk.limits)
+        settings = asdict(view.book.breakers) | asdict(limits)
         rows = [row for row in rows if settings.get(row.setting, True) not in (None, (), {})]
-        self._rejecting = [row for row in rows if isinstance(row, Rejects)]
-        self._reducing = [row for row in rows if isinstance(row, Reduces)]
+        self._rejecting = [(row.name, row.setting, row.measure) for row in rows if isinstance(row, Rejects)]
+        self._reducing = [(row.setting, row.measure) for row in rows if isinstance(row, Reduces)]
 
     def admit(
         self, terms: TradeProposed | Sizing, now: int, index: int, price: Decimal, *, is_trial: bool = False
@@ -39,73 +44,79 @@ class Checks:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
         view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
         instrument, equity = view.book.instruments[index], max(view.equity(), ZERO)
-        entry = Entry(view, is_trial, terms, now, index, instrument, side, price, equity, view.calendars[index])
+        unit, calendar = multiply(price, instrument.multiplier), view.calendars[index]
+        entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity, calendar)
         if quantity := view.open_on(index, side):
-            entry.adds_to, entry.held = quantity, multiply(quantity, multiply(price, instrument.multiplier))
+            entry.adds_to, entry.held = quantity, multiply(quantity, unit)
         failed: list[Checked] = []
-        for row in self._rejecting:
-            found = row.measure(entry)
+        for reason, setting, measure in self._rejecting:
+            found = measure(entry)
             if found is None or (found.passed and not self._logs):
                 continue
-            limit, limit_value, value = found.limit or row.setting, str(found.limit_value), str(found.value)
+            limit, limit_value, value = found.limit or setting, str(found.limit_value), str(found.value)
             if found.passed:
                 entry.passed.append(Checked(limit=limit, limit_value=limit_value, value=value))
             elif self._logs:
-                failed.append(Checked(limit=limit, limit_value=limit_value, value=value, reason=row.name))
+                failed.append(Checked(limit=limit, limit_value=limit_value, value=value, reason=reason))
                 if len(failed) == 1:
-                    first = Denial(row.name, limit, limit_value, value)
+                    first = Denial(reason, limit, limit_value, value)
             else:
-                return Denial(row.name, limit, limit_value, value)
+                return Denial(reason, limit, limit_value, value)
         if not failed:
             return entry
         failed += _without_room(entry, self._bounds(entry)) if price else ()
         return replace(first, checks=tuple(dict.fromkeys(failed)))
 
     def cut(self, entry: Entry, sizing: Sizing, notional: Decimal, own: OwnChecks | None) -> Denial | None:
-        """Set an entry's size to what the table and the book's own rules leave of `notional`, or deny it."""
+        """Set an entry's size to what the table and the book's own risk checks leave of `notional`, or deny it."""
         instrument, bounds = entry.instrument, self._bounds(entry)
-        unit = multiply(entry.price, instrument.multiplier)
-        caps: list[Bound] = []
-        if own and (allowed := min(sizing.wanted, *(bound.most for bound in bounds))) > ZERO:
-            answer = own(entry.now, sizing, allowed)
-            if isinstance(answer, Denial):
-                return answer
-            caps = answer
-        if waits := _awaited(entry, notional, bounds + caps):
-            return Denial(WAITING_FOR_EXITS, waits.limit, figure(waits.value))
-        cut = _cut_to_limits(notional, unit, instrument, bounds + caps, sizing.clamps)
-        if isinstance(cut, Denial):
-            return replace(cut, checks=tuple(_without_room(entry, bounds))) if self._logs else cut
-        sizing.quantity, room = cut
-        sizing.max_notional = plain(add(room, entry.held)) if entry.held else room
-        sizing.collar_price = collar_price(entry)
+        caps: list[Bound] | Denial = []
+        if own and (allowed := min(sizing.wanted, *map(_MOST, bounds))) > ZERO:
+            caps = own(entry.now, sizing, allowed)
+        if isinstance(caps, Denial):
+            return caps
+        every = bounds + caps
+        if min(map(_MOST, every)) < notional:
+            if waits := _awaited(entry, every):
+                return Denial(WAITING_FOR_EXITS, waits.limit, figure(waits.value))
+            notional = _clamped(notional, every, sizing.clamps)
+        quantity = floor_to_step(divide(notional, entry.unit), instrument.lot_size)
+        size = multiply(quantity, entry.unit)
+        if not quantity or size < instrument.min_notional:
+            denial = _too_small(instrument, quantity, notional, sizing.clamps)
+            return replace(denial, checks=tuple(_without_room(entry, bounds))) if self._logs else denial
+        room = plain(min(map(_MOST, filter(_IS_NOTIONAL, every))))
+        sizing.quantity, sizing.max_notional = quantity, plain(add(room, entry.held)) if entry.held else room
+        sizing.collar_price = collar_price(entry) if self._has_collar else None
         if limit := sizing.limit_price or sizing.collar_price:  # a venue values an order at its limit
-            worth = multiply(sizing.quantity, multiply(limit, instrument.multiplier))
+            worth = multiply(quantity, multiply(limit, instrument.multiplier))
             if worth < instrument.min_notional:
                 return Denial("too small", "min_notional", str(instrument.min_notional), str(to_cent(worth)))
         sizing.closes_at = entry.calendar.closes_at(entry.now) if entry.calendar else 0
         if self._logs:
-            size = multiply(sizing.quantity, unit)
             sizing.checks = (
                 *entry.passed,
-                *[_measured(bound, size) for bound in bounds],
-                Checked(limit="lot_size", limit_value=f"{instrument.lot_size:f}", value=f"{plain(sizing.quantity):f}"),
+                *map(_measured, bounds, repeat(size)),
+                Checked(limit="lot_size", limit_value=f"{instrument.lot_size:f}", value=f"{plain(quantity):f}"),
                 Checked(limit="min_notional", limit_value=f"{instrument.min_notional:f}", value=figure(size)),
             )
         return None
 
     def _bounds(self, entry: Entry) -> list[Bound]:
-        return [bound for row in self._reducing for bound in row.measure(entry, row.setting)]
+        bounds: list[Bound] = []
+        for setting, measure in self._reducing:
+            bounds += measure(entry, setting)
+        return bounds
 
 
-def _awaited(entry: Entry, notional: Decimal, bounds: list[Bound]) -> Bound | None:
-    """Return a limit that would cut an entry now, but leaves it more room once a working exit has filled.
+def _awaited(entry: Entry, bounds: list[Bound]) -> Bound | None:
+    """Return the limit that cuts an entry most, if it leaves more room once a working exit has filled.
 
     Only the strategy's new positions wait: nothing would propose a manual trade, an add or a roll again. One that has
     just waited in vain takes the room that there is.
     """
-    terms, cutting = entry.terms, [bound for bound in bounds if bound.most < notional]
-    if not cutting or entry.is_trial or isinstance(terms, Sizing) or terms.request or terms.max_quantity:
+    terms = entry.terms
+    if entry.is_trial or isinstance(terms, Sizing) or terms.request or terms.max_quantity:
         return None
     view, own = entry.view, entry.view.listings[entry.index]
     wait = view.risk.constraint("refusal", view.instruments[own[0]])
@@ -113,8 +124,8 @@ def _awaited(entry: Entry, notional: Decimal, bounds: list[Bound]) -> Bound | No
         return None
     held = view.portfolio.held.difference(own)
     exits = [order for order in view.orders.working.values() if order.role == "exit" and order.index in held]
-    lowest = min(bound.most for bound in cutting)
-    tightest = [bound for bound in cutting if bound.most == lowest]
+    lowest = min(map(_MOST, bounds))
+    tightest = [bound for bound in bounds if bound.most == lowest]
     return tightest[0] if all(each.is_eased_by and any(map(each.is_eased_by, exits)) for each in tightest) else None
 
 
@@ -127,19 +138,13 @@ def _measured(bound: Bound, notional: Decimal, reason: str = "") -> Checked:
 
 def _without_room(entry: Entry, bounds: list[Bound]) -> Iterator[Checked]:
     """Yield the limits that even the smallest order would break, each with what it would measure."""
-    instrument, lot = entry.instrument, entry.instrument.lot_size
-    unit = multiply(entry.price, instrument.multiplier)
+    instrument, lot, unit = entry.instrument, entry.instrument.lot_size, entry.unit
     smallest = multiply(level_on_tick(divide(instrument.min_notional, unit), lot, 1) or lot, unit)
     return (_measured(bound, smallest, "too small") for bound in bounds if bound.most < smallest)
 
 
-def _cut_to_limits(
-    notional: Decimal, unit: Decimal, instrument: Instrument, bounds: Sequence[Bound], clamps: list[Clamp]
-) -> tuple[Decimal, Decimal] | Denial:
-    """Return the quantity of a new position in whole lots, and its lowest bound; or why it is denied.
-
-    `unit` is the notional of one unit. Each bound that cuts the notional is added to `clamps`.
-    """
+def _clamped(notional: Decimal, bounds: list[Bound], clamps: list[Clamp]) -> Decimal:
+    """Return what the bounds leave of a notional. Each that cuts it is added to `clamps`."""
     for bound in bounds:
         if notional > bound.most:
             after = max(bound.most, ZERO)
@@ -148,11 +153,12 @@ def _cut_to_limits(
                 Clamp(limit=bound.limit, value=value, before=before, after=to_cent(after), reason=bound.reason)
             )
             notional = after
-    quantity = floor_to_step(divide(notional, unit), instrument.lot_size)
-    if not quantity or multiply(quantity, unit) < instrument.min_notional:
-        smallest = "min_notional" if quantity else "lot_size"
-        cuts = [clamp for clamp in clamps if clamp.limit not in SCALINGS]
-        limit, value = (cuts[-1].limit, cuts[-1].value) if cuts else (smallest, getattr(instrument, smallest))
-        why = cuts[-1].reason if cuts else ""
-        return Denial("too small", limit, str(value), why or str(to_cent(notional)))
-    return quantity, plain(min([bound.most for bound in bounds if bound.is_notional]))
+    return notional
+
+
+def _too_small(instrument: Instrument, quantity: Decimal, notional: Decimal, clamps: list[Clamp]) -> Denial:
+    """Return the denial of an entry that the venue would not take. It names the last limit that cut it, if any did."""
+    if cuts := [clamp for clamp in clamps if clamp.limit not in SCALINGS]:
+        return Denial("too small", cuts[-1].limit, str(cuts[-1].value), cuts[-1].reason or str(to_cent(notional)))
+    smallest = "min_notional" if quantity else "lot_size"
+    return Denial("too small", smallest, str(getattr(instrument, smallest)), str(to_cent(notional)))

@@ -32,7 +32,7 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("breaker", "max_drawdown_pct", c.drawdown, _logged),
     Rejects("restricted", "restricted", c.restricted),
     Rejects("not the current contract", "expiry", c.contract, _margined),
-    Rejects("not shortable", "", c.short_sale),
+    Rejects("not shortable", "", c.short_sale, lambda book: not all(each.shortable for each in book.instruments)),
     Rejects("the venue is closed", "hours", c.hours),
     Rejects("the old position is still closing", "", c.old_position),
     Rejects("price below one tick", "tick_size", c.tick),

@@ -18,7 +18,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.agents.risk.breakers.faults import on_stray_fill
-from quorum.agents.risk.checks.room import withdrawable
+from quorum.agents.risk.checks import withdrawable
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.series.warmup import bars_until_warm
 from quorum.schemas.base import NS_PER_S, Event, derived_event

@@ -16,8 +16,7 @@ from quorum.agents.common.records import Limits
 from quorum.agents.common.sizing import limits_with, permitted
 from quorum.agents.common.snapshot import NEVER, Moves, Timed
 from quorum.agents.risk.breakers.windows import RING, Search
-from quorum.agents.risk.checks.run import Checks
-from quorum.agents.risk.checks.table import CHECKS
+from quorum.agents.risk.checks import CHECKS, Checks
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.state.agent import Agent

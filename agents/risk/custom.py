@@ -17,7 +17,7 @@ from quorum.agents.common.sizing import Denial, Sizing
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import trip_custom
-from quorum.agents.risk.checks.run import OwnChecks
+from quorum.agents.risk.checks import OwnChecks
 from quorum.agents.series.checks import Account, Cap, Entry, Halt
 from quorum.agents.series.evaluate import MAX_MINUTES, AnswerError, described, hour_of, weekday_of
 from quorum.agents.series.loading import printable

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from quorum.agents.common.changes import Held, change_refusal, differences
 from quorum.agents.desk import Desk
-from quorum.agents.risk.checks.room import withdrawable
+from quorum.agents.risk.checks import withdrawable
 from quorum.agents.running import bars_needed_by, continued, held_by
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError

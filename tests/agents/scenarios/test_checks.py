@@ -13,7 +13,7 @@ import pytest
 from quorum.agents.common.margin import Holding, cushion
 from quorum.agents.common.sizing import proposed_again
 from quorum.agents.memory.agent import MEMORY_CHECKS
-from quorum.agents.risk.checks.table import CHECKS
+from quorum.agents.risk.checks import CHECKS
 from quorum.agents.state.entry import Rejects
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event

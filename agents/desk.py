@@ -17,7 +17,7 @@ import numpy as np
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.records import WAKES_STRATEGY
 from quorum.agents.common.seen import SeenEntries
-from quorum.agents.common.snapshot import NEVER, Moves, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
 from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, with_similar_trades
@@ -338,9 +338,9 @@ class Desk:
     def restore(self, data: bytes) -> None:
         """Restore a snapshot. The book may have had other instruments or other settings when it was taken."""
         saved = msgspec.msgpack.decode(data, type=Saved)
-        moves, off = Moves(saved.instruments, self.view.instruments), {*saved.modules_off, *self._modules_off()}
+        reindex, off = Reindex(saved.instruments, self.view.instruments), {*saved.modules_off, *self._modules_off()}
         for name, agent in self.agents.items():
-            agent.restore(saved.agents[name], moves, off)
+            agent.restore(saved.agents[name], reindex, off)
         self._seen, self._causes = SeenEntries(saved.seen), dict.fromkeys(saved.causes)
         self._gather()
 

@@ -20,7 +20,7 @@ from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import constraints, custom, decisions, expiry
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, faults, fills, gaps, losses, rates, rolling, slippage, windows
+from quorum.agents.risk.breakers import board, faults, fills, losses, rates, rolling, silence, slippage, windows
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Handler
@@ -86,13 +86,13 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "BookResumed": (rolling.on_book_resumed, board.on_book_resumed, rule.on_book_resumed,
         model.on_book_resumed, custom.on_book_resumed, constraints.on_book_resumed, lifecycle.on_book_resumed),
     "RulesChanged": (constraints.on_room_made, constraints.on_rules_changed, lifecycle.on_rules_changed),
-    "BookChanged": (Rollout.on_book_changed, gaps.on_time, model.on_started, votes.on_time, gap.on_book_changed,
+    "BookChanged": (Rollout.on_book_changed, silence.on_time, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
         exits.on_book_changed),
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
-    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, gaps.on_time, board.on_clock_ticked,
+    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, silence.on_time, board.on_clock_ticked,
         constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked,
         rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
         decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
@@ -114,7 +114,7 @@ ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = {
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),
     (fills,): lambda book: book.breakers.uses(("drawdown", "daily_loss", "rolling_loss")),
     (rates,): lambda book: book.breakers.uses(("rejected_orders", "failed_verdicts", "disagreement")),
-    (gaps,): lambda book: book.breakers.max_data_gap_s, (slippage,): lambda book: book.breakers.max_slippage_bps,
+    (silence,): lambda book: book.breakers.max_data_gap_s, (slippage,): lambda book: book.breakers.max_slippage_bps,
 }
 """Modules that a book may have no use for. They then cost nothing, and forget their state."""
 # fmt: on

@@ -51,7 +51,7 @@ def unpack(data: bytes, kind: type[R]) -> R:
     return msgspec.msgpack.Decoder(kind, dec_hook=_from_wire).decode(data)
 
 
-class Moves:
+class Reindex:
     """Maps the instruments of a saved state to the current book, whose settings may have changed since."""
 
     def __init__(self, saved: Sequence[str], now: Sequence[str]) -> None:
@@ -94,14 +94,14 @@ class State(msgspec.Struct, kw_only=True, dict=True):
         """Return the states of the modules, by the name of their field."""
         return {name: value for name, value in asdict(self).items() if isinstance(value, State)}
 
-    def move(self, fresh: Self, moves: Moves) -> None:
+    def move(self, fresh: Self, reindex: Reindex) -> None:
         """Put a saved state into the current order of instruments. A new instrument gets its values from `fresh`."""
         for name in self.by_instrument:
             value = getattr(self, name)
-            arranged = moves.rows if isinstance(value, np.ndarray) else moves.items
+            arranged = reindex.rows if isinstance(value, np.ndarray) else reindex.items
             setattr(self, name, arranged(value, getattr(fresh, name)))
         for name, part in self.parts().items():
-            part.move(getattr(fresh, name), moves)
+            part.move(getattr(fresh, name), reindex)
 
 
 class Timed(State, kw_only=True):

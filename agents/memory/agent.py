@@ -16,7 +16,7 @@ from quorum.agents.common.calendar import weekday_of
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.regime import regime_of
 from quorum.agents.common.sizing import Sizing
-from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.agents.memory.conditions import conditions_of
 from quorum.agents.memory.history import History, Stored
 from quorum.agents.memory.search import matches
@@ -91,7 +91,7 @@ class Memory(Agent[MemoryState]):
         trades, lessons = TradesState(entries=[None] * len(view.instruments)), LessonsState(lessons={}, dismissed=[])
         super().__init__(view, MemoryState(trades=trades, lessons=lessons, max_trades=self.rag.max_trades))
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Keep as many trades as the current settings say."""
         self.state.max_trades = self.rag.max_trades
         _ = self.state.history  # it cuts the stored trades, and names their fields again

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import ZERO, add, plain
 from quorum.agents.common.order import MAX_ATTEMPTS, OTHER, PROTECTIVE, SIGN, Levels, Order
 from quorum.agents.common.position import sign
-from quorum.agents.common.snapshot import NEVER, Moves
+from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.orders import OrdersState, Schedule
 from quorum.agents.state.view import View
@@ -31,7 +31,7 @@ class Orders(Agent[OrdersState]):
         """Start without orders."""
         super().__init__(view, OrdersState(sides=[0] * len(view.instruments), done=OrderedDict()))
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Keep the finished orders in a map that is quick to drop its oldest key."""
         self.state.done = OrderedDict(self.state.done)
 

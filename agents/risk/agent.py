@@ -14,7 +14,7 @@ from quorum.agents.common.limits import losses
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import Limits
 from quorum.agents.common.sizing import limits_with, permitted
-from quorum.agents.common.snapshot import NEVER, Moves, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.risk.breakers.windows import RING, Search
 from quorum.agents.risk.checks import CHECKS, Checks
 from quorum.agents.series.checks import checks_in
@@ -69,7 +69,7 @@ class Risk(Agent[RiskState]):
                 equity=np.zeros(1),
             ),
             fills=FillsState(at=np.zeros(n, np.int64), prices=np.zeros(n)),
-            gaps=Timed(),
+            silence=Timed(),
             slippage=SlippageState(expected={}, first_fills={}),
             custom=CustomState(halted={}),
         )
@@ -85,7 +85,7 @@ class Risk(Agent[RiskState]):
             raise BookError(f"{book.risk.code.file}: mark 1 to {MAX_CHECKS} functions with @risk_check or @breaker")
         self._follow_settings()
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Apply the current settings."""
         self._follow_settings()
 

@@ -13,7 +13,7 @@ from typing import Any, cast
 
 import msgspec
 
-from quorum.agents.common.snapshot import NEVER, Moves, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.rollout.record import TrackRecord, objection
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import Panel, View
@@ -91,7 +91,7 @@ class Rollout(Agent[RolloutState]):
         self._replaces = {each.model: each.replaces for each in self.book.rollout.candidates}
         self._start()
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Start the trials of new candidates."""
         self._start()
 

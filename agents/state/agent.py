@@ -11,7 +11,7 @@ from typing import Any, ClassVar, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from quorum.agents.common.snapshot import Moves, State, pack, unpack
+from quorum.agents.common.snapshot import Reindex, State, pack, unpack
 from quorum.agents.state.view import View
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.operations import AlertRaised
@@ -65,18 +65,18 @@ class Agent(Generic[S]):
         """Encode the state."""
         return pack(self.state)
 
-    def restore(self, data: bytes, moves: Moves, modules_off: Container[str] = ()) -> None:
+    def restore(self, data: bytes, reindex: Reindex, modules_off: Container[str] = ()) -> None:
         """Continue from a snapshot.
 
         A module that is off, or was off when the snapshot was taken, keeps its initial state.
         """
         saved, fresh = unpack(data, type(self.state)), self.state
-        saved.move(fresh, moves)
+        saved.move(fresh, reindex)
         for name, part in fresh.parts().items():
             if name in modules_off:
                 setattr(saved, name, part)
         self._use(saved)
-        self.restored(moves)
+        self.restored(reindex)
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Rebuild the values that are derived from the state."""

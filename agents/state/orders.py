@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, add, level_on_tick, multiply, subtract
 from quorum.agents.common.order import PROTECTIVE, SIGN, Order
-from quorum.agents.common.snapshot import Moves, Timed
+from quorum.agents.common.snapshot import Reindex, Timed
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
 
@@ -73,11 +73,11 @@ class OrdersState(Timed, kw_only=True):
     unprotected: list[str] = []
     """Entries of open positions whose stop was given up."""
 
-    def move(self, fresh: Self, moves: Moves) -> None:
+    def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the orders in instruments that have left the book."""
-        self.working, self.done = moves.indexed(self.working), moves.indexed(self.done)
-        self.schedules = moves.indexed(self.schedules)
-        super().move(fresh, moves)
+        self.working, self.done = reindex.indexed(self.working), reindex.indexed(self.done)
+        self.schedules = reindex.indexed(self.schedules)
+        super().move(fresh, reindex)
 
     @cached_property
     def working_in(self) -> dict[int, dict[str, Order]]:

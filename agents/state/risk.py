@@ -13,7 +13,7 @@ from quorum.agents.common.authority import Authority
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.sizing import Sizing
-from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
 
 Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal"]
@@ -158,14 +158,14 @@ class RiskState(Timed, kw_only=True):
     breakers: BreakersState
     rolling: RollingState
     fills: FillsState
-    gaps: Timed
+    silence: Timed
     slippage: SlippageState
     custom: CustomState
 
-    def move(self, fresh: Self, moves: Moves) -> None:
+    def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the trades that await confirmation in instruments that have left the book."""
-        self.waiting = moves.indexed(self.waiting)
-        super().move(fresh, moves)
+        self.waiting = reindex.indexed(self.waiting)
+        super().move(fresh, reindex)
 
     def constraint(self, name: str, instrument: str = "") -> Constraint | None:
         """Return a constraint if it is in force."""

@@ -9,7 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.snapshot import NEVER, Moves, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import ExitKind
 
@@ -97,9 +97,9 @@ class ModelState(Answers, kw_only=True):
     model_sha256: str
     answers: list[Answered]
 
-    def move(self, fresh: Self, moves: Moves) -> None:
+    def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the answers of another model. A side that was stopped out stays locked."""
-        super().move(fresh, moves)
+        super().move(fresh, reindex)
         if self.model_sha256 != fresh.model_sha256:
             self.model_sha256, self.has_failed, self.sides = fresh.model_sha256, False, [None] * len(self.sides)
         self.due = min(each.due for each in self.answers)
@@ -168,10 +168,10 @@ class ExitsState(Timed, kw_only=True):
     """Fraction of the last proposed entry or add, by the instrument that has the signal."""
     has_warned: bool = False
 
-    def move(self, fresh: Self, moves: Moves) -> None:
+    def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the positions in instruments that have left the book."""
-        self.positions = moves.indexed(self.positions)
-        super().move(fresh, moves)
+        self.positions = reindex.indexed(self.positions)
+        super().move(fresh, reindex)
 
 
 class WaitsState(Timed, kw_only=True):

@@ -9,7 +9,7 @@ import numpy as np
 
 from quorum.agents.common.accuracy import NO_OUTCOMES, Accuracy, calibrated
 from quorum.agents.common.scorecards import Scorecards
-from quorum.agents.common.snapshot import NEVER, Moves, State, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
@@ -115,9 +115,9 @@ class OutcomesState(Timed, kw_only=True):
     """Number of predictions so far."""
     scorecards: Scorecards = msgspec.field(default_factory=Scorecards)
 
-    def move(self, fresh: Self, moves: Moves) -> None:
+    def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the predictions about instruments that have left the book."""
-        self.open = list(moves.indexed(dict(enumerate(self.open))).values())  # sorted, and so a heap
+        self.open = list(reindex.indexed(dict(enumerate(self.open))).values())  # sorted, and so a heap
         self.due = self.open[0].until if self.open else NEVER
 
 

@@ -11,10 +11,11 @@ from math import inf, isnan, nan
 
 import numpy as np
 
+from quorum.agents.common.indicators import ema_side
 from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
-from quorum.agents.common.snapshot import NEVER, Moves
+from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.frame import Floats
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.graph import Graph, Wanted
@@ -113,8 +114,7 @@ class Strategy(Agent[StrategyState]):
         if self.ema_bars == NEVER:
             return None
         item = self.view.market.rows.item
-        bars, fast, slow = item(k, BARS), item(k, EMA_FAST), item(k, EMA_SLOW)
-        return None if bars < self.ema_bars or fast == slow else 1 if fast > slow else -1
+        return ema_side.plain(item(k, BARS), item(k, EMA_FAST), item(k, EMA_SLOW), self.ema_bars) or None
 
     @property
     def answers(self) -> Answers:
@@ -201,13 +201,13 @@ class Strategy(Agent[StrategyState]):
             self.state.rule.series = {key: np.where(np.isnan(part), nan, part + 0.0) for key, part in parts.items()}
         return super().snapshot()
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Keep every series that the rule still uses, so that an edit does not make it warm up again."""
         if ahead := self.ahead:
             state, values, forming = self.state.rule, ahead.graph.initial(), ahead.graph.nothing_forming()
             for key, part in _parts(ahead.graph, values, forming).items():
                 if key in state.series:
-                    moves.rows(state.series[key], part)
+                    reindex.rows(state.series[key], part)
             ahead.restart(values, forming)
             state.sides = [None if isnan(ahead.wanted(k).position) else side for k, side in enumerate(state.sides)]
             state.due = min(state.ends_at)

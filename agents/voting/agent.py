@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from quorum.agents.common.indicators import shown
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.regime import regime_index
-from quorum.agents.common.snapshot import NEVER, Moves
+from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import (
@@ -74,7 +74,7 @@ class Voting(Agent[VotingState]):
         self.state.outcomes.open.sort()  # still a heap, and independent of the order of insertion
         return super().snapshot()
 
-    def restored(self, moves: Moves) -> None:
+    def restored(self, reindex: Reindex) -> None:
         """Track the price ranges of the open predictions again."""
         for prediction in self.state.outcomes.open:
             if self.measured and prediction.extremes:

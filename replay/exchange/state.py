@@ -15,7 +15,7 @@ import numpy as np
 from quorum.agents.common.kernels import Specialized, in_place
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.position import Position
-from quorum.agents.common.snapshot import Moves
+from quorum.agents.common.snapshot import Reindex
 from quorum.agents.frame import BAR, QUOTE, Columns, Frame
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested
@@ -106,8 +106,8 @@ class ExchangeState(msgspec.Struct):
                 f"the simulated exchange has positions or orders in {', '.join(lost)}, which the book does not trade: "
                 "add them to `instruments` again with `closing: true` until they are closed"
             )
-        fresh, moves = empty_state(instruments), Moves(self.instruments, instruments)
-        held, seen = moves.items(self.held, fresh.held), Seen(*map(moves.rows, self.seen, fresh.seen))
+        fresh, reindex = empty_state(instruments), Reindex(self.instruments, instruments)
+        held, seen = reindex.items(self.held, fresh.held), Seen(*map(reindex.rows, self.seen, fresh.seen))
         return msgspec.structs.replace(self, instruments=fresh.instruments, held=held, seen=seen)
 
 

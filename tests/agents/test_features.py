@@ -24,7 +24,7 @@ from quorum.agents.common.bars import FROM_BARS, FROM_TRADES
 from quorum.agents.common.indicators import drawdown, volatility
 from quorum.agents.common.indicators import rsi as rsi_of
 from quorum.agents.common.records import Closed, Row, row_of
-from quorum.agents.common.snapshot import Moves, pack
+from quorum.agents.common.snapshot import Reindex, pack
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats
 from quorum.agents.market.agent import MAX_TEXTS
@@ -442,7 +442,7 @@ def test_rejects_invalid_source_weights(weights: dict[str, float]) -> None:
 def test_source_weights_survive_a_restart_and_expire_with_their_texts() -> None:
     settings: dict[str, object] = {"source_weights": {"wire": 3.0, "ann": 0.5}, "window_min": 5}
     features, again = features_with(settings), MarketAgent(View(make_book([BTC], text=settings)))
-    again.restore(pack(features.state), Moves([BTC], [BTC]))
+    again.restore(pack(features.state), Reindex([BTC], [BTC]))
     late = (11.0, "ann", -0.25)
     for copy in (features, again):
         fields = {"id": "late", "key": "BTC", "occurred_at": at(late[0]), "observed_at": at(late[0])}

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.agents.common.snapshot import Moves
+from quorum.agents.common.snapshot import Reindex
 from quorum.agents.memory.agent import Memory
 from quorum.agents.state.view import View
 from quorum.storage.book.files import load_book
@@ -35,7 +35,7 @@ def experienced() -> type[Memory]:
     class Experienced(Memory):
         def __init__(self, view: View) -> None:
             super().__init__(view)
-            self.restore(snapshot, Moves(view.instruments, view.instruments), modules_off=["lessons"])
+            self.restore(snapshot, Reindex(view.instruments, view.instruments), modules_off=["lessons"])
 
     return Experienced
 

@@ -19,7 +19,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> list[Event]:
     now, limit_s = event.observed_at, risk.book.breakers.max_data_gap_s or 0
     too_long = (limit_s + 1) * NS_PER_S
     answers: list[Event] = []
-    risk.state.gaps.due = NEVER
+    risk.state.silence.due = NEVER
     for k, instrument in enumerate(risk.book.instruments):
         since, calendar = risk.view.market.seen.item(k, SEEN_AT), risk.view.calendars[k]
         if not since or (instrument.expiry and not risk.book.is_current(instrument, now)):
@@ -29,5 +29,5 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> list[Event]:
         if now - since >= too_long:
             answers += breach(risk, event, "data_gap", (now - since) // NS_PER_S, instrument.id)
             since = now
-        risk.state.gaps.due = min(risk.state.gaps.due, since + too_long)
+        risk.state.silence.due = min(risk.state.silence.due, since + too_long)
     return answers

@@ -6,9 +6,8 @@ a run with `sha256sum -c`. A run keeps a full log, only its decisions, or no log
 
 from __future__ import annotations
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
 from hashlib import file_digest, sha256
 from pathlib import Path
 from typing import ClassVar, Literal, Protocol
@@ -20,12 +19,8 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
-BATCH_EVENTS = 16
-"""Number of events per topic to encode at once."""
-BLOCK_BYTES = 1 << 20
-"""Number of bytes per topic to hash and write at once."""
-MAX_BLOCKS = 8
-"""Maximum number of blocks that wait for the writer. Beyond it, the run waits."""
+BATCH_EVENTS = 64
+"""Number of events per topic to encode, hash and write at once. Far more would leave the processor's cache."""
 
 DERIVED_TOPICS: tuple[str, ...] = tuple(
     topic.name
@@ -88,8 +83,7 @@ class MemoryLog:
 class FileLog:
     """A full log in `DIR/log/`, with one file per derived topic, even if it is empty. `close` returns the digest.
 
-    The caller's thread encodes lines; a background thread writes and hashes them in blocks. If a file cannot be
-    written, a later call raises OSError, and nothing more is written.
+    If a file cannot be written, that call and every later write raise OSError, and nothing more is written.
     """
 
     topics: ClassVar[tuple[str, ...]] = (JOURNAL, *DERIVED_TOPICS)
@@ -100,10 +94,7 @@ class FileLog:
         self.root.mkdir(parents=True, exist_ok=True)
         self._files = {topic: (self.root / f"{topic}.jsonl").open("wb", buffering=0) for topic in self.topics}
         self._events: dict[str, list[Event]] = {topic: [] for topic in self.topics}
-        self._blocks = {topic: bytearray() for topic in self.topics}
         self._sums = {topic: sha256() for topic in self.topics}
-        self._writer = ThreadPoolExecutor(1, "log")
-        self._waiting: deque[Future[None]] = deque()
         self._error: OSError | None = None
 
     def journal(self, event: Event) -> None:
@@ -111,7 +102,7 @@ class FileLog:
         events = self._events[JOURNAL]
         events.append(event)
         if len(events) >= BATCH_EVENTS:
-            self._encode(JOURNAL)
+            self._write(JOURNAL)
 
     def derived(self, event: Event) -> None:
         """Log a derived event."""
@@ -119,45 +110,27 @@ class FileLog:
         events = self._events[topic]
         events.append(event)
         if len(events) >= BATCH_EVENTS:
-            self._encode(topic)
+            self._write(topic)
 
-    def _encode(self, topic: str) -> None:
-        events, block = self._events[topic], self._blocks[topic]
-        block += encode_lines(events)
-        events.clear()
-        if len(block) >= BLOCK_BYTES:
-            self._flush(topic)
-
-    def _flush(self, topic: str) -> None:
-        """Pass a topic's block to the writer. Raises OSError if an earlier write failed."""
-        waiting = self._waiting
-        while waiting and (len(waiting) >= MAX_BLOCKS or waiting[0].done()):
-            waiting.popleft().result()
-        waiting.append(self._writer.submit(self._write_block, topic, self._blocks[topic]))
-        self._blocks[topic] = bytearray()
-
-    def _write_block(self, topic: str, block: bytearray) -> None:
+    def _write(self, topic: str) -> None:
         if self._error is not None:
             raise self._error
+        lines = memoryview(encode_lines(self._events[topic]))
+        self._events[topic].clear()
+        self._sums[topic].update(lines)
         try:
-            left = memoryview(block)
-            while left:
-                left = left[self._files[topic].write(left) :]
+            while lines:
+                lines = lines[self._files[topic].write(lines) :]
         except OSError as error:
             self._error = OSError(error.errno, error.strerror, str(self.root / f"{topic}.jsonl"))
             raise self._error from None
-        self._sums[topic].update(block)
 
     def close(self) -> str:
         """Write the remaining lines and the checksums, and return `log_sha256`."""
         try:
             for topic in self.topics:
-                self._encode(topic)
-                self._flush(topic)
-            for written in self._waiting:
-                written.result()
+                self._write(topic)
         finally:
-            self._writer.shutdown()
             for file in self._files.values():
                 file.close()
         sums = {topic: total.hexdigest() for topic, total in self._sums.items()}

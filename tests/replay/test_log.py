@@ -33,12 +33,11 @@ def feed(log: Log, events: list[tuple[str, Event]] = EVENTS) -> None:
         (log.journal if file == JOURNAL else log.derived)(event)
 
 
-@pytest.mark.parametrize(("batch_events", "block_bytes"), [(1, 1), (7, 5_000), (4096, 1)])
-def test_block_size_does_not_change_the_log_or_its_digest(
-    batch_events: int, block_bytes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("batch_events", [1, 7, 4096])
+def test_batch_size_does_not_change_the_log_or_its_digest(
+    batch_events: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(log_module, "BATCH_EVENTS", batch_events)
-    monkeypatch.setattr(log_module, "BLOCK_BYTES", block_bytes)
     log, memory = FileLog(tmp_path), MemoryLog()
     feed(log)
     feed(memory)
@@ -48,7 +47,6 @@ def test_block_size_does_not_change_the_log_or_its_digest(
 
 def test_a_full_disk_raises_and_stops_all_further_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "BATCH_EVENTS", 1)
-    monkeypatch.setattr(log_module, "BLOCK_BYTES", 1)
     (tmp_path / "log").mkdir()
     (tmp_path / "log" / "journal.jsonl").symlink_to("/dev/full")
     log = FileLog(tmp_path)
@@ -64,7 +62,8 @@ def test_a_full_disk_raises_and_stops_all_further_writes(tmp_path: Path, monkeyp
     assert not (tmp_path / "log" / "SHA256SUMS").exists()
 
 
-def test_a_full_disk_raises_on_close(tmp_path: Path) -> None:
+def test_a_full_disk_raises_on_close(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_module, "BATCH_EVENTS", len(EVENTS))
     (tmp_path / "log").mkdir()
     (tmp_path / "log" / "orders.jsonl").symlink_to("/dev/full")
     log = FileLog(tmp_path)

@@ -129,29 +129,29 @@ class Engine:
 
         Other events are served when due.
         """
-        times = frame.observed_at
+        desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
         while lo < n and (not self.stop or lo == met):
-            due, rank = self._next_due(self.desk.dispatch_due)
+            due, rank = self._next_due(desk.dispatch_due)
             until = due if rank < MARKET_RANK or due == NEVER else due + 1
-            if times.item(lo) >= until:
-                if lo == met:  # the exchange has processed this row, so what became due since then comes after it
-                    lo = self._process_row(frame, lo)
-                    continue
-                mark = self.desk.due
-                self._process_next(*((mark, CLOCK_RANK) if mark < due else (due, rank)))
-                continue
-            stop = self.desk.scan_and_note(frame, lo, n, until, self.exchange.watch)
-            noted = self.desk.notes.rows
-            self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
-            if stop > lo:
-                self.exchange.absorb(frame, lo, stop)
-            if stop < n and times.item(stop) < until and len(noted) < MAX_NOTES:
-                if stop != met and self._match_row(frame, stop):
-                    met = stop
-                else:
-                    stop = self._process_row(frame, stop)
-            lo = stop
+            if times.item(lo) < until:
+                stop = desk.scan_and_note(frame, lo, n, until, exchange.watch)
+                noted = desk.notes.rows
+                self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
+                if stop > lo:
+                    exchange.absorb(frame, lo, stop)
+                lo = stop
+                if lo < n and times.item(lo) < until and len(noted) < MAX_NOTES:
+                    if lo != met and self._match_row(frame, lo):
+                        met = lo
+                    else:
+                        lo = self._process_row(frame, lo)
+            elif lo == met:  # the exchange has processed this row, so what became due since then comes after it
+                lo = self._process_row(frame, lo)
+            elif desk.due < due:
+                self._tick(desk.due)
+            else:
+                self._process_next(due, rank)
 
     def _apply_notes(self, frame: Frame, lo: int) -> int:
         """Count the rows from `lo` and the clock events noted between them, up to the last clock event.
@@ -181,7 +181,7 @@ class Engine:
             return False
         self._push(*events)
         before, pending = (frame.observed_at.item(row), MARKET_RANK), self._pending
-        while pending and pending[0][:2] < before:
+        while pending and pending[0] < before:
             self._process(heappop(pending)[3])
         return True
 
@@ -207,8 +207,8 @@ class Engine:
         due, rank = clock, CLOCK_RANK
         if self.exchange.due <= due:
             due, rank = self.exchange.due, FILLS_RANK
-        if self._pending and self._pending[0][0] <= due and self._pending[0][:2] < (due, rank):
-            due, rank = self._pending[0][:2]
+        if self._pending and self._pending[0] < (due, rank):
+            due, rank, _, _ = self._pending[0]
         if self._horizon < due:
             due, rank = self._horizon, PAUSE_RANK
         return due, rank
@@ -313,7 +313,7 @@ class Engine:
         saved = Checkpoint(
             desk=self.desk.snapshot(),
             exchange=self.exchange.snapshot(),
-            pending=[(at, rank, n, encode(event)) for at, rank, n, event in sorted(self._pending, key=_place)],
+            pending=[(at, rank, n, encode(event)) for at, rank, n, event in sorted(self._pending)],
             pushed=self._pushed,
             seq=self.seq,
             rows=self.rows,
@@ -338,7 +338,3 @@ class Engine:
         if self._predictor is not None:
             self._predictor.restore(saved.predictor)
             self._predicted = saved.predicted
-
-
-def _place(pending: tuple[int, int, int, Event]) -> tuple[int, int, int]:
-    return pending[:3]

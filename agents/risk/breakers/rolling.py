@@ -57,26 +57,31 @@ def _measure_losses_from(risk: Risk, equity: float) -> None:
 
 
 def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
-    """Return the first row from `lo` on that trips a breaker or was not checked. No state changes."""
-    hi, (moves, *others) = min(hi, lo + risk.search.rows_ahead), _windows(risk)
+    """Return the first row from `lo` on that trips a breaker or was not checked. `pass_rows` must follow.
+
+    The rows are applied at once, because a scan usually passes them all.
+    """
+    search, windows = risk.search, _windows(risk)
+    hi, moves = min(hi, lo + search.rows_ahead), windows.moves
     used = np.unique(frame.instrument[lo:hi]) if hi - lo < len(moves) // 2 else slice(None)  # rings are large
-    copies = Windows._make((risk.search.moves, *map(np.ndarray.copy, others)))
-    copies.moves[used] = moves[used]
-    row = _measure(risk, frame, lo, hi, copies)
-    risk.search.checked = (hi, used, copies) if row == hi else None
+    search.before = used, moves[used].copy(), [each.copy() for each in windows[1:]]
+    row = _measure(risk, frame, lo, hi, windows)
+    search.applied_to = hi if row == hi else None
     return row
 
 
 def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
-    """Apply the rows that a scan has passed. `next_row` must have just checked them."""
-    risk.search.rows_ahead = min(max(2 * (hi - lo), MIN_ROWS_AHEAD), MAX_ROWS_AHEAD)
-    if risk.search.checked and risk.search.checked[0] == hi:
-        (_, used, copies), (moves, *others) = risk.search.checked, _windows(risk)
-        moves[used] = copies.moves[used]
-        for array, checked in zip(others, copies[1:], strict=True):
-            array[:] = checked
+    """Keep the rows that a scan has passed, and undo the others that `next_row` has applied."""
+    search = risk.search
+    search.rows_ahead = min(max(2 * (hi - lo), MIN_ROWS_AHEAD), MAX_ROWS_AHEAD)
+    if search.applied_to == hi:
         _note_breaches(risk)
-    elif lo < hi:
+        return
+    windows, (used, moves, others) = _windows(risk), search.before
+    windows.moves[used] = moves
+    for array, before in zip(windows[1:], others, strict=True):
+        array[:] = before
+    if lo < hi:
         advance(risk, frame, lo, hi)
 
 

@@ -174,7 +174,7 @@ class Search:
         shape = len(book.instruments), len(ROLLING)
         self.found = Breaches(limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape))
         self.measure, self.rows_ahead = Specialized(measure), MIN_ROWS_AHEAD
-        self.moves = np.zeros((len(book.instruments), RING))
-        """Room for a look ahead. Only the rings of the instruments in its rows are copied here."""
-        self.checked: tuple[int, Ints | slice, Windows] | None = None
-        """Where the last look ahead ended, its instruments, and their windows at that row, if nothing tripped."""
+        self.before: tuple[Ints | slice, Floats, list[np.ndarray]] = slice(0), np.zeros((0, RING)), []
+        """From before the last look ahead: the instruments in its rows, their rings, and the other windows."""
+        self.applied_to: int | None = None
+        """Where the last look ahead ended, if nothing tripped."""

@@ -179,7 +179,7 @@ RULES: tuple[Rule, ...] = (
 """Patterns for the folded text: lower case, lookalikes as Latin letters, no invisible characters."""
 
 _LEET = str.maketrans("013457@$", "oieastas")
-_DIGIT_IN_WORD = re.compile(r"(?<=[a-z])[013457@$]|[013457@$](?=[a-z])")
+_DIGIT_IN_WORD = re.compile(r"[013457@$](?:(?<=[a-z].)|(?=[a-z]))")
 _SPELT = re.compile(r"\b(?:[a-z][\s.\-_*]){4,}[a-z]\b")
 _BETWEEN = re.compile(r"[\W_]+")
 _RUN_TOGETHER = re.compile(
@@ -188,7 +188,8 @@ _RUN_TOGETHER = re.compile(
 )
 SPELT_WEIGHT = 3
 """Weight of spaced-out letters that form an instruction."""
-_BASE64 = re.compile(r"(?<![A-Za-z0-9+/=_-])[A-Za-z0-9+/_-]{24,}={0,2}(?![A-Za-z0-9+/=_-])")
+MIN_BLOB_CHARS = 24
+_BASE64 = re.compile(rf"(?<![A-Za-z0-9+/=_-])[A-Za-z0-9+/_-]{{{MIN_BLOB_CHARS},}}={{0,2}}(?![A-Za-z0-9+/=_-])")
 _HEX = re.compile(r"(?<![0-9A-Fa-f])(?:0x)?((?:[0-9A-Fa-f]{2}){16,})(?![0-9A-Fa-f])")
 BLOB_WEIGHT = 3
 """Weight of a base64 or hexadecimal blob that decodes to readable text. Hashes and addresses do not."""
@@ -199,19 +200,13 @@ def screen(text: str) -> Screening:
     text = text[:MAX_SCREENED_CHARS]
     clean = cleaned(text)
     readings = _readings(clean)
-    met = [rule for rule in RULES if any(map(rule.pattern.search, readings))]
-    score = sum(int(rule.weight) for rule in met)
-    names = [rule.name for rule in met]
-    for name, weight in (
-        ("hidden letters", min(hidden(text), FLAGGED_FROM)),
-        ("lookalike letters", min(mixed_words(clean), FLAGGED_FROM)),
-        ("encoded text", BLOB_WEIGHT if _has_blob(clean) else 0),
-        ("spelt out", SPELT_WEIGHT if _is_spelt(readings[0]) else 0),
-    ):
-        if weight:
-            score += weight
-            names.append(name)
-    return Screening(score, tuple(names))
+    weights = {name: weight for name, weight, pattern in RULES for reading in readings if pattern.search(reading)} | {
+        "hidden letters": min(hidden(text), FLAGGED_FROM),
+        "lookalike letters": min(mixed_words(clean), FLAGGED_FROM),
+        "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,
+        "spelt out": SPELT_WEIGHT if _is_spelt(readings[0]) else 0,
+    }
+    return Screening(sum(weights.values()), tuple([name for name, weight in weights.items() if weight]))
 
 
 def _readings(clean: str) -> list[str]:
@@ -229,9 +224,8 @@ def _is_spelt(plain: str) -> bool:
 
 
 def _has_blob(clean: str) -> bool:
-    return any(_reads(_from_base64(match[0])) for match in _BASE64.finditer(clean)) or any(
-        _reads(bytes.fromhex(match[1])) for match in _HEX.finditer(clean)
-    )
+    long = " ".join([word for word in clean.split(" ") if len(word) >= MIN_BLOB_CHARS])
+    return any(map(_reads, [*map(_from_base64, _BASE64.findall(long)), *map(bytes.fromhex, _HEX.findall(long))]))
 
 
 def _from_base64(blob: str) -> bytes:

@@ -10,6 +10,8 @@ from collections.abc import Iterable
 from heapq import heappop, heappush, heapreplace
 from operator import attrgetter
 
+from msgspec.structs import replace
+
 from quorum.agents.common.records import PRICE, SEEN_AT
 from quorum.agents.common.regime import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES, timeframe_index
@@ -85,10 +87,8 @@ def _over(voting: Voting, now: int) -> list[Prediction]:
 
 
 def _measure(voting: Voting, cause: ClockTicked, prediction: Prediction) -> OutcomeMeasured:
-    key = voting.book.instruments[prediction.index].id
-    now = voting.view.market.rows.item(prediction.index, PRICE)
+    key, now = voting.view.instruments[prediction.index], voting.view.price(prediction.index)
     horizon_ms = (cause.observed_at - prediction.made_at) // NS_PER_MS
-    best, worst = _excursion(voting, prediction, now) if prediction.regime else (None, None)
     draft = OutcomeMeasured(
         id="",
         key=key,
@@ -102,11 +102,11 @@ def _measure(voting: Voting, cause: ClockTicked, prediction: Prediction) -> Outc
         horizon_ms=horizon_ms,
         return_pct=100.0 * (now / prediction.price - 1.0),
         correct=now > prediction.price if prediction.action == "BUY" else now < prediction.price,
-        best_pct=best,
-        worst_pct=worst,
-        timeframe=TIMEFRAMES[timeframe_index(horizon_ms)] if prediction.regime else None,
-        regime=prediction.regime,
     )
+    if prediction.regime:
+        best, worst = _excursion(voting, prediction, now)
+        timeframe = TIMEFRAMES[timeframe_index(horizon_ms)]
+        draft = replace(draft, best_pct=best, worst_pct=worst, timeframe=timeframe, regime=prediction.regime)
     measured = voting.derive(draft, cause)
     voting.state.outcomes.scorecards.add(measured)
     return measured

@@ -140,7 +140,7 @@ class Orders(Agent[OrdersState]):
             if order.role == "entry" and not order.canceling and side in (None, order.side):
                 answers.append(self.cancel(cause, order_id, order, reason))
                 self.update_side(order.index, self.view.portfolio.quantity(order.index))
-        for approval, schedule in list(state.schedules.items()) if state.schedules else ():
+        for approval, schedule in list(state.schedules.items()):
             if index in (None, schedule.index) and side in (None, schedule.terms.side):
                 key, filled = schedule.terms.instrument, plain(schedule.filled)
                 del state.schedules[approval]

@@ -258,11 +258,8 @@ def _reset_due(risk: Risk) -> None:
 
 def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
     book, limits = risk.book, risk.state.limits
-    key, style, lasts_s = (
-        book.instruments[sizing.index].id,
-        book.execution.style,
-        patience_s(limits, book.features.bar_s),
-    )
+    key, style = book.instruments[sizing.index].id, book.execution.style
+    lasts_s = patience_s(limits, book.features.bar_s)
     if sizing.limit_price:
         lasts_s = max(lasts_s, book.strategy.limit_expiry_s)
     expires_at = min(risk.view.priced_at(sizing.index) + lasts_s * NS_PER_S, LATEST_NS)

@@ -53,8 +53,7 @@ class Agent(Generic[S]):
     def derive(self, draft: E, cause: Event) -> E:
         """Complete a draft, which has its key and its own fields, as a derived event.
 
-        This is cheaper than `emit`, and than building the event with its envelope: Python passes more than 15 keywords
-        through a dict, which takes longer than the copy.
+        This is cheaper than `emit`, most of all for a draft with at most 15 keywords: Python passes more in a dict.
         """
         cause_id, at = cause.id, cause.observed_at
         index = self.answered[cause_id] = self.answered.get(cause_id, -1) + 1

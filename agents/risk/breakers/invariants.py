@@ -62,13 +62,14 @@ def implausible(fill: OrderFilled, view: View) -> str:
     A stop may have filled anywhere in the last bar, so the last two closes count as well as the last price.
     """
     k, item = view.index_of[fill.key], view.market.rows.item
-    price, tick, growth = item(k, PRICE), float(view.book.instruments[k].tick_size), 1.0 + item(k, RETURN)
+    price = item(k, PRICE)
+    if not price or price / MOST_MOVE < float(fill.price) < price * MOST_MOVE:  # nearly every fill
+        return ""
+    tick, growth = float(view.book.instruments[k].tick_size), 1.0 + item(k, RETURN)
     close = item(k, CLOSE) or price
     recent = price, close, close / growth if growth > 0.0 else close
     low, high = min(recent) / MOST_MOVE - tick, max(recent) * MOST_MOVE + tick
-    if not price or low < float(fill.price) < high or low <= fill.price <= high:  # floats compare far faster
-        return ""
-    return f"an order filled at {fill.price} while the price was {price:g}"
+    return "" if low <= fill.price <= high else f"an order filled at {fill.price} while the price was {price:g}"
 
 
 def is_conserved(view: View) -> bool:

@@ -122,7 +122,7 @@ def other_release(folder: Path) -> Path:
     """Return a copy of the source tree that decides differently: its positions are half as large."""
     shutil.copytree(ROOT / "quorum", folder / "quorum")
     path = folder / "quorum" / "agents" / "risk" / "sizer.py"
-    code, statement = path.read_text(encoding="utf-8"), "percent_of(equity, exact(limits.order_pct))"
+    code, statement = path.read_text(encoding="utf-8"), 'percent_of(entry.equity, entry.view.risk.exact["order_pct"])'
     assert statement in code
     path.write_text(code.replace(statement, f"{statement} / 2"), encoding="utf-8")
     return folder

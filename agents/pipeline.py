@@ -5,6 +5,7 @@
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
 from it, before the next. A handler runs as the agent whose package it is in. Market data goes to `desk.apply_row`.
 A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
+`breakers_first` adds the `HANDLERS` of each module that the table in `schemas.book.breakers` names.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import constraints, custom, decisions, expiry
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, faults, fills, losses, rates, rolling, silence, slippage, windows
+from quorum.agents.risk.breakers import board, faults, losses, rolling, windows
+from quorum.agents.risk.breakers.table import IF_SET, breakers_first
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Handler
@@ -34,7 +36,7 @@ from quorum.schemas.events import control, execution
 GATES: dict[Any, Callable[..., Any]] = {control.Command: Risk.refuse, execution.Booking: faults.unbookable}
 """Risk sees these inputs first. Unless it returns None, its answers replace those of the handlers."""
 _ENDED = lifecycle.on_order_ended, faults.check_stops, manual.on_progress, exits.on_order_ended
-HANDLERS: dict[str, tuple[Handler, ...]] = {
+HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "TweetPosted": (ingestion.on_tweet_posted, questions.on_tweet_posted),
     "NewsPublished": (ingestion.on_news_published, questions.on_news_published),
     "NewsVetted": (Market.on_news_vetted, questions.on_news_vetted, rule.on_news_vetted),
@@ -42,11 +44,11 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
     "HistoryGiven": (Market.on_history_given, rule.on_history_given, model.on_started),
     "VerdictRequested": (rounds.on_verdict_requested, screen.on_verdict_requested, consensus.on_verdict_requested),
-    "VerdictGiven": (rounds.on_verdict, rates.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion),
-    "VerdictFailed": (rates.on_verdict, screen.on_answer, consensus.on_answer),
+    "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion),
+    "VerdictFailed": (screen.on_answer, consensus.on_answer),
     "QuestionScreened": (consensus.on_question_screened,), "OutcomeMeasured": (accuracy.on_outcome_measured,),
-    "ConsensusReached": (rates.on_vote, losses.on_consensus_reached, votes.on_consensus_reached, outcomes.on_opinion),
-    "ConsensusFailed": (rates.on_vote, losses.on_consensus_failed),
+    "ConsensusReached": (losses.on_consensus_reached, votes.on_consensus_reached, outcomes.on_opinion),
+    "ConsensusFailed": (losses.on_consensus_failed,),
     "ModelStageChanged": (consensus.on_model_stage_changed, votes.on_model_stage_changed),
     "PositionPredicted": (model.on_position_predicted, exits.answer),
     "PredictionFailed": (model.on_prediction_failed,), "RuleFailed": (faults.on_rule_failed,),
@@ -61,16 +63,15 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
         constraints.on_trade_rejected, trades.on_trade_rejected, custom.on_trade_rejected, exits.on_trade_rejected),
     "TradeApproved": (trades.on_trade_approved, constraints.on_trade_approved, lifecycle.on_trade_approved,
         schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved, waits.on_trade_approved),
-    "OrderRequested": (slippage.on_order_requested,), "ScheduleEnded": (manual.on_progress, exits.on_progress),
-    "OrderAccepted": (rates.on_venue_answer, lifecycle.on_venue_answer, exits.on_progress),
-    "OrderRejected": (rates.on_venue_answer, constraints.on_order_rejected, *_ENDED),
+    "ScheduleEnded": (manual.on_progress, exits.on_progress),
+    "OrderAccepted": (lifecycle.on_venue_answer, exits.on_progress),
+    "OrderRejected": (constraints.on_order_rejected, *_ENDED),
     "OrderCanceled": _ENDED, "OrderExpired": _ENDED,
-    "OrderFilled": (fills.on_order_filled, rates.on_venue_answer, slippage.on_order_filled, faults.on_order_filled,
-        gap.on_order_filled, schedules.on_order_filled, lifecycle.on_venue_answer, Portfolio.on_order_filled,
-        exits.on_order_filled, stops.on_order_filled, expiry.on_order_filled),
+    "OrderFilled": (faults.on_order_filled, gap.on_order_filled, schedules.on_order_filled, lifecycle.on_venue_answer,
+        Portfolio.on_order_filled, exits.on_order_filled, stops.on_order_filled, expiry.on_order_filled),
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
     "FundingPaid": (Portfolio.on_funding_paid,),
-    "PositionChanged": (fills.on_position_changed, faults.on_position_changed, losses.on_position_changed,
+    "PositionChanged": (faults.on_position_changed, losses.on_position_changed,
         trades.on_position_changed, constraints.on_room_made, waits.on_position_changed, rule.on_position_changed,
         model.on_position_changed, gap.on_position_changed, custom.check, lifecycle.cancel_unhedged,
         lifecycle.on_position_changed, schedules.on_position_changed, lifecycle.close_surplus, faults.check_stops,
@@ -86,35 +87,32 @@ HANDLERS: dict[str, tuple[Handler, ...]] = {
     "BookResumed": (rolling.on_book_resumed, board.on_book_resumed, rule.on_book_resumed,
         model.on_book_resumed, custom.on_book_resumed, constraints.on_book_resumed, lifecycle.on_book_resumed),
     "RulesChanged": (constraints.on_room_made, constraints.on_rules_changed, lifecycle.on_rules_changed),
-    "BookChanged": (Rollout.on_book_changed, silence.on_time, model.on_started, votes.on_time, gap.on_book_changed,
+    "BookChanged": (Rollout.on_book_changed, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
         exits.on_book_changed),
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
-    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, silence.on_time, board.on_clock_ticked,
+    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked,
         constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked,
         rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
         decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
         exits.on_clock_ticked, outcomes.on_clock_ticked),
-}
+})
 LAST: tuple[Handler, ...] = (stops.follow, schedules.advance, gap.set_wake)
 """Run once everything else has followed from a journal entry, if it has changed an instrument."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
     custom.adapt, Risk.adapt, waits.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
     Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
-ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = {
+ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
-    (exits, stops): lambda book: book.exits.is_on, (waits,): lambda book: len(book.instruments) > 1,
+    (exits, stops): lambda book: book.exits.ways, (waits,): lambda book: len(book.instruments) > 1,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),
-    (fills,): lambda book: book.breakers.uses(("drawdown", "daily_loss", "rolling_loss")),
-    (rates,): lambda book: book.breakers.uses(("rejected_orders", "failed_verdicts", "disagreement")),
-    (silence,): lambda book: book.breakers.max_data_gap_s, (slippage,): lambda book: book.breakers.max_slippage_bps,
 }
 """Modules that a book may have no use for. They then cost nothing, and forget their state."""
 # fmt: on

@@ -21,6 +21,7 @@ from quorum.connectors.files.docstrings import event_docs, setting_docs
 from quorum.output import json_text
 from quorum.schemas import fields
 from quorum.schemas.base import Event
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.jsonschema import book_schema, entry_of, sections, settings_in
 from quorum.schemas.book.parse import recommended
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
@@ -284,12 +285,20 @@ def _settings_page(book: Schema) -> Iterator[str]:
                 default = "required" if name in inner["required"] else f"default {_literal(setting['default'])}{star}"
                 lines.append(f"- `{name}` ({_setting_type(setting)}; {default}): {setting['description']}")
         yield "\n".join(lines)
+        if path == "breakers":
+            yield "\n".join(_breakers_table())
     yield "## Recommended defaults"
     yield "The defaults of a book with `defaults: recommended`, for three values of `features.bar_s`."
     rows = [f"| setting | {' | '.join(BAR_LENGTHS_S)} |", "|---" * (1 + len(by_length)) + "|"]
     values = {path: " | ".join(_literal(each[path]) for each in by_length) for path in by_length[0]}
     rows += [f"| `{path.replace('*', 'NAME')}` | {row} |" for path, row in values.items()]
     yield "\n".join(rows)
+
+
+def _breakers_table() -> Iterator[str]:
+    yield from ("| breaker | limit | scope | action | reset |", "|---" * 5 + "|")
+    for name, row in BREAKERS.items():
+        yield f"| `{name}` | `{row.setting}` | {row.scope} | {row.action} | {row.reset} |"
 
 
 def _setting_type(setting: Schema) -> str:

@@ -1,4 +1,4 @@
-"""Manages open positions, whether or not the book is paused: makes the moves of `MOVES` when they are due.
+"""Manages open positions, whether or not the book is paused: makes the moves of `WAYS` when they are due.
 
 It states where the stop should be, and the orders agent moves it there. It states how large the position should be, and
 `close_gap` proposes the difference. All entries of a position share one stop and one take-profit.
@@ -9,34 +9,30 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import Decimal, localcontext
 from math import inf
+from operator import attrgetter
 
+from quorum.agents import strategy as package
 from quorum.agents.common.money import CONTEXT, ZERO, divide, exact
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.common.records import ATR, BARS, PRICE, SEEN_AT
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.strategy import Managed
-from quorum.agents.strategy import moves
+from quorum.agents.strategy import *  # noqa: F403 # loads the files that `WAYS` names: they are the package's `__all__`
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
 from quorum.agents.strategy.gap import Size, close_gap
-from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, Open, Reduce, Tighten
+from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, Open, Reduce, Tighten, resize
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.exits import WAYS
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
-MOVES = (
-    moves.trailing_stop,
-    moves.break_even_stop,
-    moves.rule_stop,
-    moves.additions,
-    moves.take_profits,
-    moves.scale_out,
-    moves.time_limit,
-)
-"""Every way to manage a position. Of several trades that are due, the last is made."""
+_FUNCTIONS = {setting: attrgetter(way.function)(package) for setting, way in WAYS.items()}
+_PRECEDENCE = {Add: 0, Reduce: 1, Close: 2}
+"""Of several trades that are due, the highest is made; of equal ones, the last."""
 REFUSED_S = 60
 """Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
 NO_MORE_ADDS = "The rule wanted a larger position, but it already had `exits.max_adds` adds and stayed as it was."
@@ -64,15 +60,16 @@ def answer(strategy: Strategy, event: Event, *, has_price: bool = False) -> list
 
 
 def _moves(strategy: Strategy, now: Open) -> list[Move]:
-    """Return the moves that pauses and working orders allow."""
+    """Return the moves that pauses, working orders and `max_adds` allow."""
     pauses, orders = now.position.pauses, strategy.view.orders.under_way(now.position.index)
     allowed = {
         Tighten: True,
-        Add: not orders,
+        Add: not orders and now.position.may_add and now.position.adds < now.settings.max_adds,
         Reduce: "part" not in pauses and all(order.role == "entry" for order in orders),
         Close: "close" not in pauses,
     }
-    return [move for way in MOVES for move in way(now, strategy.book.exits) if allowed[type(move)]]
+    ways = (way(now, value) for setting, way in _FUNCTIONS.items() if (value := getattr(now.settings, setting)))
+    return [move for moves in ways for move in moves if allowed[type(move)]]
 
 
 def _make_moves(strategy: Strategy, cause: Event, now: Open, price: float) -> Iterable[Event]:
@@ -84,7 +81,7 @@ def _make_moves(strategy: Strategy, cause: Event, now: Open, price: float) -> It
     trades = [move for move in _moves(strategy, now) if not isinstance(move, Tighten) and price >= float(move.at)]
     if not trades:
         return _warn_of_max_adds(strategy, cause, now)
-    if isinstance(trade := trades[-1], Close):
+    if isinstance(trade := max(reversed(trades), key=lambda move: _PRECEDENCE[type(move)]), Close):
         return _close(strategy, cause, position, trade)
     if isinstance(trade, Reduce):
         return _reduce(strategy, cause, now, trade)
@@ -96,7 +93,7 @@ def _warn_of_max_adds(strategy: Strategy, cause: Event, now: Open) -> Iterable[E
     state, settings = strategy.state.exits, strategy.book.exits
     if now.position.adds < settings.max_adds or state.has_warned or strategy.view.orders.under_way(now.position.index):
         return ()
-    state.has_warned = moves.resize(now, settings) > ZERO
+    state.has_warned = resize(now) > ZERO
     return (strategy.emit(AlertRaised, cause, severity="info", text=NO_MORE_ADDS),) if state.has_warned else ()
 
 
@@ -341,9 +338,8 @@ def _open(strategy: Strategy, position: Managed) -> Open:
     break_even = held.cost / abs(held.quantity) / instrument.multiplier * (1 + fee) / (1 - fee)
     wanted = strategy.wanted(lead) if _follows_rule(strategy) and not strategy.view.is_manual(lead) else None
     followed = wanted if wanted and wanted.position * side > 0.0 else None
-    return Open(
-        position, instrument, abs(held.quantity), side * exact(_price(strategy, position)), break_even, followed
-    )
+    price = side * exact(_price(strategy, position))
+    return Open(position, instrument, abs(held.quantity), price, break_even, followed, strategy.book.exits)
 
 
 def _follows_rule(strategy: Strategy) -> bool:

@@ -3,7 +3,8 @@
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
 
-A way to exit is a function `(position, settings)` that yields moves and changes nothing. `exits.MOVES` lists them all.
+A way to exit is a function of the position and of its setting's value. It yields moves and changes nothing. The
+setting's row in `schemas.book.exits` names it, and it is called only if the book turns that setting on.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
-from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.book.exits import ExitSettings, TakeProfit
 from quorum.schemas.events.execution import ExitKind
 
 ANY_PRICE = Decimal("-Infinity")
@@ -38,6 +39,7 @@ class Open(NamedTuple):
     break_even: Decimal
     wanted: Wanted | None
     """What the rule wants, if it is followed and is on the position's side."""
+    settings: ExitSettings
 
     def atrs(self, count: float) -> Decimal:
         """Return a distance in whole ticks, at least one."""
@@ -52,9 +54,9 @@ class Open(NamedTuple):
         side = self.position.side
         return side * (level_on_tick(side * stop, self.instrument.tick_size, -side) or ZERO)
 
-    def step(self, settings: ExitSettings) -> Decimal:
+    def step(self) -> Decimal:
         """Return the least distance by which the stop moves."""
-        step = self.atrs(settings.min_step_atr)
+        step = self.atrs(self.settings.min_step_atr)
         return step if self.position.atr else max(step, abs(self.position.first_price) * UNMEASURED_STEP)
 
     def part(self, quantity: Decimal) -> Decimal:
@@ -112,45 +114,37 @@ class Close(NamedTuple):
 Move = Tighten | Reduce | Add | Close
 
 
-def trailing_stop(now: Open, settings: ExitSettings) -> Iterator[Move]:
-    """Let the stop follow the price."""
-    position, least = now.position, now.position.stop + now.step(settings)
-    start = now.after_gain(settings.trail_after_atr) if settings.trail_after_atr else ANY_PRICE
-    if settings.trail_atr and position.atr:
-        distance = now.atrs(settings.trail_atr)
-        yield Tighten(max(start, least + distance), "trailing_stop", now.on_tick(now.price - distance))
-    if settings.trail_pct:
-        factor = 1 - position.side * exact(settings.trail_pct) / 100
-        yield Tighten(max(start, least / factor), "trailing_stop", now.on_tick(now.price * factor))
+def trail_by_atr(now: Open, atrs: float) -> Iterator[Move]:
+    """Let the stop follow the price at a distance in ATRs."""
+    if now.position.atr:
+        distance = now.atrs(atrs)
+        yield _trail(now, now.position.stop + now.step() + distance, now.price - distance)
 
 
-def break_even_stop(now: Open, settings: ExitSettings) -> Iterator[Move]:
+def trail_by_percent(now: Open, percent: float) -> Iterator[Move]:
+    """Let the stop follow the price at a distance in percent."""
+    factor = 1 - now.position.side * exact(percent) / 100
+    yield _trail(now, (now.position.stop + now.step()) / factor, now.price * factor)
+
+
+def _trail(now: Open, at: Decimal, stop: Decimal) -> Tighten:
+    gain = now.settings.trail_after_atr
+    return Tighten(max(now.after_gain(gain), at) if gain else at, "trailing_stop", now.on_tick(stop))
+
+
+def break_even_stop(now: Open, gain: float) -> Iterator[Move]:
     """Move the stop to where the trade loses nothing."""
-    if settings.break_even_atr and (stop := now.on_tick(now.break_even)) > now.position.stop:
-        yield Tighten(max(now.after_gain(settings.break_even_atr), stop + now.step(settings)), "break_even_stop", stop)
+    if (stop := now.on_tick(now.break_even)) > now.position.stop:
+        yield Tighten(max(now.after_gain(gain), stop + now.step()), "break_even_stop", stop)
 
 
-def rule_stop(now: Open, settings: ExitSettings) -> Iterator[Move]:
-    """Move the stop to where the rule wants it."""
-    if now.wanted and now.wanted.stop:
-        stop = now.on_tick(now.position.side * exact(now.wanted.stop))
-        if stop >= now.position.stop + now.step(settings):
-            yield Tighten(ANY_PRICE, "rule_stop", stop)
+def time_limit(now: Open, minutes: int) -> Iterator[Move]:
+    """Close a position whose time is up."""
+    reason = f"the position has been open for {minutes} minutes"
+    yield Close(reason, when=now.position.opened_at + minutes * NS_PER_MIN, kind="time_exit")
 
 
-def additions(now: Open, settings: ExitSettings) -> Iterator[Move]:
-    """Add after each further gain, or when the rule wants more."""
-    position = now.position
-    if not position.may_add or position.adds >= settings.max_adds:
-        return
-    if settings.add_every_atr:
-        at = position.added_at + now.atrs(settings.add_every_atr) if position.atr else NO_PRICE
-        yield Add(at, exact(settings.add_pct) / 100, "the price has moved in its favor")
-    elif "add" not in position.pauses and (change := resize(now, settings)) > ZERO:
-        yield Add(ANY_PRICE, change, f"the rule wants {position.fraction + change:.0%} of a full position")
-
-
-def take_profits(now: Open, settings: ExitSettings) -> Iterator[Move]:
+def take_profits(now: Open, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
     """Close parts at certain gains. A part includes the earlier ones that the price has jumped over."""
     position, percent = now.position, ZERO
 
@@ -159,31 +153,36 @@ def take_profits(now: Open, settings: ExitSettings) -> Iterator[Move]:
         reason = f"the position has gained {atrs:g} ATRs"
         return Reduce(now.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
 
-    if position.untaken and settings.take_profits and (quantity := now.part(position.untaken)):
+    if position.untaken and (quantity := now.part(position.untaken)):
         yield take(position.taken_atr, quantity)
-    for level in settings.take_profits:
+    for level in levels:
         if level.at_atr > position.taken_atr:
             percent += exact(level.close_pct)
             yield take(level.at_atr, now.part(position.untaken + position.largest * percent / 100))
 
 
-def scale_out(now: Open, settings: ExitSettings) -> Iterator[Move]:
-    """Close a part when the rule wants less."""
-    before, change = now.position.fraction, resize(now, settings)
-    if change < ZERO and (quantity := now.part(now.quantity * -change / before)):
+def add_on_gain(now: Open, gain: float) -> Iterator[Move]:
+    """Add after each further gain."""
+    at = now.position.added_at + now.atrs(gain) if now.position.atr else NO_PRICE
+    yield Add(at, exact(now.settings.add_pct) / 100, "the price has moved in its favor")
+
+
+def follow_rule(now: Open, _: object) -> Iterator[Move]:
+    """Move the stop to where the rule wants it. Add when the rule wants more, and close a part when it wants less."""
+    position, before, change = now.position, now.position.fraction, resize(now)
+    if now.wanted and now.wanted.stop:
+        stop = now.on_tick(position.side * exact(now.wanted.stop))
+        if stop >= position.stop + now.step():
+            yield Tighten(ANY_PRICE, "rule_stop", stop)
+    if change > ZERO and "add" not in position.pauses:
+        yield Add(ANY_PRICE, change, f"the rule wants {before + change:.0%} of a full position")
+    elif change < ZERO and (quantity := now.part(now.quantity * -change / before)):
         after = float(before + change)
         reason = f"the rule wants {after:.0%} of a full position, down from {before:.0%}"
         yield Reduce(ANY_PRICE, "scale_out", quantity, reason, {"fraction": exact(after)})
 
 
-def time_limit(now: Open, settings: ExitSettings) -> Iterator[Move]:
-    """Close a position whose time is up."""
-    if minutes := settings.max_hold_min:
-        reason = f"the position has been open for {minutes} minutes"
-        yield Close(reason, when=now.position.opened_at + minutes * NS_PER_MIN, kind="time_exit")
-
-
-def resize(now: Open, settings: ExitSettings) -> Decimal:
+def resize(now: Open) -> Decimal:
     """Return the fraction of a full entry by which the rule wants the position changed; 0 if that is too little."""
     change = round(abs(exact(now.wanted.position)) - now.position.fraction, 12) if now.wanted else ZERO
-    return change if abs(change) * 100 >= exact(settings.min_resize_pct) else ZERO
+    return change if abs(change) * 100 >= exact(now.settings.min_resize_pct) else ZERO

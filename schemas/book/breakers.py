@@ -1,11 +1,11 @@
-"""The table of circuit breakers, and the `breakers` section of a book."""
+"""The table of circuit breakers, which is also the `breakers` section of a book: a limit with a `Row` is a breaker."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Annotated, Literal, NamedTuple, get_type_hints
+from typing import Annotated, Literal, NamedTuple
 
-from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Section, within
+from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Section, rows_of, within
 from quorum.schemas.events.decisions import Breaker, BreakerAction
 
 Reset = Literal["operator", "day_end", "cooldown"]
@@ -28,8 +28,10 @@ class Row(NamedTuple):
     name: Breaker
     unit: str
     scope: Literal["book", "instrument"]
-    action: BreakerAction
-    reset: Reset
+    module: str = ""
+    """The file in `agents/risk/breakers/` whose `HANDLERS` run while the breaker is on, if it needs any."""
+    action: BreakerAction = "stop"
+    reset: Reset = "cooldown"
     setting: str = ""
     """Name of the limit, which `BREAKERS` fills in."""
 
@@ -37,32 +39,34 @@ class Row(NamedTuple):
 class BreakerSettings(Section, frozen=True, kw_only=True):
     """Circuit breakers. A breaker whose limit is null is off. No breaker blocks an exit or a stop."""
 
-    max_drawdown_pct: Annotated[Percent | None, Row("drawdown", " %", "book", "stop", "operator")] = None
+    max_drawdown_pct: Annotated[Percent | None, Row("drawdown", " %", "book", "fills", reset="operator")] = None
     """Maximum loss from the highest equity, in percent."""
-    max_daily_loss_pct: Annotated[Percent | None, Row("daily_loss", " %", "book", "stop", "day_end")] = None
+    max_daily_loss_pct: Annotated[Percent | None, Row("daily_loss", " %", "book", "fills", reset="day_end")] = None
     """Maximum loss since midnight UTC or a later resume, in percent of equity."""
-    max_rolling_loss_pct: Annotated[Percent | None, Row("rolling_loss", " %", "book", "alert", "day_end")] = None
+    max_rolling_loss_pct: Annotated[
+        Percent | None, Row("rolling_loss", " %", "book", "fills", action="alert", reset="day_end")
+    ] = None
     """Maximum loss from the highest equity of the last 24 hours, in percent."""
-    max_losing_streak: Annotated[Count | None, Row("losing_streak", "", "book", "stop", "cooldown")] = None
+    max_losing_streak: Annotated[Count | None, Row("losing_streak", "", "book")] = None
     """Maximum number of losing trades in a row."""
-    flash_move_pct: Annotated[Percent | None, Row("flash_move", " %", "instrument", "stop", "cooldown")] = None
+    flash_move_pct: Annotated[Percent | None, Row("flash_move", " %", "instrument")] = None
     """Maximum price move from one bar's close to the next, in percent."""
-    max_move_pct: Annotated[Percent | None, Row("fast_move", " %", "instrument", "ask", "cooldown")] = None
+    max_move_pct: Annotated[Percent | None, Row("fast_move", " %", "instrument", action="ask")] = None
     """Maximum fall from the high, or rise from the low, within `move_window_min`, in percent."""
-    max_spread_bps: Annotated[BasisPoints | None, Row("spread", " bps", "instrument", "stop", "cooldown")] = None
+    max_spread_bps: Annotated[BasisPoints | None, Row("spread", " bps", "instrument")] = None
     """Maximum spread between bid and ask, in basis points. It needs quotes."""
-    max_data_gap_s: Annotated[Seconds | None, Row("data_gap", " s", "instrument", "stop", "cooldown")] = None
+    max_data_gap_s: Annotated[Seconds | None, Row("data_gap", " s", "instrument", "silence")] = None
     """Maximum time without market data while the market is open, in seconds."""
-    max_slippage_bps: Annotated[BasisPoints | None, Row("slippage", " bps", "instrument", "stop", "cooldown")] = None
+    max_slippage_bps: Annotated[BasisPoints | None, Row("slippage", " bps", "instrument", "slippage")] = None
     """Maximum slippage of a fill, in basis points. It is measured from the order's trigger, its limit, or the price
     when it was sent."""
-    max_rejected_orders_pct: Annotated[Rate | None, Row("rejected_orders", " %", "book", "stop", "cooldown")] = None
+    max_rejected_orders_pct: Annotated[Rate | None, Row("rejected_orders", " %", "book", "rates")] = None
     """Maximum share of rejected orders among the last `rate_window`, in percent."""
-    max_failed_votes: Annotated[Count | None, Row("model_outage", "", "book", "stop", "cooldown")] = None
+    max_failed_votes: Annotated[Count | None, Row("model_outage", "", "book")] = None
     """Maximum number of consecutive questions without a usable answer."""
-    max_failed_verdicts_pct: Annotated[Rate | None, Row("failed_verdicts", " %", "book", "stop", "cooldown")] = None
+    max_failed_verdicts_pct: Annotated[Rate | None, Row("failed_verdicts", " %", "book", "rates")] = None
     """Maximum share of failed verdicts among the last `rate_window`, in percent."""
-    max_disagreement_pct: Annotated[Rate | None, Row("disagreement", " %", "book", "alert", "cooldown")] = None
+    max_disagreement_pct: Annotated[Rate | None, Row("disagreement", " %", "book", "rates", action="alert")] = None
     """Maximum share of votes with disagreement among the last `rate_window`, in percent."""
     cooldown_min: Minutes = 60
     """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""
@@ -105,9 +109,6 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
 
 
 BREAKERS: dict[Breaker, Row] = {
-    row.name: row._replace(setting=setting)
-    for setting, hint in get_type_hints(BreakerSettings, include_extras=True).items()
-    for row in getattr(hint, "__metadata__", ())
-    if isinstance(row, Row)
+    row.name: row._replace(setting=setting) for setting, row in rows_of(BreakerSettings, Row).items()
 }
 """The breakers that a book can set, by name. The others guard the system itself, are always on, and stop the book."""

@@ -62,9 +62,9 @@ def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     exits, strategy = book.exits, book.strategy
     gains = [level.at_atr for level in exits.take_profits]
-    if exits.watches_price and not strategy.stop_atr:
+    if any(way.needs_stop for way in exits.ways) and not strategy.stop_atr:
         yield "exits", "a managed position needs a stop from its first fill on; set strategy.stop_atr"
-    if exits.trail_after_atr and not exits.trails:
+    if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):
         yield "exits.trail_after_atr", "no stop trails; set trail_atr or trail_pct"
     if gains != sorted(set(gains)):
         yield "exits.take_profits", "list them by rising at_atr"

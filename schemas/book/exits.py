@@ -1,15 +1,22 @@
-"""How a book manages its open positions."""
+"""How a book manages its open positions. The section `exits` is also the table of the ways to do so."""
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
-from msgspec.structs import asdict
-
-from quorum.schemas.book.settings import AverageRanges, Minutes, Section, within
+from quorum.schemas.book.settings import AverageRanges, Minutes, Section, rows_of, within
 
 Part = Annotated[float, within(0.001, 99)]
 """In percent."""
+
+
+class Way(NamedTuple):
+    """A way to manage a position, which a book turns on with the setting that has this row."""
+
+    function: str
+    """`file.function` in `agents/strategy/`. It takes the open position and the setting's value, and yields moves."""
+    needs_stop: bool = False
+    """Whether a book that uses it must set `strategy.stop_atr`."""
 
 
 class TakeProfit(Section, frozen=True, kw_only=True):
@@ -27,47 +34,37 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     Gains count from a position's first fill, and the ATR is the one at that fill.
     """
 
-    trail_atr: AverageRanges | None = None
+    trail_atr: Annotated[AverageRanges | None, Way("moves.trail_by_atr", needs_stop=True)] = None
     """Distance at which a trailing stop follows the price, in ATRs."""
-    trail_pct: Part | None = None
+    trail_pct: Annotated[Part | None, Way("moves.trail_by_percent", needs_stop=True)] = None
     """Distance at which a trailing stop follows the price, in percent of the price. If `trail_atr` is set too, the
     nearer stop counts."""
     trail_after_atr: AverageRanges | None = None
     """Gain from which the trailing stop follows the price, in ATRs; with null, it follows at once."""
-    break_even_atr: AverageRanges | None = None
+    break_even_atr: Annotated[AverageRanges | None, Way("moves.break_even_stop", needs_stop=True)] = None
     """Gain at which the stop moves to the average entry price plus fees, in ATRs."""
     min_step_atr: AverageRanges = 0.25
     """Smallest move of a trailing stop or a rule's stop, in ATRs."""
-    max_hold_min: Minutes | None = None
+    max_hold_min: Annotated[Minutes | None, Way("moves.time_limit")] = None
     """Time after which a position is closed, in minutes. A roll into the next future starts it again."""
-    take_profits: tuple[TakeProfit, ...] = ()
+    take_profits: Annotated[tuple[TakeProfit, ...], Way("moves.take_profits", needs_stop=True)] = ()
     """Gains at which parts of a position are closed, as in `[{at_atr: 2, close_pct: 50}]`."""
-    add_every_atr: AverageRanges | None = None
+    add_every_atr: Annotated[AverageRanges | None, Way("moves.add_on_gain", needs_stop=True)] = None
     """Add to a position each time it has gained this much, in ATRs."""
     add_pct: Annotated[float, within(0.001, 100)] = 50.0
     """Size of each addition by `add_every_atr`, in percent of a full entry."""
     max_adds: Annotated[int, within(0, 50)] = 3
     """Maximum number of additions to a position, including those by the rule. Each has its own stop order."""
-    follow_rule: bool = False
+    follow_rule: Annotated[bool, Way("moves.follow_rule")] = False
     """Apply the changes that the book's own rule makes to the stop and the size of an open position."""
     min_resize_pct: Part = 10.0
     """Smallest change of the rule's size that is traded, in percent of a full entry."""
 
     @property
-    def trails(self) -> bool:
-        """Whether the stop follows the price."""
-        return bool(self.trail_atr or self.trail_pct)
-
-    @property
-    def watches_price(self) -> bool:
-        """Whether anything happens at a certain gain."""
-        return bool(self.trails or self.break_even_atr or self.take_profits or self.add_every_atr)
-
-    @property
-    def is_on(self) -> bool:
-        """Whether the book manages its positions at all."""
-        return any(value for name, value in asdict(self).items() if name not in _DETAILS)
+    def ways(self) -> list[Way]:
+        """The ways that are on. A book without any does not manage its positions."""
+        return [way for setting, way in WAYS.items() if getattr(self, setting)]
 
 
-_DETAILS = ("trail_after_atr", "min_step_atr", "add_pct", "max_adds", "min_resize_pct")
-"""Settings that only adjust another."""
+WAYS = rows_of(ExitSettings, Way)
+"""Every way to manage a position, by its setting."""

@@ -7,7 +7,7 @@ never narrow it.
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Annotated, TypeVar
+from typing import Annotated, TypeVar, get_type_hints
 
 from msgspec import Meta, Struct, ValidationError
 
@@ -75,6 +75,13 @@ class Section(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 S = TypeVar("S", bound=Section)
+R = TypeVar("R")
+
+
+def rows_of(section: type[Section], kind: type[R]) -> dict[str, R]:
+    """Return the rows of a table that is written into a section as `Annotated[type, row]`, by setting."""
+    hints = get_type_hints(section, include_extras=True).items()
+    return {name: row for name, hint in hints for row in getattr(hint, "__metadata__", ()) if isinstance(row, kind)}
 
 
 def bounded(section: S) -> S:

@@ -40,3 +40,6 @@ def _equity(risk: Risk) -> float:
     view, fills = risk.view, risk.state.fills
     newest = np.where(fills.at > view.market.seen[:, SEEN_AT], fills.prices, view.market.prices)
     return max(view.float_equity(), view.float_equity(newest))
+
+
+HANDLERS = {OrderFilled: on_order_filled, PositionChanged: on_position_changed}

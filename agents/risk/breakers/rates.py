@@ -48,7 +48,13 @@ def _count(risk: Risk, event: Event, rule: Breaker, *, is_bad: bool) -> Iterable
     if risk.book.breakers.limit(rule) is None:
         return ()
     window = risk.book.breakers.rate_window
-    rate = (
-        100 * sample(risk, rule, float(is_bad), window).count(1.0) / window
-    )  # of a full window, or the first failure would be 100 %
+    failed = sample(risk, rule, float(is_bad), window).count(1.0)
+    rate = 100 * failed / window  # of a full window, or the first failure would be 100 %
     return breach(risk, event, rule, rate) if is_bad else ()
+
+
+HANDLERS = {
+    **dict.fromkeys((OrderAccepted, OrderFilled, OrderRejected), on_venue_answer),
+    **dict.fromkeys((VerdictGiven, VerdictFailed), on_verdict),
+    **dict.fromkeys((ConsensusReached, ConsensusFailed), on_vote),
+}

@@ -31,3 +31,6 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> list[Event]:
             since = now
         risk.state.silence.due = min(risk.state.silence.due, since + too_long)
     return answers
+
+
+HANDLERS = {ClockTicked: on_time, BookChanged: on_time}

@@ -180,8 +180,8 @@ def test_a_breaker_resets_as_the_book_says(rule: Breaker, reset: str, minute: in
 
 
 def test_the_table_in_the_docs_is_the_one_in_the_code() -> None:
-    text = (Path(__file__).parents[3] / "docs" / "risk.md").read_text()
-    listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \|[^|]+\| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
+    text = "".join((Path(__file__).parents[3] / "docs" / page).read_text() for page in ("settings.md", "risk.md"))
+    listed = re.findall(r"^\| `(\w+)` \| `(\w+)` \| (\w+) \| (\w+) \| (\w+) \|$", text, re.MULTILINE)
     assert listed == [(rule, row.setting, row.scope, row.action, row.reset) for rule, row in BREAKERS.items()]
     assert all(f"`{rule}`" in text for rule in (*BREAKERS, "invariant", "backlog", "rule", "custom", "custom_failed"))
 

@@ -10,9 +10,7 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.strategy import exits
 from quorum.agents.strategy.exits import NO_MORE_ADDS
-from quorum.agents.strategy.moves import Close, Open
 from quorum.agents.strategy.rule import TARGET_KEPT
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -178,17 +176,6 @@ def test_a_vote_during_a_time_exit_does_not_enter_again() -> None:
     position = Position({"max_hold_min": 1})
     order = only(OrderRequested, position.at(100))
     assert sent(position.send(vote(5, "BUY"), filled(order, 100)) + position.at(100)) == []
-
-
-def test_another_way_to_exit_is_one_function_and_one_row(monkeypatch: pytest.MonkeyPatch) -> None:
-    def at_a_gain(now: Open, settings: ExitSettings) -> Iterable[Close]:
-        yield Close("that is enough", at=now.after_gain(2))
-
-    monkeypatch.setattr(exits, "MOVES", (*exits.MOVES, at_a_gain))
-    position = Position({"max_hold_min": 100})
-    assert position.trade_at(103.9) == []
-    assert position.trade_at(104) == ["early exit 100"]
-    assert position.trade_at(100) == []
 
 
 # Parts and adds

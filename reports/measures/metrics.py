@@ -238,7 +238,7 @@ ACTIVITY_METRICS = (
         "longest_losing_streak",
         "Longest losing streak",
         "count",
-        "most round trips in a row, in order of closing, with a result below zero",
+        "most round trips in a row with a result below zero, by time of closing and then by instrument",
         _longest_losing_streak,
     ),
     Metric(

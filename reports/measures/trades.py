@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
+from operator import attrgetter
 from typing import Literal, NamedTuple, get_args
 
 import numpy as np
@@ -95,7 +96,7 @@ class Activity(NamedTuple):
     """Trading totals that the measures are computed from."""
 
     nets: tuple[float, ...]
-    """Result of each closed round trip after fees, in order of closing."""
+    """Result of each closed round trip after fees, by time of closing and then by instrument."""
     holding_ns: tuple[int, ...]
     """Holding time of each closed round trip."""
     fees: float
@@ -122,6 +123,15 @@ def parse_iso(text: str) -> int:
     return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))
 
 
+def _covered_ns(spans: list[tuple[int, int]]) -> int:
+    """Return how long at least one of these periods lasts."""
+    covered = reached = 0
+    for since, until in sorted(spans):
+        covered += max(0, until - max(since, reached))
+        reached = max(reached, until)
+    return covered
+
+
 class Trading:
     """Builds round trips and totals from a run's bookings, one at a time."""
 
@@ -142,7 +152,6 @@ class Trading:
         """Price of the first fill of each entry."""
         self._open: dict[str, RoundTrip] = {}
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
-        self._in_market_ns = self._in_market_since = 0
 
     def read(self, run: RunDir, prices: Prices) -> Iterator[Fill]:
         """Add every fill, payment of funding and adjustment of a run, and yield the fills.
@@ -164,8 +173,6 @@ class Trading:
         """Add a booking. The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
-        if not self._open:
-            self._in_market_since = at
         trip, has_ended = self._open.get(name), self._trades[name].book(position) is not None
         if isinstance(event, FundingPaid):
             self.funding += event.amount
@@ -181,8 +188,6 @@ class Trading:
             if not isinstance(event, OrderFilled):  # an executor's mistake, which has tripped a breaker
                 self._open[name].quantity = abs(held)
                 self._open[name].entries = _Leg(abs(held), abs(held) * position.average_price)
-        if not self._open:
-            self._in_market_ns += at - self._in_market_since
         if isinstance(event, OrderFilled):
             self._add_fill(event, position, trip or self._open[name])
 
@@ -231,14 +236,16 @@ class Trading:
 
     def activity(self, equity: Floats, gross_exposure: Floats, orders: int, start: int, end: int) -> Activity:
         """Return the totals from `start` to `end`, in ns. `equity` and `gross_exposure` cover the same time."""
+        closed = sorted(self.closed, key=attrgetter("closed_at", "instrument"))
+        spans = [(trip.opened_at, trip.closed_at or end) for trip in (*closed, *self._open.values())]
         return Activity(
-            nets=tuple(float(trip.net) for trip in self.closed),
-            holding_ns=tuple(trip.closed_at - trip.opened_at for trip in self.closed if trip.closed_at),
+            nets=tuple(float(trip.net) for trip in closed),
+            holding_ns=tuple(until - since for since, until in spans[: len(closed)]),
             fees=float(self.fees),
             traded_notional=float(self.traded_notional),
             equity=equity,
             gross_exposure=gross_exposure,
-            in_market_ns=self._in_market_ns + (max(0, end - self._in_market_since) if self._open else 0),
+            in_market_ns=_covered_ns(spans),
             span_ns=end - start,
             orders=orders,
             fills=self.fills,

@@ -195,7 +195,8 @@ def explained(verdict: Verdict) -> Iterator[tuple[str, str, str]]:
     yield "Sharpe ratio of the edge", f"{f.edge_sharpe:.2f}", "without the market's part; the tests below use it"
     yield "Sharpe ratio of luck", f"{f.lucky_sharpe:.2f}", "expected of the best trial if none has skill"
     yield "Days", f"{verdict.days:,}", f"count as {f.independent_days:,.0f}; days that echo earlier ones add less"
-    yield "Trials on this data", f"{verdict.trials:,}", f"count as {f.independent_trials:,.0f}; similar trials add less"
+    meaning = f"your backtests in any folder; count as {f.independent_trials:,.0f}, since similar ones add less"
+    yield "Trials on this data", f"{verdict.trials:,}", meaning
     yield "p-value after all trials", percent(f.p_value), "how often luck does as well; skill needs 5 % or less"
     yield "Superior predictive ability", percent(f.spa_p_value), "p-value of the best edge here; also 5 % or less"
     yield "Probabilistic Sharpe ratio", percent(f.probabilistic_sharpe), "confidence in an edge after only one trial"

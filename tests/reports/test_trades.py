@@ -115,6 +115,24 @@ def test_round_trips_are_separate_for_each_instrument(tmp_path: Path) -> None:
     assert nets == {BTC: Decimal(1), ETH: Decimal(-2)}
 
 
+@pytest.mark.parametrize("order", [1, -1])
+def test_measures_do_not_depend_on_the_order_of_the_fills_within_a_bar(order: int, tmp_path: Path) -> None:
+    """A bar's fills are logged by instrument: one at its open may come after one at its close."""
+    session = Session(tmp_path, BTC, ETH)
+    for fills in (
+        [(BTC, 1, "buy", "100")],
+        [(BTC, 3, "sell", "99"), (ETH, 2, "buy", "100")],
+        [(BTC, 4, "buy", "100")],
+        [(BTC, 5, "sell", "99"), (ETH, 5, "sell", "101")],
+    ):
+        for name, minute, side, price in fills[::order]:
+            session.at = START + (minute - 1) * NS_PER_MIN
+            session.trade(side, "1", price, instrument=name)
+    session.at = START + 7 * NS_PER_MIN
+    metrics = session.read().summary.metrics
+    assert (metrics["time_in_market_pct"], metrics["longest_losing_streak"]) == (50.0, 2)
+
+
 def test_time_in_market_counts_overlapping_positions_once(tmp_path: Path) -> None:
     session = Session(tmp_path, BTC, ETH)
     session.trade("buy", "1", "100")  # minute 1

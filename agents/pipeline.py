@@ -59,10 +59,10 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         exits.on_trade_proposed),
     "ConfirmationRequested": (constraints.on_confirmation_requested,),
     "TradeConfirmed": (custom.check, decisions.on_trade_confirmed), "TradeDeclined": (decisions.on_trade_declined,),
-    "TradeRejected": (waits.on_trade_rejected, rule.on_trade_rejected, model.on_trade_rejected, gap.on_trade_rejected,
+    "TradeRejected": (rule.on_trade_rejected, model.on_trade_rejected, gap.on_trade_rejected,
         constraints.on_trade_rejected, trades.on_trade_rejected, custom.on_trade_rejected, exits.on_trade_rejected),
     "TradeApproved": (trades.on_trade_approved, constraints.on_trade_approved, lifecycle.on_trade_approved,
-        schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved, waits.on_trade_approved),
+        schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved),
     "ScheduleEnded": (manual.on_progress, exits.on_progress),
     "OrderAccepted": (lifecycle.on_venue_answer, exits.on_progress),
     "OrderRejected": (constraints.on_order_rejected, *_ENDED),
@@ -71,8 +71,8 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         Portfolio.on_order_filled, exits.on_order_filled, stops.on_order_filled, expiry.on_order_filled),
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
     "FundingPaid": (Portfolio.on_funding_paid,),
-    "PositionChanged": (faults.on_position_changed, losses.on_position_changed,
-        trades.on_position_changed, constraints.on_room_made, waits.on_position_changed, rule.on_position_changed,
+    "PositionChanged": (faults.on_position_changed, losses.on_position_changed, trades.on_position_changed,
+        constraints.on_position_changed, waits.on_position_changed, rule.on_position_changed,
         model.on_position_changed, gap.on_position_changed, custom.check, lifecycle.cancel_unhedged,
         lifecycle.on_position_changed, schedules.on_position_changed, lifecycle.close_surplus, faults.check_stops,
         manual.on_progress, rolls.on_position_changed, expiry.on_position_changed, exits.on_progress),
@@ -102,7 +102,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
 LAST: tuple[Handler, ...] = (stops.follow, schedules.advance, gap.set_wake)
 """Run once everything else has followed from a journal entry, if it has changed an instrument."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
-    custom.adapt, Risk.adapt, waits.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
+    custom.adapt, Risk.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
     Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {

@@ -192,6 +192,7 @@ class When(Enum):
     """When a rejected trade is proposed again, if the strategy still wants it."""
 
     NEXT_BAR = "with the next bar"
+    OTHER_BARS = "a second later, when the other bars of that moment have arrived"
     EXIT = "once a position has been reduced, or after three bars"
     LATER = "after an hour, or once a position has changed"
     EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"
@@ -207,7 +208,7 @@ RECONSIDERED: dict[Reason, When] = {
     "stale price": When.NEXT_BAR,
     "volatility is not measured yet": When.NEXT_BAR,
     "the price stands still": When.NEXT_BAR,
-    "waiting for the other venues' bars": When.NEXT_BAR,
+    "waiting for the other venues' bars": When.OTHER_BARS,
     "waiting for an exit to make room": When.EXIT,
     "the old position is still closing": When.NEXT_BAR,
     "the position has changed since": When.NEXT_BAR,

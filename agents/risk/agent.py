@@ -27,6 +27,7 @@ from quorum.agents.state.risk import (
     CustomState,
     ExpiryState,
     FillsState,
+    RefusalsState,
     RiskState,
     RollingState,
     SlippageState,
@@ -58,7 +59,7 @@ class Risk(Agent[RiskState]):
         state = RiskState(
             limits=book.risk,
             authority=Authority(),
-            refusals=Timed(),
+            refusals=RefusalsState(),
             expiry=ExpiryState(expiring=[], rolls={}),
             breakers=BreakersState(marks=np.full(2, float(book.cash)), open_until=np.zeros(2, np.int64)),
             rolling=RollingState(

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import BAR_WAIT_NS, RETRY_S, WAITING_FOR_BARS, WAITING_FOR_EXITS, When, proposed_again
+from quorum.agents.common.sizing import BAR_WAIT_NS, RETRY_S, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -79,10 +80,11 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     risk.lift("confirmation", risk.view.instruments[k])
     may_grow = event.reason == "too small" and risk.view.strategy.signals[k].is_partial
     if when is When.NEXT_BAR or (when is When.LATER and may_grow):
-        until = event.observed_at + BAR_WAIT_NS if event.reason == WAITING_FOR_BARS else NEVER
-        _wait(risk, k, event.reason, bars=1, until=until)
+        _wait(risk, k, event.reason, bars=1)
+    elif when is When.OTHER_BARS:
+        _wait(risk, k, event.reason, bars=1, until=event.observed_at + BAR_WAIT_NS, retries=True)
     elif when is When.EXIT:
-        _wait(risk, k, event.reason, bars=EXIT_BARS)
+        _wait(risk, k, event.reason, bars=EXIT_BARS, retries=True)
     elif when is When.LATER:
         _wait(risk, k, event.reason, bars=_retry_bars(risk))
     elif when is When.EVENT:
@@ -106,38 +108,46 @@ def _retry_bars(risk: Risk) -> int:
     return max(1, RETRY_S // risk.book.features.bar_s)
 
 
-def _wait(risk: Risk, k: int, reason: str, *, bars: int = 0, until: int = NEVER) -> None:
+def _wait(risk: Risk, k: int, reason: str, *, bars: int = 0, until: int = NEVER, retries: bool = False) -> None:
     """Hold back entries until `bars` more bars have closed, until a time, or until an event lifts the wait."""
     until_bar = int(risk.view.market.rows.item(k, BARS)) + bars if bars else NEVER
-    risk.impose(Constraint("refusal", reason, "no_increase", risk.view.instruments[k], until, until_bar))
+    risk.impose(Constraint("refusal", reason, "no_increase", risk.view.instruments[k], until, until_bar, retries))
     if min(until, risk.state.refusals.due) < NEVER:
         risk.time_refusals()
 
 
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     """End the waits whose time is up. After a venue's open, the strategy proposes again with the next price."""
-    for wait in risk.state.set_by("refusal") if event.observed_at >= risk.state.refusals.due else ():
-        if wait.until <= event.observed_at:
+    state, now = risk.state.refusals, event.observed_at
+    state.retried.clear()
+    for wait in risk.state.set_by("refusal") if now >= state.due else ():
+        if wait.until <= now:
             risk.lift("refusal", wait.instrument)
+            state.retried += [wait.instrument] if wait.retries else []
     return ()
 
 
 def on_room_made(risk: Risk, event: PositionChanged | BreakerReset | RulesChanged) -> Iterable[Event]:
-    """End every wait, as there may be room now. The reset of a breaker that only alerts changes nothing.
-
-    After a fill, a wait for an exit ends at a clock tick, which comes after all bars of that moment. The entry then
-    has their prices, and the rule's answer to them.
-    """
-    if not risk.state.constraints or (type(event) is BreakerReset and event.action == "alert"):
-        return ()
-    for wait in risk.state.set_by("refusal"):
-        if wait.reason != WAITING_FOR_EXITS or type(event) is not PositionChanged:
-            risk.lift("refusal", wait.instrument)
-        elif (order := risk.view.orders.known(event.order)) is None or order.role != "entry":
-            wait.until, wait.until_bar = event.observed_at, NEVER
-            risk.state.refusals.due = min(risk.state.refusals.due, wait.until)
-            risk.view.changed.add(risk.index_of[wait.instrument])
+    """Let the next bar try again, as there may be room now. The reset of a breaker that only alerts changes nothing."""
+    if risk.state.constraints and not (type(event) is BreakerReset and event.action == "alert"):
+        for wait in risk.state.set_by("refusal"):
+            if not wait.retries:
+                risk.lift("refusal", wait.instrument)
     return ()
+
+
+def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
+    """End the waits for an exit, which have no time of their own, unless an entry has changed the position.
+
+    They end at a clock tick, which comes after all bars of this moment. Their entries then have those prices, and the
+    rule's answer to them.
+    """
+    if risk.state.constraints and ((order := risk.view.orders.known(event.order)) is None or order.role != "entry"):
+        for wait in risk.state.set_by("refusal"):
+            if wait.retries and wait.until == NEVER:
+                risk.impose(replace(wait, until=event.observed_at, until_bar=NEVER))
+                risk.state.refusals.due = min(risk.state.refusals.due, event.observed_at)
+    return on_room_made(risk, event)
 
 
 def on_position_wanted(risk: Risk, event: PositionWanted) -> Iterable[Event]:
@@ -158,12 +168,13 @@ def on_confirmation_requested(risk: Risk, event: ConfirmationRequested) -> Itera
 
 
 def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
-    """End the wait for a confirmation. Count entries per day, each once, however many child orders it takes."""
+    """End the waits of the entry. Count entries per day, each once, however many child orders it takes."""
     state = risk.state
     if event.request:
         risk.lift("refusal", event.instrument)
     if not event.reduce_only:
-        risk.lift("confirmation", risk.view.instruments[risk.lead_of[event.instrument]])
+        for name in ("confirmation", "refusal") if state.constraints else ():
+            risk.lift(name, risk.view.instruments[risk.lead_of[event.instrument]])
         day = event.observed_at // NS_PER_DAY
         state.orders_today, state.day = state.orders_today + 1 if day == state.day else 1, day
     return ()

@@ -35,6 +35,8 @@ class Constraint(msgspec.Struct, gc=False):
     """Time at which it ends, in ns; NEVER if only an event ends it."""
     until_bar: int = NEVER
     """For a refusal: the number of closed bars at which it ends."""
+    retries: bool = False
+    """For a refusal: whether the entry is proposed again as soon as its time is up, and not with the next bar."""
     since: int = 0
     """For an expiry: when it was set, in ns."""
     side: int = 0
@@ -46,6 +48,13 @@ class Constraint(msgspec.Struct, gc=False):
     def name(self) -> str:
         """What tells it from the other constraints on its instrument. A newer one of the same name replaces it."""
         return self.reason if self.source in ("operator", "breaker") else self.source
+
+
+class RefusalsState(Timed, kw_only=True):
+    """`due` is the time at which the next wait after a refusal ends."""
+
+    retried: list[str] = []
+    """The instruments whose entries the strategy proposes again at the current clock tick."""
 
 
 class BreakersState(Timed, kw_only=True):
@@ -152,8 +161,7 @@ class RiskState(Timed, kw_only=True):
     booked_fills: SeenFills = msgspec.field(default_factory=SeenFills)
     booked_payments: SeenFills = msgspec.field(default_factory=SeenFills)
     """Funding and adjustments. They are kept apart, so that hourly funding does not push out the fills."""
-    refusals: Timed
-    """Its `due` is the time at which the next wait for a venue to open ends."""
+    refusals: RefusalsState
     expiry: ExpiryState
     breakers: BreakersState
     rolling: RollingState

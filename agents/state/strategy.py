@@ -174,13 +174,6 @@ class ExitsState(Timed, kw_only=True):
         super().move(fresh, reindex)
 
 
-class WaitsState(Timed, kw_only=True):
-    """The instruments whose entries wait. `due` is when those that wait for bars are proposed again."""
-
-    for_exits: list[str] = []
-    for_bars: list[str] = []
-
-
 class StrategyState(Timed, kw_only=True):
     """`due` is the time at which the next vote expires."""
 
@@ -194,4 +187,3 @@ class StrategyState(Timed, kw_only=True):
     rule: RuleState
     model: ModelState
     exits: ExitsState
-    waits: WaitsState

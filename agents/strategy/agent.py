@@ -34,7 +34,6 @@ from quorum.agents.state.strategy import (
     Signal,
     StrategyState,
     Target,
-    WaitsState,
 )
 from quorum.agents.state.view import View
 from quorum.agents.strategy.ahead import Ahead
@@ -66,7 +65,6 @@ class Strategy(Agent[StrategyState]):
             rule=RuleState(sides=[None] * n, reasons=[""] * n, ends_at=[NEVER] * n),
             model=ModelState(sides=[None] * n, reasons=[""] * n, model_sha256=digest, answers=answers),
             exits=ExitsState(positions={}, levels=np.full((n, 2), NO_LEVEL), proposed=[1.0] * n),
-            waits=WaitsState(),
         )
         super().__init__(view, state)
         code = None if isinstance(settings.rule, str) else settings.rule

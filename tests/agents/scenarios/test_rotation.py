@@ -7,20 +7,22 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.sizing import WAITING_FOR_EXITS
-from quorum.schemas.events.decisions import TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import BreakerReset, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
-from tests.agents.answers import filled, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause
+from quorum.strategies.runtime import REPLAY
+from tests.agents.answers import canceled, filled, vote
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, pause, trade
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import LOOSE_LIMITS, fill_all, orders_in
+from tests.strategies.rules import rule_book, rule_file
 
 GROSS = {"max_exposure_pct": 70}
 
 
-def leaving(**risk: Any) -> tuple[Scene, OrderRequested]:
+def leaving(breakers: dict[str, Any] | None = None, **risk: Any) -> tuple[Scene, OrderRequested]:
     """Return a book whose exit from BTC is working, and that exit."""
     limits = LOOSE_LIMITS | {"order_pct": 60, "max_price_age_s": 120} | risk
-    scene = Scene(make_book([BTC, ETH], risk=limits, strategy={"hold_exits": True}))
+    scene = Scene(make_book([BTC, ETH], risk=limits, strategy={"hold_exits": True}, breakers=breakers or {}))
     scene.send(clock(0), bar(1, 100.0), bar(1, 100.0, key=ETH))
     fill_all(scene, scene.send(vote(1, "BUY")))
     return scene, only(OrderRequested, scene.send(vote(1.1, "HOLD")))
@@ -96,3 +98,30 @@ def test_an_entry_goes_on_when_a_stop_is_faster_than_the_exit() -> None:
     orders = orders_in(scene.send(vote(1, "BUY", stop_price=90.0)))
     scene.send(filled(orders["entry"], 100), vote(1.1, "HOLD"), vote(1.2, "BUY", ETH))
     assert only(OrderRequested, scene.send(filled(orders["stop"], 90, minutes=1.3), clock(1.3))).quantity == 564
+
+
+def test_the_reset_of_a_breaker_does_not_put_off_a_waiting_entry() -> None:
+    scene, exit_order = leaving({"flash_move_pct": 3, "cooldown_min": 1}, **GROSS)
+    scene.send(vote(1.2, "BUY", ETH), bar(2, 105.0), clock(3), filled(exit_order, 105, minutes=3.1))
+    assert only(BreakerReset, scene.emitted).key == BTC
+    assert scene.desk.due == at(3.1)
+
+
+def test_an_entry_waits_although_an_earlier_one_has_waited_in_vain() -> None:
+    scene, _ = leaving(**GROSS)
+    scene.send(vote(1.2, "BUY", ETH))
+    cut = only(OrderRequested, scene.market([100.0] * 3, 2, ETH))
+    assert only(TradeRejected, scene.send(canceled(cut, 4.1), vote(4.2, "SELL", ETH))).reason == WAITING_FOR_EXITS
+
+
+@pytest.mark.parametrize("first", [BTC, ETH])
+def test_on_ticks_a_rotation_gets_its_full_size_whichever_bar_closes_first(first: str) -> None:
+    rule = rule_file("return LONG if closes[bar.instrument] > min(closes) else FLAT", "closes=across(close)")
+    limits = LOOSE_LIMITS | GROSS | {"order_pct": 60, "max_price_age_s": 120}
+    scene = Scene(rule_book(rule, [BTC, ETH], risk=limits), REPLAY)
+    for minute, eth in enumerate((90.0, 90.0, 90.0, 120.0, 120.0)):
+        for lag, key in enumerate(sorted((BTC, ETH), key=first.__ne__)):
+            now = minute + (1 + lag) / 10
+            fill_all(scene, scene.send(trade(now, eth if key == ETH else 100.0, minute, key)))
+    entry = only(OrderRequested, scene.send(clock(4.2)))
+    assert (entry.instrument, entry.quantity) == (ETH, 500)

@@ -19,8 +19,8 @@ from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
-BATCH_EVENTS = 64
-"""Number of events per topic to encode, hash and write at once. Far more would leave the processor's cache."""
+BATCH_EVENTS = 256
+"""Number of events per topic to encode, hash and write at once. Each batch takes a system call."""
 
 DERIVED_TOPICS: tuple[str, ...] = tuple(
     topic.name

@@ -22,6 +22,7 @@ from quorum.schemas.events.decisions import (
     Target,
     TradeApproved,
     TradeProposed,
+    TradeRejected,
 )
 from quorum.schemas.events.execution import Side
 
@@ -246,3 +247,8 @@ RECONSIDERED: dict[Reason, When] = {
 def proposed_again(reason: str) -> When:
     """Return when a trade that was rejected for this reason is proposed again: later, if another version gave it."""
     return RECONSIDERED.get(cast("Reason", reason), When.LATER)
+
+
+def ends_signal(rejection: TradeRejected) -> bool:
+    """Return whether the strategy's entry was rejected for good, so that only a new signal proposes it again."""
+    return not rejection.request and not rejection.adds and proposed_again(rejection.reason) is When.NEW_SIGNAL

@@ -77,7 +77,7 @@ class Risk(Agent[RiskState]):
         super().__init__(view, state)
         self._table = (*first_checks, *CHECKS)
         limit = book.breakers.limit
-        self.loss_limits = Limits(*(limit(rule) or inf for rule in ("drawdown", "daily_loss", "flash_move")))
+        self.loss_limits = Limits(*(limit(name) or inf for name in ("drawdown", "daily_loss", "flash_move")))
         self.losses = Specialized(losses)
         self.search = Search(book)
         self.functions = checks_in(runtime.load(book.risk.code)) if book.risk.code else []

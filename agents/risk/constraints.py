@@ -142,7 +142,9 @@ def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
     They end at a clock tick, which comes after all bars of this moment. Their entries then have those prices, and the
     rule's answer to them.
     """
-    if risk.state.constraints and ((order := risk.view.orders.known(event.order)) is None or order.role != "entry"):
+    if not risk.state.constraints:
+        return ()
+    if (order := risk.view.orders.known(event.order)) is None or order.role != "entry":
         for wait in risk.state.set_by("refusal"):
             if wait.retries and wait.until == NEVER:
                 risk.impose(replace(wait, until=event.observed_at, until_bar=NEVER))

@@ -68,8 +68,8 @@ class BreakersState(Timed, kw_only=True):
     """Start of the next day, in ns; NEVER until the first clock tick."""
     day_at: int = NEVER
     """`midnight` if a scan can begin that day, because the book is marked then and no breaker resets; else NEVER."""
-    losing_streak: int = 0
-    failed_votes: int = 0
+    streaks: dict[str, int] = {}
+    """By breaker, the number of losing trades or failed votes in a row."""
     samples: dict[str, list[float]] = {}
     """By breaker, the latest values that it has measured, oldest first."""
     is_new_day: bool = False

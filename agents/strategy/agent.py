@@ -40,7 +40,7 @@ from quorum.agents.strategy.ahead import Ahead
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of, model_sha256
-from quorum.schemas.events.decisions import ConsensusReached, PositionWanted, TradeProposed
+from quorum.schemas.events.decisions import ConsensusReached, PositionWanted, RuleFailed, TradeProposed
 from quorum.schemas.events.decisions import Target as TargetName
 
 NO_LEVEL = (0.0, inf)
@@ -81,7 +81,7 @@ class Strategy(Agent[StrategyState]):
         """Number of bars that must close before an entry. Until then, the book's ATR would give a useless stop."""
         self.wake = np.full((n, 2), (NEVER, 0), np.int64)
         """For the scan, by instrument: the number of closed bars at which to decide, and the EMA cross's side."""
-        self._shortable = [any(book.instruments[k].shortable for k in listings) for listings in view.listings]
+        self.shortable = [any(book.instruments[k].shortable for k in listings) for listings in view.listings]
 
     # Targets
 
@@ -103,7 +103,7 @@ class Strategy(Agent[StrategyState]):
                 target = GO[0] if vote and settings.hold_exits else ANY_SIDE
             if self.file and rule is not None:
                 target = target.within(KEEP[rule])  # the exit of a user's rule waits for no vote
-        return target if self._shortable[k] else target.within(KEEP[1])
+        return target if self.shortable[k] else target.within(KEEP[1])
 
     def rule_side(self, k: int) -> int | None:
         """Return the side that the book's rule or model wants, or None if it does not know."""
@@ -137,6 +137,12 @@ class Strategy(Agent[StrategyState]):
         reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
         self.answers.sides[k], self.answers.reasons[k] = side, reason
         return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
+
+    def fail(self, cause: Event, error: str) -> RuleFailed:
+        """Forget what the strategy file wants, and announce that it has failed."""
+        self.answers.has_failed, self.answers.sides = True, [None] * len(self.view.instruments)
+        self.view.changed.update(self.index_of.values())
+        return self.emit(RuleFailed, cause, file=self.file, error=error)
 
     # Proposals
 

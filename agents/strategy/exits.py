@@ -14,7 +14,7 @@ from operator import attrgetter
 from quorum.agents import strategy as package
 from quorum.agents.common.money import CONTEXT, ZERO, divide, exact
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
-from quorum.agents.common.records import ATR, BARS, PRICE, SEEN_AT
+from quorum.agents.common.records import ATR, BARS, SEEN_AT
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.strategy import Managed
@@ -328,7 +328,7 @@ def _reset_due(strategy: Strategy, cause: Event) -> None:
 
 
 def _price(strategy: Strategy, position: Managed) -> float:
-    return strategy.view.market.rows.item(position.index, PRICE) or abs(float(position.first_price))
+    return strategy.view.price(position.index) or abs(float(position.first_price))
 
 
 def _open(strategy: Strategy, position: Managed) -> Open:

@@ -21,7 +21,7 @@ from quorum.agents.common.money import ZERO, magnitude, plain, subtract
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.sizing import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import Constraint
 from quorum.agents.state.view import View
@@ -104,7 +104,10 @@ def _to_size(strategy: Strategy, k: int, reason: str, size: Size) -> TradePropos
 
 
 def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
-    """Set the next bar at which the scan must stop, for each instrument that has changed."""
+    """Set the next bar at which the scan must stop, for each instrument that has changed.
+
+    `close_gap` cannot know it: an approval, a refusal or a fill changes the answer afterwards.
+    """
     view, wake = strategy.view, strategy.wake
     for k in view.changed:
         held, side, from_bar = next_side(strategy, k, view.orders.sides[k])
@@ -152,7 +155,7 @@ def on_position_wanted(strategy: Strategy, event: PositionWanted) -> tuple[Event
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> tuple[Event, ...]:
     """Lock a side that was refused for good."""
-    if not event.request and not event.adds and proposed_again(event.reason) is When.NEW_SIGNAL:
+    if ends_signal(event):
         k = strategy.lead_of[event.instrument]
         strategy.lock(k, strategy.state.signals[k].proposed)
     return ()

@@ -10,13 +10,13 @@ from collections.abc import Iterable, Iterator
 
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.sizing import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
-from quorum.schemas.events.decisions import RuleFailed, TradeRejected
+from quorum.schemas.events.decisions import TradeRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.predictions import PositionPredicted, PredictionExpired, PredictionFailed
@@ -59,11 +59,9 @@ def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterabl
     state = strategy.state.model
     if state.has_failed or event.model_sha256 != state.model_sha256:
         return ()
-    state.has_failed, state.sides = True, [None] * len(state.sides)
-    strategy.view.changed.update(strategy.index_of.values())
     for k in range(len(state.sides)):
         _await(strategy, k, NEVER)
-    return (strategy.emit(RuleFailed, event, file=strategy.file, error=event.error),)
+    return (strategy.fail(event, event.error),)
 
 
 def _turn(strategy: Strategy, cause: Event, k: int, position: float, why: str) -> Event:
@@ -131,8 +129,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
     """End a position whose entry will not be proposed again."""
     k = strategy.lead_of[event.instrument]
-    is_final = proposed_again(event.reason) is When.NEW_SIGNAL
-    if not strategy.state.model.sides[k] or event.request or event.adds or not is_final:
+    if not strategy.state.model.sides[k] or not ends_signal(event):
         return ()
     return _end(strategy, event, k, f"its entry was rejected: {event.reason}")
 

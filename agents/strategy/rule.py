@@ -14,7 +14,7 @@ from typing import cast
 import msgspec
 
 from quorum.agents.common.position import sign
-from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.sizing import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame
 from quorum.agents.series.graph import Wanted
@@ -27,7 +27,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
-from quorum.schemas.events.decisions import NewsVetted, PositionWanted, RuleFailed, TradeRejected
+from quorum.schemas.events.decisions import NewsVetted, PositionWanted, TradeRejected
 from quorum.schemas.events.operations import AlertRaised
 
 NOT_SHORTABLE = "it wanted short, but the instrument is not shortable"
@@ -57,16 +57,14 @@ def answer(strategy: Strategy, event: Event) -> list[Event]:
     """Return what the rule has decided on this market event. Exits come first, to make room for entries."""
     state, ahead = strategy.state.rule, _ahead(strategy)
     if failure := ahead.failure():
-        state.has_failed, state.sides = True, [None] * len(state.sides)
-        strategy.view.changed.update(strategy.index_of.values())
         ahead.restart(ahead.graph.initial(), ahead.graph.nothing_forming())
-        return [strategy.emit(RuleFailed, event, file=strategy.file, error=printable(failure))]
+        return [strategy.fail(event, printable(failure))]
     turns: list[PositionWanted] = []
     alerts: list[Event] = []
     for k, (reason, shown) in {k: (reason, shown) for k, reason, shown in ahead.changes()}.items():
         wanted = ahead.wanted(k)
         ignored = _ignored(strategy, k, wanted)
-        if wanted.position < 0.0 and not any(strategy.book.instruments[i].shortable for i in strategy.listings[k]):
+        if wanted.position < 0.0 and not strategy.shortable[k]:
             state.sides[k] = -1  # no stop or target would ever end it
             turns.append(_end(strategy, event, k, NOT_SHORTABLE))
         elif sign(wanted.position) != state.sides[k]:
@@ -105,8 +103,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
     """End a position whose entry will not be proposed again."""
     k = strategy.lead_of[event.instrument]
-    is_final = proposed_again(event.reason) is When.NEW_SIGNAL
-    if not strategy.state.rule.sides[k] or event.request or event.adds or not is_final:
+    if not strategy.state.rule.sides[k] or not ends_signal(event):
         return ()
     return (_end(strategy, event, k, f"its entry was rejected: {event.reason}"),)
 

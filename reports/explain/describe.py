@@ -10,7 +10,7 @@ from quorum.agents.rollout.record import accuracy_of
 from quorum.agents.state.voting import takes_side
 from quorum.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
-from quorum.schemas.book.breakers import BREAKERS, EFFECTS
+from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.book.lessons import name_of
 from quorum.schemas.events import (
     accounting,
@@ -127,11 +127,9 @@ def _confirmation(e: decisions.ConfirmationRequested) -> str:
 
 
 def _breaker(e: decisions.BreakerTripped) -> str:
-    unit = BREAKERS[e.rule].unit if e.rule in BREAKERS and not e.reason else None
-    measured = "" if unit is None else f" at {round(e.value, 2):g}{unit} (limit {e.limit:g}{unit})"
     until = f"{moment(e.until)} UTC" if e.until else "an operator resumes the book"
     effect = EFFECTS[e.action] + ("; it stays open" if e.action == "alert" else "")
-    return _with(f"The {_words(e.rule)} breaker tripped{measured} and {effect} until {until}", e.reason)
+    return _with(f"The {_words(e.rule)} breaker tripped{measured(e)} and {effect} until {until}", e.reason)
 
 
 def _order(e: execution.OrderRequested) -> str:

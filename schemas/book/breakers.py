@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 from typing import Annotated, Literal, NamedTuple
 
 from quorum.schemas.book.settings import Count, Minutes, Percent, Seconds, Section, rows_of, within
-from quorum.schemas.events.decisions import Breaker, BreakerAction
+from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerTripped
 
 Reset = Literal["operator", "day_end", "cooldown"]
 Rate = Annotated[float, within(0.0001, 99.9999)]
@@ -112,3 +112,9 @@ BREAKERS: dict[Breaker, Row] = {
     row.name: row._replace(setting=setting) for setting, row in rows_of(BreakerSettings, Row).items()
 }
 """The breakers that a book can set, by name. The others guard the system itself, are always on, and stop the book."""
+
+
+def measured(trip: BreakerTripped) -> str:
+    """Return words such as " at 5.2 % (limit 5 %)"; none if the breaker has no limit, or is open for another reason."""
+    row = None if trip.reason else BREAKERS.get(trip.rule)
+    return f" at {round(trip.value, 2):g}{row.unit} (limit {trip.limit:g}{row.unit})" if row else ""

@@ -6,7 +6,7 @@ import re
 from typing import Any
 
 from quorum.schemas.base import Event, derived_id
-from quorum.schemas.book.breakers import BREAKERS, EFFECTS
+from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.events.decisions import Breaker, BreakerReset, BreakerTripped, ConfirmationRequested
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
@@ -89,9 +89,7 @@ def _has_an_alert(event: BreakerTripped) -> bool:
 
 
 def _tripped(event: BreakerTripped) -> str:
-    text = f"{event.key}: the {event.rule} breaker tripped"
-    if row := BREAKERS.get(event.rule):
-        text += f" at {round(event.value, 2):g}{row.unit} (limit {event.limit:g}{row.unit})"
+    text = f"{event.key}: the {event.rule} breaker tripped{measured(event)}"
     return f"{text} and {EFFECTS[event.action]}{f': {event.reason}' if event.reason else ''}"
 
 

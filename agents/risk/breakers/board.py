@@ -11,7 +11,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint, Effect
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
-from quorum.schemas.book.breakers import BREAKERS, EFFECTS
+from quorum.schemas.book.breakers import EFFECTS, measured
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerReset, BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
@@ -20,64 +20,61 @@ EFFECT_OF: dict[BreakerAction, Effect] = {"stop": "no_increase", "close": "flat"
 ACTION_OF = {effect: action for action, effect in EFFECT_OF.items()}
 
 
-def find(risk: Risk, rule: Breaker, instrument: str = "") -> Constraint | None:
+def find(risk: Risk, breaker: Breaker, instrument: str = "") -> Constraint | None:
     """Return a breaker if it is open. If the book now gives it another action, it counts as closed and may trip."""
-    trip = risk.state.constraint(rule, instrument)
-    return trip if trip and trip.effect == EFFECT_OF[risk.book.breakers.action(rule)] else None
+    trip = risk.state.constraint(breaker, instrument)
+    return trip if trip and trip.effect == EFFECT_OF[risk.book.breakers.action(breaker)] else None
 
 
-def sample(risk: Risk, rule: Breaker, value: float, count: int) -> list[float]:
+def sample(risk: Risk, breaker: Breaker, value: float, count: int) -> list[float]:
     """Remember a value for a breaker, and return the latest `count`, oldest first. They are dropped on a resume."""
-    latest = risk.state.breakers.samples.setdefault(rule, [])
+    latest = risk.state.breakers.samples.setdefault(breaker, [])
     latest.append(value)
     del latest[:-count]
     return latest
 
 
-def breach(risk: Risk, cause: Event, rule: Breaker, value: float, instrument: str = "") -> list[Event]:
+def breach(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument: str = "") -> list[Event]:
     """Trip a breaker if it is on and `value` is above its limit.
 
     If it is open, only note the breach, so that a lasting condition causes no flood.
     """
-    limit = risk.book.breakers.limit(rule)
+    limit = risk.book.breakers.limit(breaker)
     if limit is None or value <= limit:
         return []
-    if opened := find(risk, rule, instrument):
+    if opened := find(risk, breaker, instrument):
         opened.again = cause.observed_at, float(value)
         return []
-    return trip(risk, cause, rule, value, instrument)
+    return trip(risk, cause, breaker, value, instrument)
 
 
-def trip(risk: Risk, cause: Event, rule: Breaker, value: float, instrument: str = "") -> list[Event]:
+def trip(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument: str = "") -> list[Event]:
     """Open or extend a breaker that has a limit, and raise an alert if it was closed."""
-    action, unit = risk.book.breakers.action(rule), BREAKERS[rule].unit
-    is_new, before = not find(risk, rule, instrument), risk.state.constraint(rule, instrument)
+    action = risk.book.breakers.action(breaker)
+    is_new, before = not find(risk, breaker, instrument), risk.state.constraint(breaker, instrument)
     resets = [_reset(risk, cause, before, "operator")] if is_new and before else []  # the book has changed its action
-    opened = Constraint("breaker", rule, EFFECT_OF[action], instrument, _until(risk, rule, cause.observed_at))
+    opened = Constraint("breaker", breaker, EFFECT_OF[action], instrument, _until(risk, breaker, cause.observed_at))
     tripped = _open(risk, cause, opened, value)
     if not is_new:
         return [tripped]
-    text = (
-        f"{tripped.key}: the {rule} breaker tripped at {round(value, 2):g}{unit}"
-        f" (limit {tripped.limit:g}{unit}) and {EFFECTS[action]}"
-    )
+    text = f"{tripped.key}: the {breaker} breaker tripped{measured(tripped)} and {EFFECTS[action]}"
     severity = "critical" if action == "close" else "warning"
     return [*resets, tripped, risk.emit(AlertRaised, cause, instrument, severity=severity, text=text)]
 
 
-def halt(risk: Risk, cause: Event, rule: Breaker, until: int = NEVER, value: float = 0.0) -> BreakerTripped:
+def halt(risk: Risk, cause: Event, breaker: Breaker, until: int = NEVER, value: float = 0.0) -> BreakerTripped:
     """Block the whole book's entries with a breaker that has no limit; by default until an operator resumes it."""
-    return _open(risk, cause, Constraint("breaker", rule, "no_increase", until=until), value)
+    return _open(risk, cause, Constraint("breaker", breaker, "no_increase", until=until), value)
 
 
-def trip_custom(risk: Risk, cause: Event, rule: Breaker, reason: str, until: int) -> Event:
+def trip_custom(risk: Risk, cause: Event, breaker: Breaker, reason: str, until: int) -> Event:
     """Trip a breaker for a function in `risk.code`. The functions share it, so the longest halt counts."""
-    before = find(risk, rule)
-    return replace(halt(risk, cause, rule, max(until or NEVER, before.until if before else 0)), reason=reason)
+    before = find(risk, breaker)
+    return replace(halt(risk, cause, breaker, max(until or NEVER, before.until if before else 0)), reason=reason)
 
 
-def _until(risk: Risk, rule: Breaker, breached_at: int) -> int:
-    reset = risk.book.breakers.reset(rule)
+def _until(risk: Risk, breaker: Breaker, breached_at: int) -> int:
+    reset = risk.book.breakers.reset(breaker)
     if reset == "cooldown":
         return breached_at + risk.book.breakers.cooldown_min * NS_PER_MIN
     return midnight_after(breached_at) if reset == "day_end" else NEVER
@@ -87,13 +84,13 @@ def _open(risk: Risk, cause: Event, opened: Constraint, value: float = 0.0) -> B
     """Record and announce an open breaker."""
     risk.impose(opened)
     settle(risk)
-    rule = opened.reason
+    breaker = opened.reason
     return risk.emit(
         BreakerTripped,
         cause,
         opened.instrument,
-        rule=rule,
-        limit=float(risk.book.breakers.limit(rule) or 0),
+        rule=breaker,
+        limit=float(risk.book.breakers.limit(breaker) or 0),
         value=float(value),
         until=0 if opened.until == NEVER else opened.until,
         action=ACTION_OF[opened.effect],
@@ -128,11 +125,11 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
 
 def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
     """Extend a breaker whose time is up if its limit has been broken since, or if it has a position to close."""
-    view, now, rule, again = risk.view, event.observed_at, opened.reason, opened.again
-    is_same_day = rule == "daily_loss" and risk.book.breakers.reset(rule) == "cooldown"
+    view, now, breaker, again = risk.view, event.observed_at, opened.reason, opened.again
+    is_same_day = breaker == "daily_loss" and risk.book.breakers.reset(breaker) == "cooldown"
     if is_same_day and view.loss_pct(DAY_START) > risk.loss_limits.daily_loss:
         again = now, view.loss_pct(DAY_START)
-    if again and (until := _until(risk, rule, again[0])) > now:
+    if again and (until := _until(risk, breaker, again[0])) > now:
         return _open(risk, event, replace(opened, until=until, again=None), again[1])
     if opened.effect == "flat" and any(
         view.most(k) and opened in view.constraints_on(k) for k in risk.index_of.values()

@@ -114,10 +114,10 @@ def _unbooked(risk: Risk, event: Booking, reason: str) -> list[Event]:
     return _halt(risk, event, "invariant", text)
 
 
-def _halt(risk: Risk, event: Event, rule: Breaker, text: str) -> list[Event]:
+def _halt(risk: Risk, event: Event, breaker: Breaker, text: str) -> list[Event]:
     """Raise a critical alert, and trip a breaker that only an operator can reset."""
     alert = risk.emit(AlertRaised, event, event.key, severity="critical", text=text)
-    return [alert, halt(risk, event, rule)]
+    return [alert, halt(risk, event, breaker)]
 
 
 def on_backlog_found(risk: Risk, event: BacklogFound) -> Iterator[Event]:

@@ -6,7 +6,7 @@ extends its breaker.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.money import ZERO, subtract
@@ -17,7 +17,7 @@ from quorum.agents.risk.breakers.board import settle, trip
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
+from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached
 
 
 def adapt(risk: Risk, before: Book) -> None:
@@ -27,7 +27,7 @@ def adapt(risk: Risk, before: Book) -> None:
     """
     state, paid = risk.state.breakers, float(subtract(risk.book.cash, before.cash))
     equity = risk.view.float_equity()
-    state.samples = {rule: values for rule, values in state.samples.items() if risk.book.breakers.limit(rule)}
+    state.samples = {breaker: values for breaker, values in state.samples.items() if risk.book.breakers.limit(breaker)}
     if paid and equity > 0.0:
         state.marks *= (equity + paid) / equity
     if before.breakers.max_drawdown_pct is None:
@@ -63,32 +63,22 @@ def _trip_losses(risk: Risk, event: Event, bits: int, equity: float) -> Iterator
         yield from trip(risk, event, "daily_loss", fall_pct(equity, float(state.marks[DAY_START])))
 
 
-def on_position_changed(risk: Risk, event: PositionChanged) -> list[Event]:
+def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
     """Count consecutive losing trades, after fees. A trade ends when its position is closed or reversed."""
-    limit, state = risk.book.breakers.max_losing_streak, risk.state.breakers
     pnl = risk.view.portfolio.trade_pnl
-    if pnl is None:
-        return []
-    state.losing_streak = state.losing_streak + 1 if pnl < ZERO else 0
-    if limit is not None and state.losing_streak >= limit:
-        streak, state.losing_streak = state.losing_streak, 0
-        return trip(risk, event, "losing_streak", streak)
-    return []
+    return () if pnl is None else _count(risk, event, "losing_streak", is_bad=pnl < ZERO)
 
 
-def on_consensus_reached(risk: Risk, event: ConsensusReached) -> tuple[Event, ...]:
-    """Reset the count of failed votes."""
-    risk.state.breakers.failed_votes = 0
-    return ()
-
-
-def on_consensus_failed(risk: Risk, event: ConsensusFailed) -> Iterator[Event]:
+def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[Event]:
     """Count consecutive questions without a usable answer. A disagreement or an abstention is an answer."""
-    limit = risk.book.breakers.max_failed_votes
-    if event.reason != "no_quorum":
-        risk.state.breakers.failed_votes = 0
-    elif limit is not None:
-        risk.state.breakers.failed_votes += 1
-        if risk.state.breakers.failed_votes >= limit:
-            failed, risk.state.breakers.failed_votes = risk.state.breakers.failed_votes, 0
-            yield from trip(risk, event, "model_outage", failed)
+    is_bad = type(event) is ConsensusFailed and event.reason == "no_quorum"
+    return _count(risk, event, "model_outage", is_bad=is_bad and bool(risk.book.breakers.max_failed_votes))
+
+
+def _count(risk: Risk, event: Event, breaker: Breaker, *, is_bad: bool) -> Iterable[Event]:
+    """Extend or end a streak. One that reaches its limit trips the breaker and starts again."""
+    streaks = risk.state.breakers.streaks
+    streaks[breaker] = streaks.get(breaker, 0) + 1 if is_bad else 0
+    if is_bad and (limit := risk.book.breakers.limit(breaker)) and streaks[breaker] >= limit:
+        return trip(risk, event, breaker, streaks.pop(breaker))
+    return ()

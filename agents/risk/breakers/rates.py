@@ -44,13 +44,13 @@ def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[E
     return _count(risk, event, "disagreement", is_bad=type(event) is ConsensusFailed)
 
 
-def _count(risk: Risk, event: Event, rule: Breaker, *, is_bad: bool) -> Iterable[Event]:
-    if risk.book.breakers.limit(rule) is None:
+def _count(risk: Risk, event: Event, breaker: Breaker, *, is_bad: bool) -> Iterable[Event]:
+    if risk.book.breakers.limit(breaker) is None:
         return ()
     window = risk.book.breakers.rate_window
-    failed = sample(risk, rule, float(is_bad), window).count(1.0)
+    failed = sample(risk, breaker, float(is_bad), window).count(1.0)
     rate = 100 * failed / window  # of a full window, or the first failure would be 100 %
-    return breach(risk, event, rule, rate) if is_bad else ()
+    return breach(risk, event, breaker, rate) if is_bad else ()
 
 
 HANDLERS = {

@@ -170,7 +170,7 @@ class Search:
     def __init__(self, book: Book) -> None:
         """Take the limits and the window from a book."""
         self.slot_ns = book.breakers.move_window_min * NS_PER_MIN // PARTS
-        limits = np.array([book.breakers.limit(rule) or inf for rule in ROLLING], np.float64)
+        limits = np.array([book.breakers.limit(breaker) or inf for breaker in ROLLING], np.float64)
         shape = len(book.instruments), len(ROLLING)
         self.found = Breaches(limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape))
         self.measure, self.rows_ahead = Specialized(measure), MIN_ROWS_AHEAD

@@ -16,7 +16,7 @@ from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import LOOSE_LIMITS, fill_all, orders_in
 from tests.strategies.rules import rule_book, rule_file
 
-GROSS = {"max_exposure_pct": 70}
+GROSS: dict[str, Any] = {"max_exposure_pct": 70}
 
 
 def leaving(breakers: dict[str, Any] | None = None, **risk: Any) -> tuple[Scene, OrderRequested]:
@@ -124,4 +124,4 @@ def test_on_ticks_a_rotation_gets_its_full_size_whichever_bar_closes_first(first
             now = minute + (1 + lag) / 10
             fill_all(scene, scene.send(trade(now, eth if key == ETH else 100.0, minute, key)))
     entry = only(OrderRequested, scene.send(clock(4.2)))
-    assert (entry.instrument, entry.quantity) == (ETH, 500)
+    assert (entry.instrument, str(entry.quantity)) == (ETH, "500")

@@ -24,7 +24,7 @@ def status(
     """Show state, equity, positions and alerts of all books.
 
     States: running, halted (by a breaker), paused, killed, retired, stopped (an agent failed), no worker (no sequencer
-    runs), behind (the desk lags or is not running), no venue (the executor of a real account is missing or cut off).
+    runs), behind (the desk lags or is not running), no venue (an executor, real or paper, is missing or cut off).
     Age is the time since the last journal entry that the desk processed. Today's PnL starts at midnight UTC.
 
     Reads Kafka at QUORUM_KAFKA_BOOTSTRAP, under QUORUM_KAFKA_NAMESPACE, and changes nothing. Updates until Ctrl-C on a

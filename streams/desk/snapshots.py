@@ -15,15 +15,17 @@ from confluent_kafka import KafkaException, Message, Producer
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import backwards
-from quorum.streams.kafka.records import header_of, read_own
+from quorum.streams.kafka.reading import backwards, bounds, read_back
+from quorum.streams.kafka.records import header_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import OFFSET, SNAPSHOTS
+from quorum.streams.kafka.wire import JOURNAL, OFFSET, SNAPSHOTS
 from quorum.streams.monitoring import metrics
 
 DELIVERY_TIMEOUT_MS = 20_000
 FLUSH_TIMEOUT_S = 5.0
 MAX_OFFSET_DIGITS = 18
+LOOK_BACK_OFFSETS = 256
+"""Offsets searched for a state's last entry. A book has a clock entry every second, so it is rarely further back."""
 log = getLogger("quorum.snapshots")
 _DECODING = threading.Lock()
 """For the states of agents that were imported after `prepare_decoding` had run."""
@@ -45,8 +47,8 @@ def restore(
 ) -> dict[str, int]:
     """Restore each of `books`, by key, from its newest intact state, and return the journal offsets to resume from.
 
-    The offset is 0 for a book without a state. With `before`, states that resume at a later offset are skipped. The
-    topic is read once for all books.
+    The offset is 0 for a book without a state. With `before`, states that resume at a later offset are skipped. So are
+    a desk's states that do not belong to the journal. The topic is read once for all books.
     """
     starts = dict.fromkeys(books, 0)
     pending = {key.encode(): key for key in books}
@@ -55,6 +57,9 @@ def restore(
         if key is None or (before is not None and not 0 <= at <= before):
             continue
         saved = read_own(message, StateSaved)
+        if saved and topic == SNAPSHOTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):
+            log.warning("snapshot skipped: the journal was restored to an earlier point", extra={"key": key})
+            continue
         with _DECODING:
             is_restored = saved is not None and books[key].restore(saved)
         if is_restored:
@@ -65,6 +70,24 @@ def restore(
         if not pending:
             break
     return starts
+
+
+def is_in_journal(kafka: Kafka, book: str, seq: int, observed_at: int, offset: int) -> bool:
+    """Return whether the journal has the entry that a state reflects, and continues from there at `offset`.
+
+    A journal that was restored to an earlier point gives the same numbers and offsets to other entries.
+    """
+    if not seq:
+        return True
+    partition, last = partition_of(book), None
+    for message in read_back(kafka, JOURNAL, partition, max(0, offset - LOOK_BACK_OFFSETS)):
+        for entry in (each for each in heads_of(message) if each.book == book):
+            if entry.seq > seq:
+                is_next = entry.seq == seq + 1 and (message.offset() or 0) >= offset
+                return is_next and (last.observed_at == observed_at if last else entry.observed_at >= observed_at)
+            last = entry
+    is_last = last is None or (last.seq, last.observed_at) == (seq, observed_at)
+    return is_last and offset <= bounds(kafka, JOURNAL, partition)[1]
 
 
 def _offset_of(message: Message) -> int:

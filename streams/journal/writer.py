@@ -35,6 +35,11 @@ cannot begin another transaction.
 _TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 
+def transactional_id(partition: int, number: int) -> str:
+    """Return the id of one of a partition's producers."""
+    return f"sequencer-{partition}-{number}"
+
+
 class Journal:
     """The only writer of a journal partition."""
 
@@ -61,7 +66,7 @@ class Journal:
 
     def _make_producer(self, number: int) -> Producer:
         """Return a producer that fences off the previous one of this name and aborts that one's open transaction."""
-        name = f"sequencer-{self._partition}-{number}"
+        name = transactional_id(self._partition, number)
         # Compressed, because the journal is most of the data and only workers read it.
         return open_transactions(self._kafka, name, compression_type="lz4")
 

@@ -21,6 +21,9 @@ REQUEST_TIMEOUT_S = 15.0
 DESCRIBE_TIMEOUT_S = 10.0
 CHANGE_TIMEOUT_S = 60.0
 PAUSE_S = 0.1
+HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
+"""Error for a topic that this user may not see, whether or not it exists."""
+ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART
 T = TypeVar("T")
 _NO_LEADER = frozenset("LEADER_NOT_AVAILABLE NOT_LEADER_FOR_PARTITION FENCED_LEADER_EPOCH UNKNOWN_LEADER_EPOCH".split())
 """Errors that brokers return while a partition gets a leader: after its creation, or when another broker takes over."""
@@ -72,15 +75,11 @@ class Cluster:
                     return f"Kafka at {self._kafka.bootstrap} {meaning.format(**login)}"
         return ""
 
-    def hidden(self, topics: Iterable[str]) -> list[str]:
-        """Return the topics that this user may not see, whether or not they exist."""
+    def refused(self, topics: Iterable[str]) -> dict[str, int]:
+        """Return the topics that the brokers do not describe, each with its error code."""
         answers = self.admin.describe_topics(TopicCollection(sorted(set(topics))), request_timeout=DESCRIBE_TIMEOUT_S)
         errors = {name: answer.exception() for name, answer in answers.items()}
-        return [
-            name
-            for name, error in errors.items()
-            if isinstance(error, KafkaException) and error.args[0].code() == ClientError.TOPIC_AUTHORIZATION_FAILED
-        ]
+        return {name: error.args[0].code() for name, error in errors.items() if isinstance(error, KafkaException)}
 
     def partitions(self) -> tuple[dict[str, int], int]:
         """Return the number of partitions of each topic, and the number of brokers."""
@@ -103,8 +102,8 @@ class Cluster:
     def missing(self, existing: Container[str]) -> list[Topic]:
         """Return the topics of the table that are not in `existing`, except those that this user may not see."""
         absent = {name: topic for topic in TOPICS if (name := self._kafka.name(topic.name)) not in existing}
-        hidden = self.hidden(absent) if absent else ()
-        return [topic for name, topic in absent.items() if name not in hidden]
+        refused = self.refused(absent) if absent else {}
+        return [topic for name, topic in absent.items() if refused.get(name) != HIDDEN]
 
     def confirm(self, change: str, answer: Future[Any], **meanings: str) -> bool:
         """Wait until a change is confirmed, and return whether it was made. Raises KafkaError if it is refused.

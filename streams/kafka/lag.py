@@ -15,7 +15,7 @@ from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.streams.kafka.cluster import Cluster, once_led
+from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, once_led
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BOOKS, JOURNAL, Place
@@ -45,17 +45,25 @@ def bounds_of(kafka: Kafka, places: Iterable[Place], timeout_s: float = TIMEOUT_
     try:
         low, high = once_led(lambda: (ends(OffsetSpec.earliest()), ends(OffsetSpec.latest())), timeout_s)  # type: ignore[no-untyped-call]
     except KafkaException as error:
-        hidden = [Right.to_read(name) for name in cluster.hidden(at.topic for at in requested.values())]
-        raise KafkaError(denied(kafka, hidden) if hidden else cluster.refusal() or _unanswered(kafka, error)) from None
+        topics = {at.topic for at in requested.values()}
+        raise KafkaError(_why_no_offsets(kafka, cluster, topics, error)) from None
     return {place: (low[at], high[at]) for place, at in requested.items()}
 
 
-def _unanswered(kafka: Kafka, error: KafkaException) -> str:
+def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: KafkaException) -> str:
     """Return the error message for a cluster that returns no offsets."""
     where = f"{kafka.bootstrap} (namespace {kafka.namespace!r})" if kafka.namespace else kafka.bootstrap
-    return (
-        f"Kafka at {where} does not answer ({error.args[0].str()}); check that the broker runs, that the "
-        "topics exist, and that QUORUM_KAFKA_SECURITY matches"
+    refused = cluster.refused(topics)
+    if hidden := [Right.to_read(name) for name, code in refused.items() if code == HIDDEN]:
+        return denied(kafka, hidden)
+    if absent := [name for name, code in refused.items() if code == ABSENT]:
+        return (
+            f"Kafka at {where} has no topic {', '.join(absent)}; on a new cluster, start a worker, and otherwise see "
+            "docs/runbook/lost-topic.md first"
+        )
+    return cluster.refusal() or (
+        f"Kafka at {where} does not answer ({error.args[0].str()}); check that the broker runs, and that "
+        "QUORUM_KAFKA_SECURITY matches"
     )
 
 

@@ -136,6 +136,12 @@ def entries_of(message: Message) -> list[Event]:
     return entries or []
 
 
+def heads_of(message: Message) -> list[EntryHead]:
+    """Return the heads of a journal record's entries; none if it is not a sequencer's."""
+    frame = JournalRecord.of(message).heads()
+    return [] if frame is None else frame[1]
+
+
 def position_of(message: Message) -> Position | None:
     """Return the position that a journal record contains; None if it is not a sequencer's."""
     frame = JournalRecord.of(message).heads()

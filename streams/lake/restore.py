@@ -23,12 +23,15 @@ from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, StoreError
+from quorum.streams.journal.writer import PRODUCERS, transactional_id
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
+from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF
+from quorum.streams.kafka.transactions import open_transactions
+from quorum.streams.kafka.wire import JOURNAL, PARTITIONS_OF
 from quorum.streams.lake.writer import Writer
 
 THREADS = 4
@@ -76,6 +79,7 @@ def restore(
                 f"{store.where} contains {chain.name}, which this version does not have; restore it with the "
                 "version that wrote it"
             )
+    _abort_transactions(kafka)
     create_topics(kafka)
     disable_retention(kafka, sorted({chain.topic for chain in chains}))
     bounds = bounds_of(kafka, [(chain.topic, chain.partition) for chain in chains])
@@ -100,6 +104,19 @@ def restore(
         except BaseException:  # even an interrupt: what was written is valid, and the next restore continues it
             stopping.set()
             raise
+
+
+def _abort_transactions(kafka: Kafka) -> None:
+    """Abort the transactions that sequencers had open when the journal was deleted.
+
+    Kafka would do so up to 30 s later, and write the marker into the new topic, where it takes a record's offset.
+    """
+    cluster = Cluster(kafka)
+    missing = {topic.name for topic in cluster.missing(cluster.partitions()[0])}
+    if JOURNAL in missing and len(missing) < len(PARTITIONS_OF):  # a new namespace has had no sequencer
+        ids = [transactional_id(n, number) for n in range(PARTITIONS_OF[JOURNAL]) for number in range(PRODUCERS)]
+        with threads(len(ids)) as pool:
+            list(pool.map(partial(open_transactions, kafka), ids))
 
 
 @contextmanager

@@ -179,7 +179,8 @@ class Writer:
                 return
             if end > self.at or time.monotonic() > until:
                 raise KafkaError(
-                    f"{self._name}/{self._partition} ends at {end:,}, not at {self.at:,}: another program writes to "
-                    "it, or an earlier restore was killed; stop that program, delete the topic and restore it again"
+                    f"{self._name}/{self._partition} ends at {end:,}, not at {self.at:,}: a program writes to it, or "
+                    "Kafka has aborted a transaction that was open when the topic was deleted or a restore was killed; "
+                    "stop all workers, wait 90 s, then delete the topic and restore it again"
                 )
             time.sleep(POLL_S)

@@ -52,11 +52,19 @@ def configure_command(*, secrets: Iterable[str] = (), stream: TextIO | None = No
 
 def _send(handler: logging.Handler, formatter: logging.Formatter, level: int) -> None:
     handler.setFormatter(formatter)
+    handler.addFilter(_demote_fencing)
     handler.addFilter(Repeats())
     logging.basicConfig(level=level, handlers=[handler], force=True)
     logging.captureWarnings(capture=True)
     for name, at_least in _MIN_LEVELS.items():
         logging.getLogger(name).setLevel(max(level, at_least))
+
+
+def _demote_fencing(record: logging.LogRecord) -> bool:
+    """Turn a Kafka client's fatal error into a warning if its worker was only replaced, as in every takeover."""
+    if record.name == CLIENT_LOG.name and record.levelno > logging.WARNING and "fenced" in record.getMessage().lower():
+        record.levelno, record.levelname = logging.WARNING, "WARNING"
+    return True
 
 
 class Repeats(logging.Filter):

@@ -11,7 +11,7 @@ import msgspec
 
 from quorum.reports.projection import Projection
 from quorum.reports.state import Status
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
@@ -38,7 +38,12 @@ class _Account(msgspec.Struct):
     kind: str = ""
 
 
+class _Venue(msgspec.Struct):
+    latency_ms: int = 0
+
+
 class _Settings(msgspec.Struct):
+    venue: _Venue = msgspec.field(default_factory=_Venue)
     instruments: list[_Instrument] = []
     accounts: dict[str, _Account] = {}
 
@@ -82,6 +87,12 @@ class BookView(msgspec.Struct, kw_only=True):
     """Those of them at which Quorum's executor trades. A user's own sends no reports."""
     executors: dict[str, ExecutorReported] = {}
     """The newest report of each venue's executor."""
+    ordered_at: int = 0
+    """Time of its newest order, in ns."""
+    answered_at: int = 0
+    """Time of the newest answer to any of its orders, in ns."""
+    latency_ns: int = 0
+    """Delay of the simulated exchange, each way."""
 
     def take_settings(self, event: BookChanged) -> None:
         """Note what the view needs of new settings, even if a newer version wrote them."""
@@ -91,11 +102,16 @@ class BookView(msgspec.Struct, kw_only=True):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
+            self.latency_ns = settings.venue.latency_ms * NS_PER_MS
         if event.seq == 1:
             self.begun_at = event.observed_at
 
     def venue_problems(self, now: int, *, differences: bool = True) -> Iterator[str]:
         """Yield why orders do not reach the book's accounts at `now`, with or without `differences` from the venue."""
+        is_overdue = self.entry_at - self.ordered_at > OLD_NS + 2 * self.latency_ns
+        is_on_paper = self.has_settings and not self.accounts  # its executor sends no reports
+        if is_on_paper and is_overdue and self.answered_at < self.ordered_at:
+            yield "its paper orders are not answered; start `quorum ops worker executor`, or read that worker's log"
         for venue in self.reporting:
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:

@@ -160,10 +160,12 @@ class Overview:
             view.alert = event
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
+        view.ordered_at = max(view.ordered_at, event.observed_at)
         if (view.book, "order", event.id) not in self._closed:
             view.projection.apply(event)
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
+        view.answered_at = max(view.answered_at, event.observed_at)
         if ends_order(event):
             self._closed.add((view.book, "order", event.order))
         view.projection.apply(event)

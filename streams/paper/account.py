@@ -13,14 +13,14 @@ from __future__ import annotations
 
 import zlib
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from hashlib import sha256
 from heapq import heappop, heappush
 from operator import attrgetter, itemgetter
 from typing import cast
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame
@@ -41,7 +41,9 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
+from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.progress import part_key, processed
+from quorum.streams.paper.rebuild import exchange_of
 
 Order = OrderRequested | CancelRequested | ReleaseRequested
 Answer = OrderAnswer | FundingPaid
@@ -96,7 +98,7 @@ class PaperBook:
         self.orders = 0
         """Number of orders and cancels that the exchange has processed."""
         self.offsets = Offsets()
-        """Where to continue reading after a restore."""
+        """Where to continue reading after a restore. Earlier records do not concern this state."""
         self.reread_from: int | None = None
         """Offset of the first journal record that was skipped because too many entries were waiting."""
         self._decisions: dict[int, tuple[int, Event]] = {}
@@ -303,7 +305,7 @@ class PaperBook:
         """Return whether an answer still has to be produced.
 
         An order that has ended is never answered again, even if it would trade differently now: a lost order that is
-        sent again does not carry its original delay.
+        derived again does not carry its original delay.
         """
         if answer.id not in self._produced:
             return isinstance(answer, FundingPaid) or answer.order not in self._ended
@@ -352,6 +354,7 @@ class PaperBook:
 
     def resume_offsets(self, next_offsets: Offsets) -> Offsets:
         """Return the offsets that the current state needs, if the topics were read up to `next_offsets`."""
+        next_offsets = Offsets(*map(max, astuple(next_offsets), astuple(self.offsets)))  # other books may be behind
         journal = next_offsets.journal if self.reread_from is None else self.reread_from
         return Offsets(
             journal=self._entries[0][0] if self._entries else journal,
@@ -402,6 +405,22 @@ class PaperBook:
         self._produced, self._ended = set(state.produced), set(state.ended)
         self.offsets = state.offsets
         return True
+
+    def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:
+        """Start a new account from a book that has booked all answers so far. `orders` are the open ones, by id.
+
+        Raises KafkaError if the book has stopped.
+        """
+        desk = host.running.desk
+        if desk is None or host.failure is not None:
+            raise KafkaError(f"book {self.name}: its account cannot be rebuilt while the book is stopped")
+        self._apply_settings(desk.book)
+        self.seq, self.now, self.orders = host.seq, host.now, host.orders
+        self._desk_seq, self._desk_orders = host.seq, host.orders
+        if not self._is_real:
+            snapshot, canceled = exchange_of(desk, orders, now)
+            self.exchange.restore(snapshot)
+            self._queue_answers(canceled)
 
 
 def snapshot_key(book: str) -> str:

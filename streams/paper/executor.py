@@ -4,7 +4,9 @@ Topic `paper-fills` is the only record of what was produced. A new executor fenc
 restores the latest states, reads the fills produced since, and continues without repeating them. So no separate offset
 has to be kept in step with the output. An answer dated in the future is held back until its time.
 
-Topics may be deleted and recreated: lost orders are derived from the journal again.
+Topics may be deleted and recreated. Lost orders are derived from the journal again, but never written to their topic,
+where another executor could take them for new. If the journal is restored to an earlier point, it continues differently
+from the first time, and the accounts are rebuilt from their books.
 """
 
 from __future__ import annotations
@@ -15,22 +17,24 @@ from logging import getLogger
 from typing import cast
 
 from confluent_kafka import Message, TopicPartition
+from msgspec.structs import astuple, replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import Snapshots, restore
+from quorum.streams.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_journal
-from quorum.streams.kafka.records import entries_of, read_own, report_skipped
+from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_events, read_journal
+from quorum.streams.kafka.records import entries_of, heads_of, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
@@ -43,6 +47,9 @@ SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
+JOURNAL_POLL_S = 1.0
+_TOPICS = (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)
+"""In the order of the fields of `Offsets`."""
 log = getLogger("quorum.executor")
 
 
@@ -84,8 +91,8 @@ class PaperExecutor(Part):
     def turns(self) -> Turns:
         """Execute, and save the states at the end. Raises if the cluster fails or another executor takes over."""
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
-        self._recover()
         self._next_snapshot = time.monotonic() + self._snapshot_every_s
+        yield from self._recover()
         starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
         with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
             while True:
@@ -96,7 +103,7 @@ class PaperExecutor(Part):
 
     # Recovery
 
-    def _recover(self) -> None:
+    def _recover(self) -> Turns:
         """Restore the latest state of every book, and load the fills produced since it was saved.
 
         Raises KafkaError if the journal no longer contains the entries that a book needs.
@@ -105,26 +112,81 @@ class PaperExecutor(Part):
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
-        places = [(topic, self._partition) for topic in (*self._topics.values(), PAPER_FILLS)]
-        bounds = {topic: found for (topic, _), found in bounds_of(self._kafka, places).items()}
-        since = {name: _resume_offset(PAPER_FILLS, book.offsets.fills, bounds) for name, book in self.books.items()}
-        self._fills_end = start = min(since.values(), default=0)
+        bounds = self._bounds()
+        for book in self.books.values():
+            offsets = zip(_TOPICS, astuple(book.offsets), strict=True)
+            book.offsets = Offsets(*(_resume_offset(topic, offset, bounds) for topic, offset in offsets))
+        self._fills_end = self._first_needed().fills
         produced: dict[str, list[Answer]] = {name: [] for name in self.books}
-        for message in read_back(self._kafka, PAPER_FILLS, self._partition, start):
+        for message in read_back(self._kafka, PAPER_FILLS, self._partition, self._fills_end):
             self._fills_end = cast("int", message.offset()) + 1
             answer = read_own(message, Event)
-            if isinstance(answer, Answer) and answer.book in produced and self._fills_end > since[answer.book]:
-                produced[answer.book].append(answer)
+            book = self.books.get(answer.book) if answer else None
+            if isinstance(answer, Answer) and book is not None and self._fills_end > book.offsets.fills:
+                produced[book.name].append(answer)
         for name, book in self.books.items():
             book.mark_produced(produced[name])
             log.info("book resumed", extra={"book": name, "seq": book.seq, "produced_since": len(produced[name])})
-        self._next_offsets = {
-            topic: min(
-                (_resume_offset(topic, getattr(book.offsets, topic), bounds) for book in self.books.values()),
-                default=0,
-            )
-            for topic in self._topics.values()
-        }
+        if diverged := self._diverged():
+            yield from self._rebuild(diverged)
+        self._next_offsets = {topic: getattr(self._first_needed(), topic) for topic in self._topics.values()}
+
+    def _bounds(self) -> dict[str, tuple[int, int]]:
+        places = [(topic, self._partition) for topic in _TOPICS]
+        return {topic: found for (topic, _), found in bounds_of(self._kafka, places).items()}
+
+    def _first_needed(self) -> Offsets:
+        return Offsets(*map(min, zip(*(astuple(book.offsets) for book in self.books.values()), strict=True)))
+
+    def _diverged(self) -> list[str]:
+        """Return the books whose state, or the desk's progress since, reflects entries that the journal lacks."""
+        kafka, partition, start = self._kafka, self._partition, self._first_needed()
+        reported: set[tuple[str, int, int]] = set()
+        for message in read_back(kafka, PROGRESS, partition, start.progress) if self.books else ():
+            progress = read_own(message, JournalProcessed)
+            book = self.books.get(progress.key) if progress else None
+            if progress and book and progress.seq > book.seq and cast("int", message.offset()) >= book.offsets.progress:
+                reported.add((book.name, progress.seq, progress.observed_at))
+        for message in read_back(kafka, JOURNAL, partition, start.journal) if reported else ():
+            reported.difference_update((each.book, each.seq, each.observed_at) for each in heads_of(message))
+        lacking = {name for name, _, _ in reported}
+        return [
+            name
+            for name, book in self.books.items()
+            if name in lacking or not is_in_journal(kafka, name, book.seq, book.now, book.offsets.journal)
+        ]
+
+    def _rebuild(self, names: Sequence[str]) -> Turns:
+        """Replace accounts by what their books hold at the end of the journal, once that contains all fills."""
+        kafka, partition = self._kafka, self._partition
+        log.warning("the journal was restored; accounts are rebuilt once it has all fills", extra={"books": names})
+        while newest_position(kafka, partition).offsets.get(PAPER_FILLS, {}).get(str(partition), 0) < self._fills_end:
+            yield JOURNAL_POLL_S
+        # Before the journal is read: all that these offsets skip follows from entries that the new accounts reflect.
+        bounds = self._bounds()
+        ends = replace(Offsets(*(bounds[topic][1] for topic in _TOPICS)), fills=self._fills_end)
+        hosts = {name: BookHost(name, self._preset_books.get(name)) for name in names}
+        starts = restore(kafka, partition, hosts)
+        sent = list(read_events(kafka, ORDERS, partition, OrderRequested))
+        answers = (each for each in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(each, OrderAnswer))
+        has_ended = {answer.order: ends_order(answer) for answer in answers}
+        for name, host in hosts.items():
+            derived = (order for order in self._orders_from(host, starts[name]) if isinstance(order, OrderRequested))
+            # An order without any answer is open only if it is recent: the answers to older ones have been lost.
+            orders = {
+                order.id: order
+                for order in (*sent, *derived)
+                if order.book == name and not has_ended.get(order.id, order.seq <= self.books[name].seq)
+            }
+            book = self.books[name] = self._new_book(name)
+            book.offsets = ends
+            try:
+                book.rebuild(host, orders, self._clock())
+            except KafkaError as error:
+                self._give_up(book, error)
+            else:
+                log.warning("account rebuilt from its book", extra={"book": name, "seq": book.seq})
+        self._next_snapshot = 0.0
 
     def _new_book(self, name: str) -> PaperBook:
         preset = self._preset_books.get(name)  # only a rehearsal has one
@@ -144,7 +206,7 @@ class PaperExecutor(Part):
                 book.advance()
             except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
                 self._give_up(book, error)
-        self._resend_lost_orders()
+        self._recover_lost_orders()
         self._release()
         self._reread()
         if time.monotonic() >= self._next_snapshot:
@@ -155,7 +217,7 @@ class PaperExecutor(Part):
         self._next_offsets[topic] = offset + 1
         for event in _events(topic, message):
             book = self._book_of(event, topic)
-            if book is None:
+            if book is None or offset < getattr(book.offsets, topic):
                 continue
             if topic == JOURNAL:
                 try:
@@ -201,14 +263,15 @@ class PaperExecutor(Part):
         text = printable(f"paper orders are no longer executed: {error}")[:MAX_NOTE_CHARS]
         self._halt(book, f"{book.seq}/stopped", text, "Restart the executor.")
 
-    def _resend_lost_orders(self) -> None:
-        """Send orders again that their topic has lost, or give up their book if the journal produces none."""
+    def _recover_lost_orders(self) -> None:
+        """Derive the orders that their topic has lost, or give up their book if the journal produces none."""
         incomplete = [book for book in self.books.values() if book.is_missing_orders]
         if not incomplete or self._next_offsets[ORDERS] != self._orders_read:
             self._orders_read, self._complete_at = self._next_offsets[ORDERS], time.monotonic()
         if time.monotonic() - self._complete_at < LOST_AFTER_S:
             return
-        for book in incomplete:
+        is_delayed = any(True for _ in read_back(self._kafka, ORDERS, self._partition, self._orders_read))
+        for book in () if is_delayed else incomplete:
             orders = book.missing_orders(self._derive_orders(book))
             if not orders:
                 reason = (
@@ -217,8 +280,9 @@ class PaperExecutor(Part):
                 )
                 self._give_up(book, KafkaError(reason))
                 continue
-            self._write(ORDERS, orders)
-            log.warning("resent lost orders", extra={"book": book.name, "orders": len(orders)})
+            for order in orders:
+                book.add_order(self._orders_read, order, order.observed_at)
+            log.warning("derived lost orders from the journal", extra={"book": book.name, "orders": len(orders)})
         self._complete_at = time.monotonic()
 
     def _drop_unexpected_orders(self, book: PaperBook) -> None:
@@ -236,10 +300,14 @@ class PaperExecutor(Part):
         self._write(PAPER_FILLS, [found])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
-        """Yield the orders that the journal leads to, from at or before the first entry not yet processed."""
+        """Return the orders that the journal leads to, from at or before the first entry not yet processed."""
         name, host = book.name, BookHost(book.name, self._preset_books.get(book.name))
         at = book.resume_offsets(self._current_offsets()).journal
-        for entries in read_journal(self._kafka, name, restore(self._kafka, self._partition, {name: host}, at)[name]):
+        return self._orders_from(host, restore(self._kafka, self._partition, {name: host}, at)[name])
+
+    def _orders_from(self, host: BookHost, offset: int) -> Iterator[Order]:
+        """Feed a book its journal from `offset` to the end, and yield its orders."""
+        for entries in read_journal(self._kafka, host.name, offset):
             yield from (event for event in host.feed(entries) if isinstance(event, Order))
 
     def _sent_at(self, message: Message) -> int:
@@ -289,8 +357,7 @@ class PaperExecutor(Part):
         name, report = self._kafka.name(topic), self._on_fill if topic == PAPER_FILLS else None
         with transaction(self._producer) as producer:
             for event in events:
-                at_ms = event.observed_at // NS_PER_MS if topic == ORDERS else 0  # a lost order keeps its time
-                produce(producer, name, event, self._partition, on_delivery=report, timestamp=at_ms)
+                produce(producer, name, event, self._partition, on_delivery=report)
 
     def _on_fill(self, error: object, message: Message) -> None:
         if error is None:
@@ -313,15 +380,15 @@ def _events(topic: str, message: Message) -> list[Event]:
 def _resume_offset(topic: str, offset: int, bounds: Mapping[str, tuple[int, int]]) -> int:
     """Return the offset to continue from in a topic that may have been truncated or recreated.
 
-    Raises KafkaError if this happened to the journal.
+    Raises KafkaError if the journal has been truncated. If it ends earlier, the account is rebuilt instead.
     """
     low, high = bounds[topic]
-    if low <= offset <= high or not offset:
+    if low <= offset <= high or not offset or (topic == JOURNAL and offset > high):
         return max(low, offset)
     if topic == JOURNAL:
         raise KafkaError(
             f"topic {JOURNAL} contains offsets {low:,} to {high:,}, but a saved state needs {offset:,}: it was "
-            "recreated or truncated; restore it from the lake (`quorum lake restore`)"
+            "truncated; restore it from the lake (`quorum lake restore`)"
         )
     log.error(
         "topic was recreated or truncated; reading it from its start",

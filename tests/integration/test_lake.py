@@ -18,10 +18,12 @@ from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.wire import Headers, headers_of, key_of
+from quorum.streams.journal.writer import transactional_id
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import unpack
 from quorum.streams.lake.restore import record_of, restore
 from tests.connectors.lake.lakes import fill, frame, segments, tick
@@ -128,6 +130,22 @@ def test_restores_topics_byte_for_byte_at_their_offsets(
     assert [(each.records, each.there) for each in again] == [(0, each.records) for each in done]
     for place, found in records.items():
         assert held(target, *place) == found
+
+
+def test_a_transaction_that_was_open_when_the_journal_was_deleted_takes_no_offset(
+    archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]],
+) -> None:
+    kafka, store, _ = archived
+    before, name = bounds_of(kafka, PLACES), transactional_id(1, 0)
+    sequencer = open_transactions(kafka, name)
+    sequencer.begin_transaction()
+    sequencer.produce(kafka.name("journal"), b"", partition=1)
+    assert not sequencer.flush(PATIENCE_S)
+    delete_topics(kafka, ["journal"])
+    restore(kafka, store, ["journal"])
+    open_transactions(kafka, name)  # aborts what is still open, as its timeout would
+    open_transactions(kafka, name)  # waits for the markers
+    assert bounds_of(kafka, PLACES) == before
 
 
 @pytest.mark.nightly

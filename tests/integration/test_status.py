@@ -16,6 +16,7 @@ from confluent_kafka import Producer
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.decisions import ConfirmationRequested
@@ -25,6 +26,7 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.kafka.admin import delete_topics
 from quorum.streams.kafka.lag import JournalLag, bounds_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
@@ -125,6 +127,12 @@ def test_reports_missing_topics_as_a_user_error(monkeypatch: pytest.MonkeyPatch)
     assert (ended.code, ended.out) == (3, "")
     assert ended.err.startswith("quorum: Kafka at ")
     assert "nobody." in ended.err
+
+
+def test_names_a_missing_topic(kafka: Kafka) -> None:
+    delete_topics(kafka, ["orders"])
+    with pytest.raises(KafkaError, match=kafka.name("orders")), Watcher(kafka):
+        pass
 
 
 def test_shows_the_position_and_lag_of_the_desk(kafka: Kafka) -> None:

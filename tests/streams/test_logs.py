@@ -134,6 +134,14 @@ def test_a_command_logs_only_problems_in_plain_text() -> None:
     assert line.endswith("ERROR    librdkafka: FAIL [rdkafka#consumer-1] *** refused\\n")
 
 
+@pytest.mark.parametrize(("error", "level"), [("fenced by a newer instance", "WARNING"), ("no memory", "CRITICAL")])
+def test_a_replaced_producer_is_only_a_warning(error: str, level: str) -> None:
+    pipe = io.StringIO()
+    configure_command(stream=pipe)
+    CLIENT_LOG.critical("%s [%s] %s", "FATAL", "rdkafka#producer-1", error)
+    assert pipe.getvalue().split()[1] == level
+
+
 def filtered(
     filtering: Repeats, name: str, after_s: float, message: str = "node %s is away"
 ) -> logging.LogRecord | None:

@@ -1,0 +1,57 @@
+"""Builds a simulated exchange from a desk's state, for a paper account whose own history is not the journal's.
+
+That happens when the journal is restored from a lake that ends earlier. The book has booked every fill, whichever
+history it came from, so its cash and positions are right. Its resting stops and targets are placed again. All its other
+orders are canceled, after which it requests the exits that it still needs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import numpy as np
+
+from quorum.agents.common.money import subtract
+from quorum.agents.common.snapshot import pack
+from quorum.agents.desk import Desk
+from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.costs import Costs
+from quorum.replay.exchange.listing import Listing
+from quorum.replay.exchange.state import empty_state
+from quorum.schemas.base import derived_event
+from quorum.schemas.events.execution import OrderCanceled, OrderRequested
+
+REBUILT = "the paper account was rebuilt"
+
+
+def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) -> tuple[bytes, list[OrderCanceled]]:
+    """Return the snapshot of an exchange that holds what the desk holds, and the cancels of the orders that it lacks.
+
+    `requests` are the open orders by id, including those of the lost history, which the desk does not know. `now`, in
+    ns, makes new ids differ from all that were used before.
+    """
+    book, orders, accounts = desk.book, desk.view.orders, desk.view.portfolio
+    state = empty_state([instrument.id for instrument in book.instruments])
+    state.net_outflow, state.known = subtract(book.cash, accounts.cash), dict.fromkeys(orders.done | orders.working)
+    state.seen.last_price[:] = np.nan_to_num(desk.view.market.prices)
+    for name, held, position in zip(state.instruments, state.held, accounts.positions, strict=True):
+        held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{name}/{now}"
+    clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
+    canceled = {id: request.instrument for id, request in requests.items() if not orders.known(id)}
+    for id, order in orders.working.items():
+        held, entry = state.held[order.index], orders.known(order.protects)
+        if id in requests and entry and entry.filled and order.status != "requested" and not order.canceling:
+            held.entry, held.entry_price = order.protects, entry.first_price
+            Listing(order.index, clearing).accept(requests[id], requests[id].observed_at)
+            held.orders[id].open, held.orders[id].answers = order.left, now
+        else:
+            canceled[id] = state.instruments[order.index]
+    for id, order in (orders.done | orders.working).items():  # a stop that is requested again protects the last entry
+        if order.role == "entry" and order.filled:
+            state.held[order.index].entry, state.held[order.index].entry_price = id, order.first_price
+    return pack(state), [
+        derived_event(
+            OrderCanceled, id, "exchange", now, book=book.name, at=now, key=key, cause=id, order=id, reason=REBUILT
+        )
+        for id, key in canceled.items()
+    ]

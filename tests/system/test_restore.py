@@ -1,0 +1,239 @@
+"""Paper trading goes on after the journal was restored to an earlier point, or `orders` was lost."""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from decimal import Decimal
+from functools import partial
+from itertools import count
+from typing import Any, cast
+
+import msgspec
+import pytest
+
+from quorum.agents.common.snapshot import unpack
+from quorum.replay.exchange.state import ExchangeState
+from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.events.control import BookResumed, KillSwitchPulled
+from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.streams.desk.app import DeskAgent
+from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.desk.snapshots import restore
+from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.kafka.reading import Reader, read_events
+from quorum.streams.kafka.records import JournalRecord
+from quorum.streams.kafka.settings import partition_of
+from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS
+from quorum.streams.ops.changes import change_request, present_state
+from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.supervision import Part, Turns, until_stopped
+from tests.system import threads
+from tests.system.kafka.broker import Broker, Partition
+from tests.system.kernel import Kernel
+from tests.system.plan import BTC, plan_of
+from tests.system.seams import simulated
+from tests.system.workers import KAFKA
+
+PLANNED = next(book for seed in count() for book in plan_of(seed).books if not book.accounts and not book.asked)
+BOOK: Book = msgspec.structs.replace(
+    PLANNED,
+    instruments=(msgspec.structs.replace(PLANNED.instruments[0], id=BTC),),
+    venue=msgspec.structs.replace(PLANNED.venue, latency_ms=5),
+)
+N = partition_of(BOOK.name)
+
+
+class Desk(Part):
+    """Reads the journal from its start, as a desk does whose group has lost its offsets."""
+
+    def turns(self) -> Turns:
+        desk = DeskAgent(KAFKA)
+        with Reader(KAFKA, {(JOURNAL, N): 0}) as reader, until_stopped():
+            while True:
+                yield 0
+                if records := reader.poll(0.5):
+                    desk.process(N, [*map(JournalRecord.of, records)])
+        desk.save()
+
+
+class Stage:
+    """One paper book, and a price that rises and falls."""
+
+    def __init__(self) -> None:
+        self.kernel = Kernel(1)
+        self.broker, self._ticks = Broker(self.kernel), count()
+
+    def send(self, topic: str, event: Event) -> None:
+        now = self.kernel.now
+        self.broker.topics[topic][0].append((None, encode(event), None, now // NS_PER_MS), None, now)
+
+    def command(self, kind: Any, **fields: str) -> None:
+        now = self.kernel.now
+        self.send("control", kind(id=f"c{now}", key=BOOK.name, occurred_at=now, observed_at=now, **fields))
+
+    def trade(self, seconds: int, price: float = 0.0) -> None:
+        for _ in range(seconds):
+            number, now = next(self._ticks), self.kernel.now
+            at = price or 1_000.0 + abs(number % 24 - 12) * 0.1
+            self.send(
+                "ticks", TradeTicked(id=f"t{number}", key=BTC, occurred_at=now, observed_at=now, price=at, size=1e6)
+            )
+            self.kernel.sleep(1)
+
+    @contextmanager
+    def running(self, *parts: Part) -> Iterator[None]:
+        stop = threads.Event(self.kernel)
+        started = [
+            threads.Thread(
+                self.kernel, target=part.run, args=(cast("threading.Event", stop),), name=str(n), daemon=True
+            )
+            for n, part in enumerate(parts)
+        ]
+        for thread in started:
+            thread.start()
+        yield
+        stop.set()
+        for thread in started:
+            thread.join(None)
+
+    @contextmanager
+    def deciding(self) -> Iterator[None]:
+        registry = Registry(KAFKA)
+        registry.load()
+        with self.running(registry, Sequencer(KAFKA, N, registry), Desk()):
+            yield
+
+    def cut(self, topic: str, end: int) -> None:
+        """Leave only the offsets before `end`, like a restore."""
+        old = self.broker.topics[topic][N]
+        new = self.broker.topics[topic][N] = Partition(topic, N)
+        for message, at in zip(old.messages[:end], old.written_at, strict=False):
+            new._add(message, None, at)
+
+    def end(self, topic: str) -> int:
+        return self.broker.topics[topic][N].end()
+
+    def play(self, scene: Any) -> None:
+        def main() -> None:
+            self.send("control", change_request(BOOK, "test"))
+            scene(self)
+
+        with simulated(self.broker, {}):
+            self.kernel.run(main)
+
+
+def events(topic: str) -> list[Any]:
+    return list(read_events(KAFKA, topic, N, Event))
+
+
+def filled(answers: Sequence[Event]) -> Decimal:
+    fills = [each for each in answers if isinstance(each, OrderFilled)]
+    return sum((each.quantity if each.side == "buy" else -each.quantity for each in fills), Decimal(0))
+
+
+def check_agreement(executor: PaperExecutor) -> Decimal:
+    """Check that fills, book and exchange agree on position, cash and orders. Return the position."""
+    answers, desk = events(PAPER_FILLS), present_state(KAFKA, BOOK.name).running.desk
+    assert desk is not None
+    assert not any(isinstance(each, DifferenceFound) for each in answers)
+    assert set(Counter(each.id for each in answers).values()) == {1}
+    exchange = unpack(executor.books[BOOK.name].exchange.snapshot(), ExchangeState)
+    assert filled(answers) == desk.view.portfolio.positions[0].quantity == exchange.held[0].quantity
+    assert desk.view.portfolio.cash == BOOK.cash - exchange.net_outflow
+    assert desk.view.orders.working.keys() == exchange.held[0].orders.keys()
+    ended = {each.order for each in answers if isinstance(each, OrderAnswer) and ends_order(each)}
+    assert {each.id for each in events(ORDERS) if isinstance(each, OrderRequested)} - ended == {
+        *exchange.held[0].orders
+    }
+    return filled(answers)
+
+
+def restored(stage: Stage, *, lost_s: int, has_saved: bool, late_s: int) -> None:
+    with stage.deciding():
+        with stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(32)
+        journal, accounts = stage.end(JOURNAL), stage.end(ACCOUNTS)
+        with stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(lost_s)
+    stage.cut(JOURNAL, journal)
+    if not has_saved:
+        stage.cut(ACCOUNTS, accounts)
+    stage.trade(8)
+    with stage.deciding():
+        stage.trade(late_s)
+        with stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(4)
+            stage.trade(1)
+        check_agreement(executor)
+        stage.command(KillSwitchPulled, operator="test", reason="test")
+        with stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.trade(5)
+            assert check_agreement(executor) == 0
+            before = len(events(PAPER_FILLS))
+            stage.command(BookResumed, operator="test", reason="test")
+            stage.trade(30)
+        check_agreement(executor)
+        assert any(isinstance(each, OrderFilled) for each in events(PAPER_FILLS)[before:])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("lost_s", "has_saved", "late_s"), [(20, True, 0), (14, False, 0), (13, True, 40)])
+def test_book_and_account_agree_after_a_restore(lost_s: int, has_saved: bool, late_s: int) -> None:
+    Stage().play(partial(restored, lost_s=lost_s, has_saved=has_saved, late_s=late_s))
+
+
+def test_a_stop_protects_its_position_after_a_restore() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            while not filled(events(PAPER_FILLS)):
+                stage.trade(1)
+            stage.kernel.sleep(2)
+            journal = stage.end(JOURNAL)
+            stage.kernel.sleep(4)
+        stage.cut(JOURNAL, journal)
+        (stop,) = (each for each in events(ORDERS) if each.role == "stop")
+        with stage.deciding(), stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(3)
+            held = check_agreement(executor)
+            stage.trade(2, 990 if held > 0 else 1_010)
+        assert filled([each for each in events(PAPER_FILLS) if each.order == stop.id]) == -held != 0
+
+    Stage().play(scene)
+
+
+def test_a_desk_skips_a_snapshot_from_before_the_restore_although_the_journal_has_grown_past_it() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.kernel.sleep(3)
+            journal = stage.end(JOURNAL)
+            stage.kernel.sleep(4)
+        assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] > journal
+        stage.cut(JOURNAL, journal)
+        with stage.running(Sequencer(KAFKA, N, Registry(KAFKA, [BOOK]))):
+            stage.kernel.sleep(8)
+        assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] == 0
+
+    Stage().play(scene)
+
+
+def test_lost_orders_are_executed_but_not_written_again() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            while not events(ORDERS):
+                stage.trade(1)
+        lost = {each.id for each in events(ORDERS) if isinstance(each, OrderRequested)}
+        stage.cut(ORDERS, 0)
+        with stage.running(PaperExecutor(KAFKA, N)):
+            stage.kernel.sleep(15)
+        assert {each.order for each in events(PAPER_FILLS) if isinstance(each, OrderAnswer)} == lost
+        assert events(ORDERS) == []
+
+    Stage().play(scene)

@@ -15,7 +15,8 @@ from quorum.schemas.base import NS_PER_S
 FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0
 """Sources of bars, worst first."""
 LATE_BAR_S = 60
-"""Trades take over from a feed of bars once two bars are missing and this time has passed, so exits keep working."""
+"""Delay from which a bar is late, and opens no position. Trades take over from a feed of bars once two bars are missing
+and this time has passed, so exits keep working."""
 
 
 class Forming(NamedTuple):

@@ -13,6 +13,7 @@ from operator import attrgetter
 
 from msgspec.structs import asdict, replace
 
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.levels import entry_price
 from quorum.agents.common.margin import Holding, available, cushion, largest_entry, price_after
 from quorum.agents.common.money import (
@@ -35,14 +36,16 @@ from quorum.agents.common.money import (
     total,
 )
 from quorum.agents.common.order import SIGN, Order
-from quorum.agents.common.records import BARS, DAY_START, HIGHEST
+from quorum.agents.common.records import BARS, DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
 from quorum.agents.common.sizing import SCALINGS, SIDE_OF, WAITING_FOR_EXITS, Denial, Sizing, passed_level
+from quorum.agents.frame import BAR
 from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
 from quorum.agents.state.market import Quote
 from quorum.agents.state.risk import Effect
 from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.decisions import Checked, Clamp, TradeProposed
 
 OwnChecks = Callable[[int, Sizing, Decimal], list[Bound] | Denial]
@@ -270,8 +273,18 @@ def tick(entry: Entry) -> Reading:
 
 
 def price_age(entry: Entry) -> Reading:
-    """Measure the age of the last price, in seconds, rounded up."""
-    most, age_s = entry.view.risk.limits.max_price_age_s, -((entry.view.priced_at(entry.index) - entry.now) // NS_PER_S)
+    """Measure the age of the last price, in seconds, rounded up.
+
+    The limit allows for the wait between bars, but not for a bar that arrives late, as after a downtime. That one gets
+    `LATE_BAR_S`, and whatever the book has added to the recommended limit for the sake of a delayed feed.
+    """
+    view, seen = entry.view, entry.view.market.seen
+    most, priced_at = view.risk.limits.max_price_age_s, view.priced_at(entry.index)
+    if seen.item(entry.index, SEEN_KIND) == BAR:
+        late_s = LATE_BAR_S + max(0, most - max(USUAL_PRICE_AGE_S, 2 * view.book.features.bar_s))
+        if seen.item(entry.index, SEEN_AT) - priced_at > late_s * NS_PER_S:
+            most = min(most, late_s)
+    age_s = -((priced_at - entry.now) // NS_PER_S)
     return Reading(age_s <= most, most, age_s)
 
 

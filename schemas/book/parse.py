@@ -11,6 +11,7 @@ import msgspec
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.book.contradictions import contradictions
 from quorum.schemas.book.instrument import implied_by
+from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.book.settings import Section, bounded
 from quorum.schemas.errors import BookError
 
@@ -60,7 +61,7 @@ def recommended(bar_s: int) -> dict[str, object]:
         "strategy.limit_expiry_s": max(3600, 5 * bar_s),  # on daily bars, longer than a long weekend
         "risk.max_exposure_pct": 50.0,
         "risk.max_orders_per_day": 100,
-        "risk.max_price_age_s": max(300, 120 * bar_min),
+        "risk.max_price_age_s": max(USUAL_PRICE_AGE_S, 120 * bar_min),
         "breakers.max_drawdown_pct": 20.0,
         "breakers.max_daily_loss_pct": 2.0,
         "breakers.max_losing_streak": 8,

@@ -29,6 +29,7 @@ WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 Collar = Annotated[float, within(0.01, 5_000)]
 """In basis points."""
 _TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
+USUAL_PRICE_AGE_S = 300
 
 
 class TradingHours(Section, frozen=True, kw_only=True):
@@ -131,9 +132,10 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Maximum notional of an entry, in the book's currency."""
     max_orders_per_day: Count | None = None
     """Maximum number of entries per UTC day."""
-    max_price_age_s: Seconds = 300
+    max_price_age_s: Seconds = USUAL_PRICE_AGE_S
     """Maximum age of the last price at which a position may be opened, in seconds. The age counts from the price's time
-    at the source. An unfilled entry expires at that age, but not before two bars."""
+    at the source. An unfilled entry expires at that age, but not before two bars. A bar that arrives over a minute late
+    is too old, unless this exceeds both 300 and two bars by the rest of the delay."""
     max_order_delay_s: Seconds = 10
     """Maximum time from the decision to sending the entry to the venue, in seconds. A later entry expires unsent."""
     confirm_above_notional: Money | None = None

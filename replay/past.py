@@ -22,8 +22,8 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import Place
-from quorum.storage.archive.history import SETTLED, bars_in
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
+from quorum.storage.history import SETTLED, bars_in
 from quorum.strategies.compile import Compiled
 from quorum.strategies.model.predictor import BatchPredictor
 
@@ -74,7 +74,7 @@ class Past:
         while (bar_s, count) not in self._found:
             start = max(self._first, self._end - length)
             source = self._open(start)
-            found = bars_in(source, bar_s * NS_PER_S) if source else []
+            found = bars_in(source.frames(), len(source.instruments), bar_s * NS_PER_S) if source else []
             if start == self._first or min(map(len, found), default=0) >= count:
                 self._found[bar_s, count] = source, [np.array([bars[n] for n in sorted(bars)]) for bars in found]
             length *= 2

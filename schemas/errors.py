@@ -6,6 +6,7 @@ QuorumError
 ├── ArchiveError      an archive, file or folder cannot be read or written
 ├── StoreError        a bucket or folder of a lake cannot be reached, read or written
 ├── FeedError         a feeds.yaml is invalid, or a source fails temporarily
+│   └── UnreachableError  an exchange does not answer when a book starts
 ├── SecretError       a key is missing, or may not be sent where a file says
 ├── VenueError        an exchange cannot be reached, or does not answer a request
 ├── QueryError        a query cannot be run
@@ -64,6 +65,12 @@ class FeedError(QuorumError):
         """Create the error. `retry_after_s` is how long the source asks clients to wait."""
         super().__init__(message)
         self.retry_after_s = retry_after_s
+
+
+class UnreachableError(FeedError):
+    """An exchange does not answer when a book starts. The message names it."""
+
+    exit_code = 3
 
 
 class SecretError(QuorumError):

@@ -64,6 +64,7 @@ def simulate(
                 url = stack.enter_context(simulation.dialect.serve(port))
                 control = stack.enter_context(serve(simulation.answer))
             else:
+                simulation.invent_past()
                 url = control = stack.enter_context(serve(simulation.answer, port))
         except OSError as error:
             raise VenueError(f"cannot listen on port {port}: {error.strerror}; choose another --port") from None

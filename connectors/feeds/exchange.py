@@ -2,42 +2,52 @@
 REST.
 
 After a disconnect, missed trades and bars are fetched by REST before new ones are published. Missed quotes are lost and
-show only as staleness.
+show only as staleness. Quotes wait for the missed bars, or the book would build bars of its own from them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from decimal import Decimal
+from difflib import get_close_matches
 from functools import partial
 from typing import Any
 
-import ccxt
+import msgspec
 
-from quorum.connectors.feeds.market import Fields, converted, quote_of
-from quorum.connectors.feeds.protocol import EVENT_TYPES, Since, Sink
+from quorum.connectors.exchanges import ccxt
+from quorum.connectors.feeds.market import Fields, bar_of, converted, quote_of
+from quorum.connectors.feeds.protocol import EVENT_TYPES, Newest, Since, Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.feeds.trade_feed import Bars, TradeFeed
+from quorum.connectors.feeds.trade_feed import Bars, JoinedBars, TradeFeed, last_close
 from quorum.connectors.feeds.venue import (
     TRAITS,
     Traits,
     as_feed_error,
     asked_wait_s,
+    candles_between,
     interval_ns_of,
     make_venue,
     next_update,
     rates_between,
     tap,
+    timeframe_within,
     together,
     why_no_rates,
 )
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, market_id
-from quorum.schemas.errors import FeedError
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import FeedError, UnreachableError
 from quorum.schemas.events.market import BarClosed, FundingSettled, TradeTicked
 
 FUNDING_POLL_S = 30.0
 """Half the default of `stale_s`, so that a feed of nothing but rates does not count as silent."""
+SAMPLE_CHECKS = 10
+"""Number of times in `quote_every_s` that held quotes are looked at."""
 Job = Coroutine[Any, Any, None]
+_PREPARED: dict[bytes, dict[str, Any]] = {}
+"""Markets that `prepare` has loaded, by the feed's settings, until such a feed runs."""
 
 
 class Exchange:
@@ -46,7 +56,7 @@ class Exchange:
     def __init__(self, name: str, settings: ExchangeFeed) -> None:
         """Connects to nothing yet. Raises FeedError if the settings cannot be used."""
         self._name, self._settings = name, settings
-        self._keys = {symbol: settings.keys.get(symbol, f"{symbol}@{settings.exchange}") for symbol in settings.symbols}
+        self._keys = settings.key_by_symbol
         unknown = sorted(settings.keys.keys() - self._keys.keys())
         if unknown:
             raise FeedError(f"feed {name}: `keys` names {unknown[0]}, which is not in `symbols`")
@@ -54,11 +64,55 @@ class Exchange:
         self._traits = TRAITS.get(settings.exchange, Traits())
         self._markets: dict[str, Any] | None = None
         self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.tell]
-        make_venue(settings)
+        venue = make_venue(settings)
+        self._joins = "bars" in settings.tell and bool(venue.timeframes) and settings.interval not in venue.timeframes
+        if self._joins and not timeframe_within(venue, settings.symbols[0], self._interval_ns // NS_PER_S)[0]:
+            raise FeedError(f"feed {name}: no candles of {settings.exchange} add up to {settings.interval}; use trades")
+
+    async def prepare(
+        self, instruments: Sequence[Instrument], bar_s: int, now: int, count: int
+    ) -> tuple[list[BarClosed], list[str]]:
+        """Check the symbols. Return up to `count` past bars of each instrument that this feed has, and warnings.
+
+        If the feed publishes such bars, the newest is left to it. Raises FeedError for an unknown symbol, and
+        UnreachableError if a request fails.
+        """
+        settings, bar_ns, venue = self._settings, bar_s * NS_PER_S, make_venue(self._settings)
+        symbols = {key: symbol for symbol, key in self._keys.items()}
+        own = {symbols[each.id]: each for each in instruments if each.id in symbols}
+        continues = "bars" in settings.tell and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s
+        until = last_close(now, bar_ns) - (bar_ns if continues else 0)
+        span = max(0, until - count * bar_ns) // NS_PER_MS, until // NS_PER_MS
+        bars: list[BarClosed] = []
+        try:
+            _PREPARED[msgspec.json.encode(settings)] = markets = await venue.load_markets()
+            self._require_symbols(markets)
+            warnings = [text for symbol, each in own.items() for text in _unfit_filters(venue, symbol, each)]
+            if count and own and not timeframe_within(venue, next(iter(own)), bar_s)[0]:
+                return [], [*warnings, f"no candles of {venue.id} add up to {bar_s} s, so the book warms up live"]
+            for symbol, each in own.items() if count else ():
+                bars += (
+                    bar_of(row, each.id, bar_ns, now) for row in await candles_between(venue, symbol, bar_s, *span)
+                )
+        except FeedError:
+            raise
+        except Exception as error:  # noqa: BLE001 - as in `run`
+            reason = as_feed_error(f"{settings.exchange} cannot be reached", error)
+            raise UnreachableError(f"{reason}; check the network, and that it serves your country") from None
+        finally:
+            await venue.close()
+        return bars, warnings
+
+    def _require_symbols(self, markets: dict[str, Any]) -> None:
+        for symbol, key in self._keys.items():
+            if symbol not in markets:
+                near = "".join(get_close_matches(symbol.upper(), markets, 1))
+                advice = f"did you mean {near}?" if near else "write it as ccxt does, such as BTC/USDT"
+                raise FeedError(f"{key}: {self._settings.exchange} has no symbol {symbol}; {advice}")
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish events until canceled. Raises FeedError if the connection or a request fails."""
-        venue = make_venue(self._settings, self._markets)
+        venue = make_venue(self._settings, _PREPARED.pop(msgspec.json.encode(self._settings), self._markets))
         try:
             await together(self._jobs(venue, await self._load(venue, sink), sink, since))
         except Exception as error:  # noqa: BLE001 - ccxt raises arbitrary exceptions if it cannot parse a response
@@ -81,30 +135,47 @@ class Exchange:
         return {symbol: key for symbol, key in self._keys.items() if symbol not in missing}
 
     def _jobs(self, venue: Any, keys: dict[str, str], sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
-        settings, quotes = self._settings, Quotes(keys, sink, self._traits)
+        settings, quotes = self._settings, Quotes(keys, sink, self._traits, self._settings.quote_every_s)
         backfill_ns, polls = int(settings.backfill_s * NS_PER_S), settings.transport == "rest"
         tap(venue, sink, quotes.process)
         for symbol, key in keys.items():
+            last_bar = since.get((BarClosed, key))
             if "trades" in settings.tell:
                 trade_feed = TradeFeed(venue, symbol, key, sink, self._traits)
                 trade_feed.resume(since.get((TradeTicked, key)), backfill_ns)
                 yield self._poll(trade_feed.repair, sink) if polls else trade_feed.watch()
             if "bars" in settings.tell:
-                bars = Bars(venue, symbol, key, sink, settings.interval, self._interval_ns)
-                bars.resume(since.get((BarClosed, key)), backfill_ns)
-                yield bars.watch() if venue.has.get("watchOHLCV") and not polls else bars.poll()
+                kind = JoinedBars if self._joins else Bars
+                bars = quotes.bars[key] = kind(venue, symbol, key, sink, settings.interval, self._interval_ns)
+                if last_bar is None and "quotes" in settings.tell:  # a bar must precede the first quote
+                    last_bar = Newest(last_close(sink.now(), self._interval_ns) - self._interval_ns, "")
+                bars.resume(last_bar, backfill_ns)
+                yield bars.watch() if venue.has.get("watchOHLCV") and not (polls or self._joins) else bars.poll()
             if "funding" in settings.tell:
-                newest = since.get((FundingSettled, key))
+                newest = since.get((FundingSettled, key), last_bar)
                 after_ns = max(newest.occurred_at if newest else 0, sink.now() - backfill_ns)
                 yield _poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.tell) == 1)
         if "quotes" in settings.tell:
             yield from [self._poll(partial(quotes.fetch, venue), sink)] if polls else quotes.watch(venue)
+            if settings.quote_every_s:
+                yield quotes.sample()
 
     async def _poll(self, fetch: Callable[[], Awaitable[None]], sink: Sink) -> None:
         while True:
             await fetch()
             sink.heartbeat()
             await asyncio.sleep(self._settings.poll_s)
+
+
+def _unfit_filters(venue: Any, symbol: str, instrument: Instrument) -> Iterator[str]:  # noqa: ANN401
+    """Yield a warning for a lot or tick size that is no multiple of the venue's."""
+    steps = venue.markets[symbol].get("precision") or {} if venue.precisionMode == ccxt.TICK_SIZE else {}
+    for name, ours, theirs in (
+        ("lot_size", instrument.lot_size, steps.get("amount")),
+        ("tick_size", instrument.tick_size, steps.get("price")),
+    ):
+        if theirs and ours % (step := Decimal(str(theirs))):
+            yield f"{instrument.id}: {venue.id} would not accept {name} {ours:f}; set it to a multiple of {step:f}"
 
 
 async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns: int, *, is_alone: bool) -> None:  # noqa: ANN401
@@ -129,10 +200,17 @@ async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns:
 
 
 class Quotes:
-    """Best bids and offers of all symbols. If a venue does not number its quotes, only changed ones are published."""
+    """Best bids and offers of all symbols. If a venue does not number its quotes, only changed ones are published.
 
-    def __init__(self, keys: dict[str, str], sink: Sink, traits: Traits) -> None:
-        self._keys, self._sink, self._traits = keys, sink, traits
+    With `every_s`, each symbol's newest quote is published at that interval instead, changed or not.
+    """
+
+    def __init__(self, keys: dict[str, str], sink: Sink, traits: Traits, every_s: float = 0.0) -> None:
+        self._keys, self._sink, self._traits, self._every_s = keys, sink, traits, every_s
+        self.bars: dict[str, Bars] = {}
+        """The bars that a key's quotes wait for."""
+        self._held: dict[str, Fields] = {}
+        self._due_at: dict[str, int] = {}
         self._last: dict[str, tuple[float, ...]] = {}
         self._unnumbered = 0
         """Last number assigned to a quote without its own: the current time, made unique."""
@@ -143,21 +221,39 @@ class Quotes:
         if key is None:
             return
         now = self._sink.now()
+        if now < self._due_at.get(key, 0) or (key in self.bars and not self.bars[key].has_caught_up):
+            self._held[key] = ticker
+            return
+        self._held.pop(key, None)
+        if self._every_s:
+            self._due_at[key] = now + int(self._every_s * NS_PER_S)
         self._unnumbered = max(now, self._unnumbered + 1)
         convert = partial(quote_of, ticker, key, now, self._traits, self._unnumbered)
         if event := converted(self._sink, f"{key}: a quote", ticker.get("info"), convert):
             last, self._last[key] = self._last.get(key), (event.bid, event.ask, event.bid_size, event.ask_size)
-            if self._traits.quote_number or last != self._last[key]:
+            if self._every_s or self._traits.quote_number or last != self._last[key]:
                 self._sink.put(event)
             else:
                 self._sink.skip("unchanged")
 
+    async def sample(self) -> None:
+        """Publish each held quote once it is due, forever, so that the last one before a lull is not lost."""
+        while True:
+            await asyncio.sleep(self._every_s / SAMPLE_CHECKS)
+            for ticker in list(self._held.values()):
+                self.process(ticker)
+
+    def _needs_book(self, venue: Any) -> bool:  # noqa: ANN401
+        """Return whether to sample the order book: many tickers lack the sizes, without which no paper order fills."""
+        return bool(self._every_s) and venue.id not in TRAITS
+
     def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401
         """Subscribe through whichever channel the venue has, or raise FeedError. `tap` publishes the quotes."""
         symbols = list(self._keys)
-        if venue.has.get("watchBidsAsks"):
+        by_ticker = not (self._needs_book(venue) and venue.has.get("watchOrderBook"))
+        if by_ticker and venue.has.get("watchBidsAsks"):
             return [_watch_forever(venue.watch_bids_asks, symbols)]
-        if venue.has.get("watchTicker"):
+        if by_ticker and venue.has.get("watchTicker"):
             return [_watch_forever(venue.watch_ticker, symbol) for symbol in symbols]
         if venue.has.get("watchOrderBook"):
             return [self._watch_book(venue, symbol) for symbol in symbols]
@@ -169,12 +265,13 @@ class Quotes:
 
     async def fetch(self, venue: Any) -> None:  # noqa: ANN401
         """Request all quotes once."""
-        if venue.has.get("fetchBidsAsks"):
+        by_ticker = not (self._needs_book(venue) or self._traits.polls_book)
+        if by_ticker and venue.has.get("fetchBidsAsks"):
             for ticker in (await venue.fetch_bids_asks(list(self._keys))).values():
                 self.process(ticker)
             return
         for symbol in self._keys:
-            if venue.has.get("fetchTicker"):
+            if by_ticker and venue.has.get("fetchTicker"):
                 self.process(await venue.fetch_ticker(symbol))
             else:
                 self._process_top(symbol, await venue.fetch_order_book(symbol))

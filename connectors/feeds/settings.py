@@ -45,7 +45,9 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """Event key by symbol; the default is `SYMBOL@EXCHANGE`."""
     tell: Annotated[tuple[Literal["trades", "quotes", "bars", "funding"], ...], Meta(min_length=1)] = ("trades",)
     interval: Name = "1m"
-    """Length of the bars."""
+    """Length of the bars. If the exchange has no such candles, the feed joins shorter ones."""
+    quote_every_s: Annotated[float, Meta(ge=0, le=86_400)] = 0.0
+    """Seconds between two quotes of a symbol; the newest is published. 0 publishes every change."""
     transport: Literal["websocket", "rest"] = "websocket"
     poll_s: Seconds = 5.0
     """Seconds between two REST polls."""
@@ -59,6 +61,11 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """ccxt's `options`."""
     api_key_env: str = ""
     secret_env: str = ""
+
+    @property
+    def key_by_symbol(self) -> dict[str, str]:
+        """The event key of every symbol."""
+        return {symbol: self.keys.get(symbol, f"{symbol}@{self.exchange}") for symbol in self.symbols}
 
 
 Word = Annotated[str, Meta(min_length=1, max_length=100, pattern=r"^[^\s\"\x00-\x1f\x7f]+( [^\s\"\x00-\x1f\x7f]+)*$")]

@@ -8,7 +8,7 @@ from typing import Any
 
 from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of, trade_of
 from quorum.connectors.feeds.protocol import Newest, Sink
-from quorum.connectors.feeds.venue import Traits, next_update
+from quorum.connectors.feeds.venue import Traits, candles_between, next_update
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 
 MAX_PAGES = 1_000
@@ -23,6 +23,11 @@ numbering.
 """
 SLACK_MS = 1_000
 """Allowance for venues that round a span's end to seconds."""
+
+
+def last_close(now: int, interval_ns: int) -> int:
+    """Return the end of the newest bar that can be requested at `now`, in ns."""
+    return (now - GRACE_NS) // interval_ns * interval_ns
 
 
 class TradeFeed:
@@ -160,6 +165,8 @@ class Bars:
         """Opening time of the next bar to publish."""
         self._open: dict[int, Sequence[Any]] = {}
         """Latest state of unpublished bars by opening time in ms."""
+        self.has_caught_up = False
+        """Whether the bars that had closed at the start have been published."""
 
     def resume(self, newest: Newest | None, backfill_ns: int) -> None:
         """Continue after the last published bar, unless the gap is too long to be repaired here."""
@@ -176,12 +183,14 @@ class Bars:
             self._next_ms = self._sink.now() // self._interval_ns * self._interval_ns // NS_PER_MS
         while True:
             await self.repair()
+            self.has_caught_up = True
             await asyncio.sleep(self._wait_s())
 
     async def watch(self) -> None:
         """Publish each bar once the next one begins, forever. If no update of the next bar arrives, use REST."""
         if self._next_ms is not None:
             await self.repair()
+        self.has_caught_up = True
         while True:
             try:
                 async with asyncio.timeout(self._wait_s()):
@@ -214,14 +223,16 @@ class Bars:
         """Fetch and publish the closed bars from the next one on, up to `before_ms`."""
         for _ in range(MAX_PAGES):
             previous = self._next_ms
-            page = await self._venue.fetch_ohlcv(self._symbol, self._timeframe, previous, BARS_PAGE)
-            page = sorted(candle for candle in page if candle[0] is not None)
+            page = sorted(candle for candle in await self._page() if candle[0] is not None)
             for candle in page:
                 is_closed = candle[0] < page[-1][0] or self._is_over(candle)
                 if is_closed and (before_ms is None or candle[0] < before_ms):
                     self._publish(candle)
             if previous == self._next_ms:
                 return
+
+    async def _page(self) -> Any:  # noqa: ANN401 - ccxt's candles
+        return await self._venue.fetch_ohlcv(self._symbol, self._timeframe, self._next_ms, BARS_PAGE)
 
     def _is_over(self, candle: Sequence[Any]) -> bool:
         return bool(candle[0] * NS_PER_MS + self._interval_ns + GRACE_NS <= self._sink.now())
@@ -235,3 +246,12 @@ class Bars:
         ):
             sink.put(event)
             self._next_ms = event.occurred_at // NS_PER_MS
+
+
+class JoinedBars(Bars):
+    """Bars of a length that the venue lacks, joined from its shorter candles. They can only be polled."""
+
+    async def _page(self) -> list[list[Any]]:
+        until_ms = last_close(self._sink.now(), self._interval_ns) // NS_PER_MS
+        bar_s = self._interval_ns // NS_PER_S
+        return await candles_between(self._venue, self._symbol, bar_s, self._next_ms or until_ms, until_ms)

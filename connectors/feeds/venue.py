@@ -8,27 +8,29 @@ from __future__ import annotations
 
 import asyncio
 import os
+import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal, TypeVar
 
-import ccxt
-import ccxt.pro
 import msgspec
 from msgspec import Struct
 
+from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.keys import bound_to, origin_of, require_bound, secret_in
 from quorum.connectors.retries import retry_delay_s
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import FeedError
 
 TRADE_BUFFER_SIZE = 10_000
 """Number of trades that ccxt buffers while a gap is repaired."""
 RATES_PER_PAGE = 100
 """Funding rates per request; OKX returns no more."""
+CANDLES_PER_PAGE = 300
+"""Candles per request if ccxt does not know the exchange's limit."""
 MAX_REASON_CHARS = 300
 FIRST_ERROR_STATUS = 400
 Ticker = dict[str, Any]
@@ -55,6 +57,8 @@ class Traits(Struct, frozen=True):
     history: Literal["", "by_number", "by_cursor"] = ""
     """How past trades can be paged without losing any: by the consecutive numbers of aggregate trades, or by a time in
     ns that each response gives for the next request."""
+    polls_book: bool = False
+    """Whether only its order book shows a quote with sizes by REST without a key."""
 
 
 _BINANCE: dict[str, Any] = {"consecutive": True, "quote_number": "u", "quote_ms": "T", "history": "by_number"}
@@ -66,7 +70,7 @@ TRAITS: dict[str, Traits] = {
         **_BINANCE, by_number="fapiPublicGetHistoricalTrades", recent="fapiPublicGetTrades", page=500
     ),
     "binancecoinm": Traits(history="by_number"),
-    "coinbase": Traits(consecutive=True, newest_first=True),
+    "coinbase": Traits(consecutive=True, newest_first=True, polls_book=True),
     "kraken": Traits(consecutive=True, history="by_cursor"),
 }
 
@@ -239,6 +243,37 @@ def interval_ns_of(timeframe: str) -> int:
     if seconds <= 0 or timeframe.endswith(("M", "y")):
         raise FeedError(f"interval {timeframe}: write a number and a unit (s, m, h, d or w), such as 1m")
     return int(seconds) * NS_PER_S
+
+
+def timeframe_within(venue: Any, symbol: str, bar_s: int) -> tuple[str, int]:  # noqa: ANN401
+    """Return name and seconds of the venue's longest candles that add up to `bar_s`, or ("", 0) if none do.
+
+    Candles of more than a day do not count, because venues start them on different days.
+    """
+    names = (venue.timeframes or ()) if venue.has.get("fetchOHLCV") else ()
+    units = "mhd" if venue.id.startswith("binance") and ":" in symbol else "smhd"  # only its spot API has seconds
+    lengths = [(venue.parse_timeframe(name), name) for name in names if re.fullmatch(rf"[1-9]\d*[{units}]", name)]
+    fitting = (each for each in lengths if bar_s % each[0] == 0 and each[0] * NS_PER_S <= NS_PER_DAY)
+    length_s, name = max(fitting, default=(0, ""))
+    return name, length_s
+
+
+async def candles_between(venue: Any, symbol: str, bar_s: int, since: int, until: int) -> list[list[Any]]:  # noqa: ANN401
+    """Return the candles of `bar_s` in [since, until), in ms, joined from those of `timeframe_within`."""
+    timeframe, part_s = timeframe_within(venue, symbol, bar_s)
+    most, step = int(venue.feature_value(symbol, "fetchOHLCV", "limit") or CANDLES_PER_PAGE), part_s * 1000
+    joined: dict[int, list[Any]] = {}
+    while since < until:
+        limit = min(most, -(-(until - since) // step))
+        answer = await venue.fetch_ohlcv(symbol, timeframe, since, limit)
+        page = sorted(candle for candle in answer if None not in candle[:5] and candle[0] >= since)
+        for at, first, high, low, close, volume, *_ in page:
+            if at < until:
+                start = at - at % (bar_s * 1000)
+                bar = joined.setdefault(start, [start, first, high, low, close, 0.0])
+                bar[2:] = max(bar[2], high), min(bar[3], low), close, bar[5] + (volume or 0.0)
+        since = page[-1][0] + step if page else since + limit * step
+    return list(joined.values())
 
 
 def why_no_rates(venue: Any, symbol: str) -> str:  # noqa: ANN401 - ccxt's classes share no useful type

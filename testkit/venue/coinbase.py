@@ -33,7 +33,8 @@ TYPES: dict[str, OrderType] = {
     "limit_limit_gtc": "limit",
     "stop_limit_stop_limit_gtc": "stop",
 }
-MINUTES = {"ONE_MINUTE": 1, "FIVE_MINUTE": 5, "FIFTEEN_MINUTE": 15, "ONE_HOUR": 60, "ONE_DAY": 1440}
+MINUTES = {"ONE_MINUTE": 1, "FIVE_MINUTE": 5, "FIFTEEN_MINUTE": 15, "THIRTY_MINUTE": 30}
+MINUTES |= {"ONE_HOUR": 60, "TWO_HOUR": 120, "SIX_HOUR": 360, "ONE_DAY": 1440}
 
 
 def _error(status: int, code: str, text: str = "try again later") -> ResponseError:
@@ -156,8 +157,8 @@ class Coinbase(Dialect):
         names = ("start", "open", "high", "low", "close", "volume")
         rows = [
             dict(zip(names, (str(bar.start_s), *bar.prices, bar.volume), strict=True))
-            for bar in candles(self.engine.tape[name], MINUTES[params["granularity"]] * 60)
-            if int(params["start"]) <= bar.start_s <= int(params["end"])
+            for bar in candles(self.engine.tape[name], MINUTES[params["granularity"]] * 60, int(params["start"]))
+            if bar.start_s <= int(params["end"])
         ]
         return {"candles": rows[::-1]}
 

@@ -59,6 +59,8 @@ class Engine:
         self.resting: dict[int, Order] = {}
         self.fills: list[TradeReport] = []
         self.payments: list[FundingReport] = []
+        self.rates: dict[str, list[tuple[int, Decimal]]] = {name: [] for name in self.markets}
+        """Times and rates of funding, by instrument."""
         self.can_withdraw = False
         self.skew_ns = 0
         """How far the venue's clock is ahead of `clock`."""
@@ -137,6 +139,7 @@ class Engine:
     def pay_funding(self, instrument: str, rate: Decimal) -> None:
         """Charge a long position `rate` times its value at the bid, or pay that to a short one."""
         market, at = self.markets[instrument], self.now()
+        self.rates.setdefault(instrument, []).append((at, rate))
         amount = (self.position(instrument) * market.multiplier * self.quotes[instrument].bid * rate).quantize(UNIT)
         if amount and market.kind == "perpetual":
             self.account.post(at, "funding", market.quote, -amount, instrument)

@@ -118,8 +118,7 @@ class Kraken(Dialect):
         market, since_s = self.market(params["pair"]), int(params.get("since", 0))
         rows = [
             [bar.start_s, *bar.prices, bar.turnover / bar.volume, bar.volume, bar.trades]
-            for bar in candles(self.engine.tape[market.instrument], int(params.get("interval", 1)) * 60)
-            if bar.start_s > since_s
+            for bar in candles(self.engine.tape[market.instrument], int(params.get("interval", 1)) * 60, since_s + 1)
         ]
         return {_pair(market): rows[-720:], "last": rows[-2][0] if len(rows) > 1 else since_s}
 

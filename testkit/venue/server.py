@@ -46,7 +46,7 @@ class Request(NamedTuple):
 
 
 class Response(NamedTuple):
-    """A status and a body that is sent as JSON."""
+    """A status and a body that is sent as JSON, or as XML if it is bytes."""
 
     status: int
     body: object
@@ -155,9 +155,9 @@ def serve(answer: Callable[[Request], Response | None], port: int = 0) -> Iterat
             if response is None:
                 self.close_connection = True
                 return
-            body = msgspec.json.encode(response.body)
+            body = response.body if isinstance(response.body, bytes) else msgspec.json.encode(response.body)
             self.send_response_only(response.status)
-            self.send_header("Content-Type", "application/json")
+            self.send_header("Content-Type", "application/xml" if body is response.body else "application/json")
             self.send_header("Content-Length", str(len(body)))
             if response.retry_after_s:
                 self.send_header("Retry-After", str(math.ceil(response.retry_after_s)))

@@ -13,7 +13,7 @@ from typing import Annotated, Any
 import msgspec
 from msgspec import Meta, Struct
 
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Market
 from quorum.testkit.venue.account import UNIT
@@ -25,6 +25,7 @@ from quorum.testkit.venue.faults import DEFAULT_S, FAULTS, Call, Fault, Faults
 from quorum.testkit.venue.kraken import Kraken
 from quorum.testkit.venue.metatrader import MetaTrader
 from quorum.testkit.venue.server import Dialect, Request, Response
+from quorum.testkit.venue.tape import Print
 from quorum.testkit.venue.tws import Gateway
 
 DIALECTS: dict[str, tuple[type[Dialect | Gateway], str]] = {
@@ -41,6 +42,8 @@ BROKERS = {"ib": Decimal(1), "metatrader": Decimal("0.01")}
 FUNDING_NS = NS_PER_DAY // 3
 FUNDING_RATE = Decimal("0.0001")
 MIN_PRICE, MAX_PRICE = Decimal("0.000001"), Decimal(10_000_000)
+PAST = ((1, 1_200), (20, 3_600), (300, 3_000), (3_600, 3_000), (21_600, 2_000))
+"""Seconds between invented trades and their number, newest first: every minute of 20 hours, every day of 21 months."""
 
 
 class _Price(Struct, forbid_unknown_fields=True):
@@ -98,8 +101,26 @@ class Simulation:
         self._random = Random(seed)  # noqa: S311 - it must be reproducible
         self._volatility, self._period = volatility_pct / 100, clock() // FUNDING_NS
         self._prices: dict[str, Decimal] = {}
+        self.drifts = dict.fromkeys(prices, 0.0)
+        """Mean return per second, by symbol."""
         for symbol, price in prices.items():
             self._set_price(_Price(symbol, price))
+
+    def invent_past(self) -> None:
+        """Put a random walk before each market's first trade, so that there are candles to warm up from."""
+        for market in self.markets.values():
+            tape, past = self.engine.tape[market.instrument], []
+            at, price = tape[0].at, float(tape[0].price)
+            for seconds in (seconds for seconds, count in PAST for _ in range(count)):
+                at, price = at - seconds * NS_PER_S, price * math.exp(self._move(seconds))
+                price = min(float(MAX_PRICE), max(float(market.tick_size), price))
+                past.append(Print(0, at, Decimal(price).quantize(market.tick_size), tape[0].quantity))
+            prints = [Print(n, *each[1:]) for n, each in enumerate([*reversed(past), *tape], 1)]
+            tape.clear()
+            tape.extend(prints)
+
+    def _move(self, seconds: float) -> float:
+        return self._random.gauss(0, self._volatility * math.sqrt(seconds / 86_400))
 
     def step(self, seconds: float) -> None:
         """Move every price as far as it moves in `seconds`, and pay funding at 00:00, 08:00 and 16:00 UTC."""
@@ -109,7 +130,7 @@ class Simulation:
                 if period != self._period:
                     self.engine.pay_funding(market.instrument, FUNDING_RATE)
                 if self._volatility:
-                    move = Decimal(self._random.gauss(0, self._volatility * math.sqrt(seconds / 86_400))).exp()
+                    move = Decimal(self._move(seconds) + self.drifts[symbol] * seconds).exp()
                     self._set_price(_Price(symbol, min(MAX_PRICE, max(MIN_PRICE, self._prices[symbol] * move))))
             self._period = period
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Reversible
 from decimal import Decimal
-from itertools import groupby
+from itertools import groupby, takewhile
 from typing import NamedTuple
 
 from quorum.schemas.base import NS_PER_S
@@ -29,9 +29,11 @@ class Candle(NamedTuple):
     trades: int
 
 
-def candles(tape: Iterable[Print], length_s: int = 2**53) -> Iterator[Candle]:
-    """Yield a candle for each interval with a trade, oldest first; by default one for all trades."""
-    for start_s, group in groupby(tape, lambda each: each.at // NS_PER_S // length_s * length_s):
+def candles(tape: Reversible[Print], length_s: int = 2**53, since_s: int = 0) -> Iterator[Candle]:
+    """Yield a candle for each interval from `since_s` on with a trade, oldest first; by default one for all."""
+    since = -(-since_s // length_s) * length_s * NS_PER_S
+    recent = list(takewhile(lambda each: each.at >= since, reversed(tape)))
+    for start_s, group in groupby(reversed(recent), lambda each: each.at // NS_PER_S // length_s * length_s):
         _, _, prices, sizes = zip(*group, strict=True)
         turnover = sum(map(Decimal.__mul__, prices, sizes), Decimal(0))
         yield Candle(start_s, (prices[0], max(prices), min(prices), prices[-1]), sum(sizes), turnover, len(prices))

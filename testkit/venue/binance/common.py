@@ -5,7 +5,7 @@ from __future__ import annotations
 import hmac
 import re
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
 from functools import partial
 from typing import Any, ClassVar, TypeVar
@@ -325,12 +325,13 @@ class Binance(Dialect):
     def _candles(self, params: Row) -> list[list[Any]]:
         engine = self.engine
         length_ms = int(params["interval"][:-1]) * _UNIT_MS[params["interval"][-1]]
-        tape: Iterable[Print]
+        tape: Sequence[Print]
         if params["symbol"].startswith(engine.fee_in):  # the third currency of fees has a fixed price
             tape = [Print(1, int(params.get("startTime", 0)) * NS_PER_MS or engine.now(), engine.fee_price, Decimal(1))]
         else:
             tape = engine.tape[self.market(params["symbol"]).instrument]
-        wanted = page(candles(tape, length_ms // 1000), params, lambda bar: (0, bar.start_s * 1000 * NS_PER_MS))
+        bars = candles(tape, length_ms // 1000, int(params.get("startTime", 0)) // 1000)
+        wanted = page(bars, params, lambda bar: (0, bar.start_s * 1000 * NS_PER_MS))
         starts = ((bar.start_s * 1000, bar) for bar in wanted)
         return [
             [at, *_ohlcv(bar), at + length_ms - 1, text(bar.turnover), bar.trades, "0", "0", "0"] for at, bar in starts

@@ -53,6 +53,7 @@ class BinanceFutures(Binance):
     def routes(self) -> dict[str, Route]:
         return {
             **super().routes(),
+            "GET /fapi/v1/fundingRate": ("public", self._rates),
             "POST /fapi/v1/order": ("place", self._place),
             "POST /fapi/v1/algoOrder": ("place", self._place_algo),
             "GET /fapi/v1/algoOrder": ("orders", lambda params: self._algo_row(self.existing(self._algo(params)))),
@@ -77,6 +78,10 @@ class BinanceFutures(Binance):
             "POST /fapi/v1/leverage": ("account", self._set_leverage),
             "POST /fapi/v1/marginType": ("account", self._set_margin_mode),
         }
+
+    def _rates(self, params: Row) -> list[Row]:
+        rates = page(self.engine.rates[self.market(params["symbol"]).instrument], params, lambda each: (0, each[0]))
+        return [{"symbol": params["symbol"], "fundingTime": at // NS_PER_MS, "fundingRate": rate} for at, rate in rates]
 
     def listing(self, market: Market) -> Row:
         notional = {"filterType": "MIN_NOTIONAL", "notional": text(market.min_notional)}

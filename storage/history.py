@@ -1,0 +1,96 @@
+"""Turns past market data into the events from which a book that starts to trade live initializes its indicators."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from hashlib import sha256
+
+import numpy as np
+from msgspec.structs import replace
+
+from quorum import jit
+from quorum.agents.desk import Desk
+from quorum.agents.frame import Frame
+from quorum.agents.series import bars as b
+from quorum.agents.series.warmup import bars_until_warm, learned
+from quorum.agents.state.market import bars_needed
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.model import model_of
+from quorum.schemas.events.control import HistoryGiven, PastBar
+from quorum.schemas.fields import MAX_BARS
+from quorum.strategies.model.features import FeatureRows
+from quorum.strategies.runtime import live
+
+SETTLED = 4
+"""Bars to load, as a multiple of those that the rule needs. An average then hardly depends on its first bar."""
+Bars = dict[int, tuple[float, float, float]]
+"""High, low and close by bar number."""
+
+
+class History:
+    """How much history a book needs, and the events that give it."""
+
+    def __init__(self, book: Book) -> None:
+        """This runs the book's files, so it must be a book that the user named."""
+        self._book, model, rule = book, model_of(book), Desk(book, live(book.code)).strategy.ahead
+        self.graph = graph = (
+            rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None
+        )
+        """Indicators of the book's own rule or model, if it has one."""
+        self.needed = bars_needed(book)
+        """Number of bars before the rule can decide."""
+        shown = book.features.ema_slow if book.asked else 0  # questions show the book's averages
+        self._sent = self.wanted = min(max(self.needed, shown) * SETTLED, MAX_BARS)
+        """Number of bars to load."""
+        if graph:
+            until_warm = bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0)
+            self.needed = max(self.needed, int(until_warm.max()))
+            self.wanted = max(self.wanted, self.needed * SETTLED)
+
+    def events(
+        self, found: Sequence[Bars], frames: Callable[[], Iterable[Frame]], now: int, operator: str
+    ) -> list[HistoryGiven]:
+        """Return one event per instrument that has bars. `found` are the bars in `frames`.
+
+        Raises ValueError if an indicator fails on them.
+        """
+        book = self._book
+        events = [
+            HistoryGiven(
+                id=f"{book.name}/history/{instrument.id}/{max(bars)}",
+                key=book.name,
+                occurred_at=now,
+                observed_at=now,
+                operator=operator,
+                instrument=instrument.id,
+                interval_ns=book.features.bar_s * NS_PER_S,
+                bars=tuple(
+                    PastBar(high=high, low=low, close=close)
+                    for _, (high, low, close) in sorted(bars.items())[-self._sent :]
+                ),
+            )
+            for instrument, bars in zip(book.instruments, found, strict=True)
+            if bars
+        ]
+        if self.graph and events:
+            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames())
+            events[-1] = replace(events[-1], id=f"{events[-1].id}/{sha256(series).hexdigest()[:8]}", series=series)
+        return events
+
+
+def end_of(history: HistoryGiven) -> int:
+    """Return when the last bar of an event from `History.events` closed, in ns."""
+    number = history.id.removeprefix(f"{history.key}/history/{history.instrument}/").partition("/")[0]
+    return (int(number) + 1) * history.interval_ns
+
+
+def bars_in(frames: Iterable[Frame], instruments: int, interval_ns: int) -> list[Bars]:
+    """Return each instrument's closed bars, as a book that ran on this data would have built them."""
+    found: list[Bars] = [{} for _ in range(instruments)]
+    forming, bar_s, rows = np.zeros((instruments, b.FORMING_WIDTH)), interval_ns // NS_PER_S, 0
+    for frame in frames:
+        jit.expect(rows := rows + len(frame))
+        for bar in b.from_events(frame.columns, 0, len(frame), forming, bar_s).tolist():
+            found[int(bar[b.INSTRUMENT])][int(bar[b.TIME]) // bar_s] = bar[b.HIGH], bar[b.LOW], bar[b.CLOSE]
+    return found

@@ -1,0 +1,127 @@
+"""A lively market with headlines, for examples/live.yaml: the test venue as Binance, with an RSS feed.
+
+Each asset goes through stories of good, bad or dull news. Most stories move the price as their tone suggests, a few
+seconds after the first headline; the others move it the opposite way. The first ones are true, so a trade comes soon.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from decimal import Decimal
+from email.utils import formatdate
+from threading import Event, Thread
+from typing import NamedTuple
+from xml.sax.saxutils import escape
+
+import numpy as np
+
+from quorum.connectors.feeds.settings import Kind, RssFeed
+from quorum.replay.synthetic.stories import asset_name, headline
+from quorum.schemas.base import NS_PER_S
+from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.simulation import Simulation
+
+PRICES = {"BTC/USDT": Decimal(50_000), "ETH/USDT": Decimal(3_000)}
+FIRST_TONES = {"BTC/USDT": 1, "ETH/USDT": -1}
+NEWS_PATH = "/news.rss"
+STEP_S, HEADLINE_S, DELAY_S = 0.5, 3.0, 4.0
+STORY_S = (25.0, 50.0)
+TRUE_SHARE = 0.7
+DRIFT_PER_S = 0.000_15
+VOLATILITY_PCT = 6.0
+LISTED = 20
+"""Number of headlines in the feed."""
+
+
+class Show(NamedTuple):
+    """Where the market plays: `url` and `feeds` are the arguments of `implied_feeds`."""
+
+    url: str
+    feeds: Mapping[str, Kind]
+
+
+class _Story(NamedTuple):
+    tone: int
+    drift: float
+    moves_at_s: float
+    ends_at_s: float
+
+
+class Stage:
+    """Prices and headlines that follow from a seed, and move on at each `step`."""
+
+    def __init__(self, seed: int = 0, clock: Callable[[], int] = time.time_ns) -> None:
+        self.venue = Simulation(
+            "binance",
+            PRICES,
+            {},
+            {},
+            fee_bps=Decimal(2),
+            fee_in="quote",
+            volatility_pct=VOLATILITY_PCT,
+            seed=seed,
+            clock=clock,
+        )
+        self.venue.invent_past()
+        self._rng, self._items = np.random.default_rng(seed), deque[str](maxlen=LISTED)
+        self._played_s = self._headline_at_s = 0.0
+        self._stories = {symbol: self._story(tone, is_true=True) for symbol, tone in FIRST_TONES.items()}
+        self.step()
+
+    def _story(self, tone: int, *, is_true: bool) -> _Story:
+        drift = DRIFT_PER_S * (tone if is_true else -tone)
+        return _Story(tone, drift, self._played_s + DELAY_S, self._played_s + self._rng.uniform(*STORY_S))
+
+    def step(self) -> None:
+        """Play the next `STEP_S` seconds."""
+        with self.venue.engine.lock:
+            for symbol, story in self._stories.items():
+                if self._played_s >= story.ends_at_s:
+                    tone = int(self._rng.choice([each for each in (-1, 0, 1) if each != story.tone]))
+                    self._stories[symbol] = self._story(tone, is_true=self._rng.random() < TRUE_SHARE)
+                elif self._played_s >= story.moves_at_s:
+                    self.venue.drifts[symbol] = story.drift
+            if self._played_s >= self._headline_at_s:
+                self._headline_at_s += HEADLINE_S
+                self._items.extendleft(map(self._item, self._stories))
+            self._played_s += STEP_S
+            self.venue.step(STEP_S)
+
+    def _item(self, symbol: str) -> str:
+        base, now = self.venue.markets[symbol].base, self.venue.engine.now()
+        title, date = escape(headline(self._rng, base, self._stories[symbol].tone).text), formatdate(now / NS_PER_S)
+        guid = f'<guid isPermaLink="false">{base}-{now}</guid>'
+        return f"<item><title>{title}</title>{guid}<pubDate>{date}</pubDate></item>"
+
+    def answer(self, request: Request) -> Response | None:
+        """Answer a request for the headlines, or to the venue."""
+        if request.path != NEWS_PATH:
+            return self.venue.answer(request)
+        with self.venue.engine.lock:
+            channel = f"<channel><title>synthetic-wire</title>{''.join(self._items)}</channel>"
+        return Response(200, f'<rss version="2.0">{channel}</rss>'.encode())
+
+    def show_at(self, url: str) -> Show:
+        """Return how a book follows this stage when it is served at `url`."""
+        keys: dict[str, tuple[str, ...]] = {each.base: (asset_name(each.base),) for each in self.venue.markets.values()}
+        return Show(url, {"headlines": RssFeed(url=url + NEWS_PATH, keys=keys, poll_s=1.0)})
+
+
+@contextmanager
+def playing_market(seed: int = 0) -> Iterator[Show]:
+    """Play the market on a free local port, in threads, until the block ends."""
+    stage, is_over = Stage(seed), Event()
+
+    def play() -> None:
+        while not is_over.wait(STEP_S):
+            stage.step()
+
+    with serve(stage.answer) as url:
+        Thread(target=play, name="show", daemon=True).start()
+        try:
+            yield stage.show_at(url)
+        finally:
+            is_over.set()

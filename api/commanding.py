@@ -9,7 +9,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http import HTTPStatus
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from fastapi import HTTPException
@@ -17,14 +17,16 @@ from fastapi import HTTPException
 from quorum.api.security.credentials import Credential, digest
 from quorum.api.sources import Sources
 from quorum.schemas.checks import check
-from quorum.schemas.errors import KafkaError, QuorumError
+from quorum.schemas.errors import LogError, QuorumError
 from quorum.schemas.events.control import Command, KillSwitchPulled
 from quorum.schemas.refusals import DUPLICATE, reason_class
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.ops.outcome import Outcome, Status
+from quorum.streams.ops.outcome import NOT_SENT, Outcome, Status
+
+if TYPE_CHECKING:
+    from quorum.streams.eventlog import EventLog
 
 MAX_WAITING = 16
-"""Commands that may wait for their effect at once. Each takes a thread and several Kafka clients."""
+"""Commands that may wait for their effect at once. Each takes a thread and on Kafka several clients."""
 
 
 class Receipt(msgspec.Struct, frozen=True):
@@ -56,8 +58,8 @@ class Commander:
 
         The same caller, command and `key` give the same event id, which the journal accepts once.
         """
-        source, kafka = self._sources.find(book), self._sources.kafka
-        if source.kind != "live" or kafka is None:
+        source, event_log = self._sources.find(book), self._sources.event_log
+        if source.kind != "live" or event_log is None:
             raise QuorumError(f"{book} is a finished run; only live books take commands")
         id = f"{caller.holder}/{digest(ascii((key or secrets.token_hex(), book, kind.__name__, fields)))[:24]}"
         now = time.time_ns()
@@ -74,32 +76,32 @@ class Commander:
             if kind is not KillSwitchPulled:
                 raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many commands are under way; this was not sent")
             wait_s = 0
-        outcome = await self._follow(kafka, caller, event, earlier, wait_s)
+        outcome = await self._follow(event_log, caller, event, earlier, wait_s)
         if not outcome.seq and reason_class(outcome.refused) in (DUPLICATE, "conflict"):
             await self._sources.until(entry, wait_s)  # the first attempt is in the journal, but may not be read yet
             earlier = entry()
-            outcome = await self._follow(kafka, caller, event, earlier, wait_s) if earlier else Outcome()
+            outcome = await self._follow(event_log, caller, event, earlier, wait_s) if earlier else Outcome()
         detail = outcome.sentence(event, wait_s)
         if earlier:
             detail += " (it was sent before and not repeated; later commands may have undone it)"
         return Receipt(id, outcome.seq, outcome.status, detail, is_repeat=bool(earlier))
 
-    async def _follow(self, kafka: Kafka, caller: Credential, event: Command, seq: int, wait_s: float) -> Outcome:
+    async def _follow(
+        self, event_log: EventLog, caller: Credential, event: Command, seq: int, wait_s: float
+    ) -> Outcome:
         """Send a command unless it has a journal entry, and wait for its effect."""
-        from confluent_kafka import KafkaException  # noqa: PLC0415 - serving runs needs no Kafka client
-
-        from quorum.streams.ops import commands  # noqa: PLC0415
+        from quorum.streams.ops import commands  # noqa: PLC0415 - serving runs needs none of the live system
 
         if seq:
-            work = partial(commands.wait_for_effect, kafka, event, seq, time.monotonic() + wait_s)
+            work = partial(commands.wait_for_effect, event_log, event, seq, time.monotonic() + wait_s)
         else:
-            work = partial(commands.command, kafka, event, wait_s, sign=bool(caller.signs_as))
+            work = partial(commands.command, event_log, event, wait_s, sign=bool(caller.signs_as))
         self._waiting["operate" in caller.scopes] += 1
         try:
             return await asyncio.wrap_future(self._threads.submit(work))
-        except (KafkaError, KafkaException) as error:
-            if str(error).startswith(commands.NOT_SENT):
+        except event_log.errors as error:
+            if str(error).startswith(NOT_SENT):
                 raise
-            raise KafkaError(f"{error}; if the command reached Kafka, it will still take effect") from None
+            raise LogError(f"{error}; if the command reached the log, it will still take effect") from None
         finally:
             self._waiting["operate" in caller.scopes] -= 1

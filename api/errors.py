@@ -12,7 +12,7 @@ from starlette.requests import HTTPConnection
 
 from quorum.api.sources import Sources
 from quorum.api.wire import Json
-from quorum.schemas.errors import KafkaError, NotFoundError, QuorumError
+from quorum.schemas.errors import LogError, NotFoundError, QuorumError
 
 MAX_DETAIL = 1_000
 _FOLDERS = re.compile(r"(?<![^\s'\"`(=])(?!/api/)(?:~|\.{1,2})?/(?:[^\s/'\"`]+/)+")
@@ -39,7 +39,7 @@ def handle_errors(app: FastAPI) -> None:
 
 
 async def _refused(request: HTTPConnection, error: QuorumError) -> Json:
-    statuses = {NotFoundError: HTTPStatus.NOT_FOUND, KafkaError: HTTPStatus.SERVICE_UNAVAILABLE}
+    statuses = {NotFoundError: HTTPStatus.NOT_FOUND, LogError: HTTPStatus.SERVICE_UNAVAILABLE}
     status = next((statuses[kind] for kind in type(error).__mro__ if kind in statuses), HTTPStatus.BAD_REQUEST)
     return _problem(without_paths(str(error), request.app.state.sources), status)
 

@@ -80,7 +80,7 @@ class _Connection(H11Protocol):
 
 
 class _Server(uvicorn.Server):
-    """Raises what keeps the application from starting, such as a KafkaError. uvicorn would log a traceback."""
+    """Raises what keeps the application from starting, such as a LogError. uvicorn would log a traceback."""
 
     def __init__(self, app: Starlette, config: uvicorn.Config) -> None:
         config.lifespan = "off"

@@ -1,4 +1,4 @@
-"""The books that a server shows: finished runs, loaded on demand, and live books, followed on Kafka.
+"""The books that a server shows: finished runs, loaded on demand, and live books, followed in their log.
 
 Timelines change on the event loop only, so a handler that does not await sees one consistent state.
 """
@@ -19,11 +19,11 @@ import msgspec
 
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
-from quorum.schemas.errors import ArchiveError, KafkaError, NotFoundError, QuorumError
+from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
 from quorum.storage.rundir import BOOK, RunDir
 
 if TYPE_CHECKING:
-    from quorum.streams.kafka.settings import Kafka
+    from quorum.streams.eventlog import EventLog
     from quorum.streams.ops.following import Follower
 
 MAX_LOADED_RUNS = 4
@@ -46,9 +46,11 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
 class Sources:
     """Finds books by id. Ids come from requests, so they are looked up and never turned into paths."""
 
-    def __init__(self, runs: Sequence[Path] = (), kafka: Kafka | None = None, history_s: float = HISTORY_S) -> None:
+    def __init__(
+        self, runs: Sequence[Path] = (), event_log: EventLog | None = None, history_s: float = HISTORY_S
+    ) -> None:
         """`runs` are run folders, or folders that contain some. Raises ArchiveError if one is neither."""
-        self.kafka, self._history_s, self._roots = kafka, history_s, runs
+        self.event_log, self._history_s, self._roots = event_log, history_s, runs
         self.follower: Follower | None = None
         self.problem = ""
         """Why live books are no longer updated; empty while they are."""
@@ -141,13 +143,11 @@ class Sources:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Catch up with the live books, then follow them. Raises KafkaError if the cluster does not answer."""
-        if self.kafka is None:
+        """Catch up with the live books, then follow them. Raises LogError if their log cannot be read."""
+        if self.event_log is None:
             yield
             return
-        from quorum.streams.ops.following import Follower  # noqa: PLC0415 - needs the `live` extra
-
-        follower, thread = Follower(self.kafka, self._history_s), ThreadPoolExecutor(1, "follower")
+        follower, thread = self.event_log.follower(self._history_s), ThreadPoolExecutor(1, "follower")
         loop, following = asyncio.get_running_loop(), None
         try:
             await loop.run_in_executor(thread, follower.catch_up)
@@ -168,8 +168,8 @@ class Sources:
                     self._changed.clear()
         except Exception as error:  # records may be lost by now, so nothing later could be trusted
             log.exception("live books are no longer followed")
-            reason = error if isinstance(error, KafkaError) else type(error).__name__
-            self.problem = f"Live books are no longer updated ({reason}); restart `quorum serve`."
+            reason = error if isinstance(error, LogError) else type(error).__name__
+            self.problem = f"Live books are no longer updated ({reason}); restart the server."
 
 
 def _new_runs(roots: Sequence[Path], known: Container[Path | None]) -> tuple[dict[Path, str], list[str]]:

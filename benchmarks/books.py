@@ -29,9 +29,8 @@ from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_en
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.market import TradeTicked
-from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.topics import PARTITIONS, PROGRESS
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PROGRESS
 
 READY_S = 2.0
 """Maximum lag of a book that counts as ready."""

@@ -9,10 +9,10 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import DEAD_LETTERS, FILL_TOPICS, JOURNAL, TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BY_BOOK, DEAD_LETTERS, FILL_TOPICS, JOURNAL, unpack
+from quorum.streams.kafka.wire import BY_BOOK, unpack
 
 ANSWERED_AGAIN = frozenset({"verdicts", DEAD_LETTERS})
 """A model asked again may answer differently; the journal keeps the first answer. Dead letters carry their own time."""

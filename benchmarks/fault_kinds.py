@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 
 from quorum.schemas.base import Event
+from quorum.schemas.topics import ACCOUNTS, SNAPSHOTS
 from quorum.streams.kafka.settings import MAX_MESSAGE_BYTES, Kafka
-from quorum.streams.kafka.wire import ACCOUNTS, SNAPSHOTS
 
 if TYPE_CHECKING:
     from benchmarks.faults import Run

@@ -39,11 +39,13 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import JOURNAL, ORDERS, PROGRESS
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL, ORDERS, PROGRESS, unpack
-from quorum.streams.lake.export import export
+from quorum.streams.kafka.wire import unpack
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 
 EVENTS = 300
@@ -267,7 +269,7 @@ class Run:
         doubled += [f"order {order} was answered {count} times" for order, count in answers.items() if count > 1]
         diverged = [*differing(records), *wrong_positions(self.book, entries, records)]
         try:
-            export(kafka, self.book.name, folder)
+            export(KafkaLog(kafka), self.book.name, folder)
             audit(folder)
         except QuorumError as error:
             diverged.append(str(error))

@@ -37,12 +37,12 @@ from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.commands import positions_of
 from quorum.testkit.venue.server import serve
 from tests.connectors.receivers import HttpReceiver, running
@@ -213,14 +213,14 @@ class Fuzzing(VenueSession):
 
     def _trade(self, book: Book) -> None:
         """Open a position if the book has none, or else close it. Ask again until it does: a backlog delays entries."""
-        is_flat = not positions_of(self.kafka, book.name)
+        is_flat = not positions_of(KafkaLog(self.kafka), book.name)
         wanted = {"target": "long", "stop_price": float(PRICE) * 0.9} if is_flat else {"target": "flat"}
 
         def attempt() -> bool:
             self._quote(book)
             fields = envelope(book.name, "trade", "test") | wanted
             self.send_unchanged(TradeRequested(**fields, instrument=book.instruments[0].id))
-            return bool(positions_of(self.kafka, book.name)) == is_flat
+            return bool(positions_of(KafkaLog(self.kafka), book.name)) == is_flat
 
         self._until(f"{book.name} trades", attempt)
         self.result.trades[book.name] += 1
@@ -235,7 +235,7 @@ class Fuzzing(VenueSession):
     def _operate(self) -> None:
         """Run the commands that read topics, with a position open for the kill switch."""
         run, lake = str(self.folder / "run"), str(self.folder / "lake")
-        if not positions_of(self.kafka, CALM):
+        if not positions_of(KafkaLog(self.kafka), CALM):
             self._trade(self._untouched[0])
         kill = self._start_other("kill", "-m", "quorum.cli", "control", "kill", CALM, "--yes", f"--wait={PATIENCE_S}")
 

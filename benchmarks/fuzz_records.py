@@ -13,8 +13,8 @@ from benchmarks.fuzz_wire import Raw
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
-from quorum.schemas.topics import EVENT_TYPES, Topic
-from quorum.streams.kafka.wire import JOURNAL, OFFSET
+from quorum.schemas.topics import EVENT_TYPES, JOURNAL, Topic
+from quorum.streams.kafka.wire import OFFSET
 from tests.schemas.samples import full, sparse
 
 HUGE_BYTES = 900_000

@@ -36,6 +36,7 @@ from quorum.schemas.events.operations import JournalProcessed
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
 
 ROOT = Path(__file__).parents[1]
@@ -121,7 +122,7 @@ def quorum_rate(kafka: Kafka, events: int, book: Path) -> float:
     """Return the rate at which sequencer and desk process `events`."""
     worker = ["-m", "quorum.cli", "ops", "worker"]
     name = load_book(book).name
-    request_changes(kafka, [load_book(book)], "benchmark")
+    request_changes(KafkaLog(kafka), [load_book(book)], "benchmark")
     with running(kafka, [*worker, "sequencer", "--from", "earliest"], [*worker, "desk"]):
         places = [TopicPartition(kafka.name("progress"), partition_of(name), 0)]
         points = follow(kafka, places, events, lambda _count, message: _seq(message.value()))
@@ -159,7 +160,7 @@ def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float) -> 
     """Send load at a steady rate, with bars in between that each cause an order, and measure."""
     worker = ["-m", "quorum.cli", "ops", "worker"]
     start = {"sequencer": ["--from", "earliest"]}
-    request_changes(kafka, [load_book(book)], "benchmark")
+    request_changes(KafkaLog(kafka), [load_book(book)], "benchmark")
     with running(kafka, *([*worker, role, *start.get(role, [])] for role in ROLES)) as pids:
         _warm_up(kafka, book)
         place = TopicPartition(kafka.name("orders"), partition_of(load_book(book).name), OFFSET_END)

@@ -29,10 +29,11 @@ from quorum.replay.synthetic.walk import START_NS
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.checks import LATEST_NS
 from quorum.schemas.codec import encode
+from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, pack
+from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.lake.restore import restore
 
 BOOK = "bench"

@@ -28,11 +28,12 @@ from deploy.kafka.broker import Broker
 from quorum.replay.audit.run import audit
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import PROGRESS
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import newest_first, newest_position
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import PROGRESS
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 
 ROOT = Path(__file__).parents[1]
 SAMPLE_S = 30.0
@@ -145,7 +146,7 @@ def main() -> None:
         lines = [line for line in log.read_text().splitlines() if line.startswith("{")]
         errors = [line for line in lines if json.loads(line)["level"] in ("error", "critical")]
         broken = judge(samples, errors, arguments.events / arguments.minutes / 60)
-        exported = export(kafka, book.name, folder / "run")
+        exported = export(KafkaLog(kafka), book.name, folder / "run")
         audited = audit(folder / "run")
     table = Table(title=f"{arguments.events:,} events in {arguments.minutes:g} minutes")
     for column in Sample._fields:

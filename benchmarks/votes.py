@@ -40,13 +40,13 @@ from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import REQUESTS, TOPIC_OF, TOPICS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import REQUESTS
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.live import Worker
 from quorum.streams.models.gateway import Gateway
 from quorum.streams.monitoring.health import Health
@@ -161,8 +161,8 @@ def vote_times(kafka: Kafka) -> np.ndarray:
 
     thread = threading.Thread(target=feed)
     thread.start()
-    request_changes(kafka, [book], "bench")
-    Worker(kafka, Registry(kafka), ("sequencer", "desk"), health, start="earliest").run(stopping)
+    request_changes(KafkaLog(kafka), [book], "bench")
+    Worker(kafka, Registry(KafkaLog(kafka)), ("sequencer", "desk"), health, start="earliest").run(stopping)
     thread.join()
     if failures:
         raise failures[0]

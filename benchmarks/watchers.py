@@ -39,6 +39,7 @@ from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
 
 BOOK = "bench"
@@ -204,7 +205,7 @@ def main() -> None:
         book = watched_book(folder)
         bootstrap = arguments.bootstrap or stack.enter_context(Broker(folder / "kafka")).bootstrap
         kafka = stack.enter_context(namespace(bootstrap))
-        request_changes(kafka, [book], "benchmark")
+        request_changes(KafkaLog(kafka), [book], "benchmark")
         report(kafka, crowd, run(kafka, crowd, arguments.seconds))
     if crowd.browsers and crowd.scripts:
         real = {request for request in crowd.browsers[0].requests if request.startswith("/api/")}

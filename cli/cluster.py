@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
     from quorum.schemas.events.control import Command
+    from quorum.streams.eventlog import EventLog
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
 
@@ -35,11 +36,18 @@ def cluster() -> Kafka:
     return kafka
 
 
-def loaded_registry(kafka: Kafka) -> Registry:
+def log_of(book: str) -> EventLog:  # noqa: ARG001
+    """Return the log of a live book."""
+    from quorum.streams.kafkalog import KafkaLog
+
+    return KafkaLog(cluster())
+
+
+def loaded_registry(event_log: EventLog) -> Registry:
     """Return the books that run now."""
     from quorum.streams.journal.registry import Registry
 
-    registry = Registry(kafka)
+    registry = Registry(event_log)
     registry.load()
     registry.close()
     return registry
@@ -58,9 +66,9 @@ def running_desk(name: str) -> Desk | None:
     """Return a running book's present state; None if it has not started. Raises QuorumError like `running_book`."""
     from quorum.streams.ops.changes import present_state
 
-    kafka = cluster()
-    running_book(loaded_registry(kafka), name)
-    return present_state(kafka, name).running.desk
+    event_log = log_of(name)
+    running_book(loaded_registry(event_log), name)
+    return present_state(event_log, name).running.desk
 
 
 def send(event: Command, wait_s: float) -> int:
@@ -73,9 +81,9 @@ def send(event: Command, wait_s: float) -> int:
     from quorum.streams.monitoring.logs import printable
     from quorum.streams.ops.commands import command
 
-    kafka = cluster()
+    event_log = log_of(event.key)
     now = time.time_ns()  # a book refuses old commands, and a prompt or these imports may have taken long
-    done = command(kafka, replace(event, occurred_at=now, observed_at=now), wait_s)
+    done = command(event_log, replace(event, occurred_at=now, observed_at=now), wait_s)
     sentence = done.sentence(event, wait_s)
     if done.status == "refused":
         raise QuorumError(sentence)

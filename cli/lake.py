@@ -205,7 +205,7 @@ def restore(
     from quorum.connectors.store.opening import open_store
     from quorum.console import counted_progress
     from quorum.formats import moment
-    from quorum.streams.kafka.wire import JOURNAL
+    from quorum.schemas.topics import JOURNAL
     from quorum.streams.lake.restore import restore as write
 
     kafka = cluster()

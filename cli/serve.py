@@ -44,7 +44,7 @@ def serve(
     from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials
     from quorum.api.server import listen, server_of
     from quorum.api.sources import Sources
-    from quorum.cli.cluster import cluster
+    from quorum.cli.cluster import log_of
 
     if not runs and not live and not DEFAULT_RUNS.is_dir():
         raise QuorumError("there is nothing to serve; name a run folder, add --live, or run `quorum demo` first")
@@ -52,7 +52,7 @@ def serve(
     if name not in LOOPBACK and not url:
         raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
     access = Access(Credentials(), tuple(map(origin_of, url or ())), READ_ONLY if read_only else SCOPES)
-    sources = Sources(runs or ([] if live else [DEFAULT_RUNS]), cluster() if live else None, history * 3_600)
+    sources = Sources(runs or ([] if live else [DEFAULT_RUNS]), log_of("") if live else None, history * 3_600)
     with listen(host, port) as listener:
         address = access.origins[0] if access.origins else f"http://{name}:{listener.getsockname()[1]}"
         if name not in LOOPBACK:

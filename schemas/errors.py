@@ -12,7 +12,8 @@ QuorumError
 ├── QueryError        a query cannot be run
 ├── DatabaseError     a PostgreSQL server cannot be reached
 ├── NotFoundError     a request names a book or an event that does not exist
-├── KafkaError        a Kafka cluster cannot be reached, or a setting is invalid
+├── LogError          a live book's log cannot be read or written
+│   └── KafkaError    a Kafka cluster cannot be reached, or a setting is invalid
 ├── StoppedError      an agent raised an exception: the book stopped and skipped nothing
 ├── ReplacedError     another executor has taken over an account
 └── DivergedError     a rebuilt log differs from the recorded one
@@ -95,10 +96,14 @@ class NotFoundError(QuorumError):
     """A request names a book or an event that does not exist."""
 
 
-class KafkaError(QuorumError):
-    """A Kafka cluster cannot be reached or rejects a record, or a Kafka setting is invalid."""
+class LogError(QuorumError):
+    """A live book's log cannot be read or written. The message names its place."""
 
     exit_code = 3
+
+
+class KafkaError(LogError):
+    """A Kafka cluster cannot be reached or rejects a record, or a Kafka setting is invalid."""
 
 
 class StoppedError(QuorumError):

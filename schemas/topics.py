@@ -44,6 +44,23 @@ Role = Literal[
     "viewer",
 ]
 """Programs and people that write and read topics. Each role can have its own Kafka user."""
+JOURNAL = "journal"
+CONTROL = "control"
+REQUESTS = "verdict-requests"
+VERDICTS = "verdicts"
+CALLS = "model-calls"
+ORDERS = "orders"
+FILLS = "fills"
+PAPER_FILLS = "paper-fills"
+FILL_TOPICS = (FILLS, PAPER_FILLS)
+"""A book with `accounts` takes its executor's events only from the first, any other book from both."""
+EXECUTORS = "executors"
+PROGRESS = "progress"
+BOOKS = "books"
+SNAPSHOTS = "snapshots"
+ACCOUNTS = "paper-accounts"
+"""Topic for states of the paper executor. It is separate, so that its writer cannot write the desk's states."""
+DEAD_LETTERS = "dead-letters"
 READERS: tuple[Role, ...] = ("archiver", "operator", "viewer")
 """Roles that read every topic."""
 PARTITIONS = 8
@@ -180,6 +197,7 @@ TOPICS: tuple[Topic, ...] = (
             control.RulesChanged,
             control.BookChangeRequested,
             control.BookRetirementRequested,
+            control.BookMoved,
             control.HistoryGiven,
             lessons.ReviewRequested,
             lessons.LessonApproved,

@@ -7,54 +7,42 @@ main thread's event loop. Roles do not depend on each other, so each can run alo
 from __future__ import annotations
 
 import asyncio
-import gc
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
 from functools import partial
 from logging import getLogger
+from operator import attrgetter
 from pathlib import Path
 from typing import Literal
 
 import faust
 from faust.exceptions import ConsumerNotStarted
 
-from quorum import jit
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import JOURNAL, ORDERS
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.pace import Pace
-from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.sharing import Readers
 from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable
 from quorum.streams.kafka.membership import Membership
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL, ORDERS
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.shutdown import END_S
-from quorum.streams.supervision import Part, Probe, Threads, Turns, supervise
+from quorum.streams.supervision import Part, Probe, Threads, supervise
 
 Role = Literal["sequencer", "desk", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "gateway", "executor")
-COLLECT_AFTER = 20_000
-"""New objects after which the garbage collector runs: more than a batch of records, which frees itself.
-
-With Python's 700, batches survive into the oldest generation. Collecting that one stops all roles for over 100 ms.
-"""
 log = getLogger("quorum.worker")
-
-
-def tune_interpreter() -> None:
-    """Set up this process for short pauses. The command line calls this once."""
-    gc.set_threshold(COLLECT_AFTER)
-    jit.compile_in_background()
 
 
 class Worker:
@@ -96,7 +84,7 @@ class Worker:
         }
         parts: dict[str, Callable[[], Part]] = {role: makers[role] for role in self._roles if role != "desk"}
         parts |= self._helpers() | self._extra_roles
-        run = partial(supervise, self._kafka, self._health)
+        run = partial(supervise, KafkaLog(self._kafka).why_failed, self._health)
         prepare_decoding()
         threads = Threads(END_S)
         for name, make in parts.items():
@@ -144,36 +132,21 @@ class Worker:
         )
 
     def _gateway(self) -> Part:
-        from quorum.streams.models.gateway import Gateway, askable  # noqa: PLC0415 - loads lexicons that no other role needs
+        from quorum.streams.models.answering import askable  # noqa: PLC0415 - loads lexicons that no other role needs
+        from quorum.streams.models.gateway import Gateway  # noqa: PLC0415
 
         def make(books: Sequence[Book]) -> Part:
             gateway = Gateway(self._kafka, askable(books), worker=self._name, health=self._health, clock=self._clock)
             self._gateway_partitions = lambda: gateway.partitions
             return gateway
 
-        return FollowingPart(self._registry, make)
+        return FollowingPart(self._registry, attrgetter("asked"), make)
 
     def _predictors(self) -> Predictors:
-        return Predictors(self._kafka, self._registry, lambda n: n in self._gateway_partitions(), self._clock)
+        def owns(book: str) -> bool:
+            return partition_of(book) in self._gateway_partitions()
 
-
-class FollowingPart(Part):
-    """Runs a part for the books that ask models, and rebuilds it when one of them changes."""
-
-    def __init__(self, registry: Registry, make: Callable[[Sequence[Book]], Part]) -> None:
-        self._registry, self._make = registry, make
-
-    def turns(self) -> Turns:
-        while True:
-            known = self._registry.books
-            books = [book for book in known if book.asked]
-            with closing(self._make(books).turns()) as turns:
-                for pause_s in turns:
-                    yield pause_s
-                    if self._registry.books is not known:
-                        known = self._registry.books
-                        if [book for book in known if book.asked] != books:
-                            break
+        return Predictors(KafkaLog(self._kafka), self._registry, owns, self._clock)
 
 
 class DeskPart(FaustPart):

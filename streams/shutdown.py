@@ -24,7 +24,7 @@ def stop_on_signal() -> Iterator[threading.Event]:
     """Yield an event that the first signal sets, and restore the previous handlers at the end. Main thread only.
 
     A second signal exits immediately with 128 plus its number. If the block has not ended `END_S` after the first
-    signal, the process exits by itself. Data on Kafka is consistent at all times, so either exit costs only the work
+    signal, the process exits by itself. The log is consistent at all times, so either exit costs only the work
     since the last snapshot.
     """
     stopping, ended = threading.Event(), threading.Event()

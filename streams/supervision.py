@@ -1,10 +1,11 @@
 """The worker loop. It runs each part of a worker until shutdown, and restarts a part that fails.
 
-A part keeps nothing that it cannot read back from Kafka, so a restart is the same as a first start.
+A part keeps nothing that it cannot read back from the log, so a restart is the same as a first start.
 """
 
 from __future__ import annotations
 
+import gc
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -14,16 +15,26 @@ from contextlib import closing, suppress
 from logging import getLogger
 from typing import Self
 
-from confluent_kafka import KafkaException
-
+from quorum import jit
 from quorum.crashes import note_crash
 from quorum.schemas.errors import QuorumError
-from quorum.streams.kafka.permissions import explain_failure
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
 
 Turns = Generator[float, None, None]
+Explain = Callable[[str, BaseException], str]
+"""Returns why the part of this name has ended with an error, or an empty string if it has crashed."""
+COLLECT_AFTER = 20_000
+"""New objects after which the garbage collector runs: more than a batch of records, which frees itself.
+
+With Python's 700, batches survive into the oldest generation. Collecting that one stops all roles for over 100 ms.
+"""
 log = getLogger("quorum.worker")
+
+
+def tune_interpreter() -> None:
+    """Set up this process for short pauses. The command line calls this once."""
+    gc.set_threshold(COLLECT_AFTER)
+    jit.compile_in_background()
 
 
 class Part(ABC):
@@ -108,8 +119,13 @@ class Threads:
             thread.join(self._end_s and max(0.0, began + self._end_s - time.monotonic()))
 
 
-def supervise(kafka: Kafka, health: Health, name: str, make: Callable[[], Part], stopping: threading.Event) -> None:
-    """Run a part until `stopping` is set. After a failure, wait and run a new one, which starts from Kafka's state."""
+def why_failed(_part: str, error: BaseException) -> str:
+    """Explain the failures of a log, a file or a setting. All others are crashes."""
+    return (str(error) or type(error).__name__) if isinstance(error, QuorumError | OSError) else ""
+
+
+def supervise(explain: Explain, health: Health, name: str, make: Callable[[], Part], stopping: threading.Event) -> None:
+    """Run a part until `stopping` is set. After a failure, wait and run a new one, which starts from the log."""
 
     def work() -> None:
         part = make()
@@ -117,11 +133,11 @@ def supervise(kafka: Kafka, health: Health, name: str, make: Callable[[], Part],
         part.run(stopping)
 
     health.starting(name)
-    restart_on_failure(kafka, health, name, work, stopping)
+    restart_on_failure(explain, health, name, work, stopping)
 
 
 def restart_on_failure(
-    kafka: Kafka,
+    explain: Explain,
     health: Health,
     name: str,
     work: Callable[[], None],
@@ -132,15 +148,14 @@ def restart_on_failure(
 ) -> None:
     """Call `work` until it returns or `stopping` is set, with a growing pause after each failure.
 
-    Errors that are not in `only` are raised; `on_failure` receives the reason for the others. A failure of anything but
-    the cluster, a file or a setting is a crash: it is logged with its traceback, and the process will not exit with 0.
+    Errors that are not in `only` are raised; `on_failure` receives the reason for the others. One that `explain` does
+    not know is a crash: it is logged with its traceback, and the process will not exit with 0.
     """
     while not stopping.is_set():
         try:
             work()
         except only as error:
-            if isinstance(error, KafkaException | QuorumError | OSError):
-                reason = explain_failure(kafka, name, error)
+            if reason := explain(name, error):
                 log.warning("restarting after a failure", extra={"part": name, "error": reason})
             else:
                 reason = f"crashed with {type(error).__name__}"  # its text may quote a secret, which only the log hides

@@ -18,14 +18,15 @@ from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import OrderRejected
+from quorum.schemas.topics import ORDERS
 from quorum.schemas.venue import Market, OrderReport, Placement, Quote, Refusal
 from quorum.streams.executor.driver import Driver
+from quorum.streams.executor.executing import await_book, turn
 from quorum.streams.executor.topics import Orders
-from quorum.streams.executor.worker import await_book, turn
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import ORDERS
+from quorum.streams.kafkalog import KafkaLog
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 
@@ -41,7 +42,7 @@ def run_shadow(kafka: Kafka, book: Book, name: str, venue: Venue, stopping: thre
     """Follow the new orders of the book's paper copy until `stopping` is set. The simulated account starts flat."""
     copy, account = shadow_of(book).name, replace(book.accounts[name], other_holdings={})
     _, end = bounds(kafka, ORDERS, partition_of(copy))
-    with closing(Registry(kafka)) as registry:
+    with closing(Registry(KafkaLog(kafka))) as registry:
         if not await_book(registry, copy, stopping):
             return
     driver = Driver(copy, account, _ShadowVenue(book, venue.markets(), venue.quote), _NoLog(), time.time_ns)

@@ -35,7 +35,7 @@ async def find_subject(sources: Sources, symbol: str, book: str | None) -> Subje
     """Look a symbol up in the named book, else in the live books; on a server without --live, in its only run."""
     if book:
         books = [sources.find(book)]
-    elif sources.kafka is not None:
+    elif sources.event_log is not None:
         books = list(sources.live())
     elif len(books := sources.all()) > 1:
         raise QuorumError(f"several runs are served; set `book` to one of {', '.join(each.id for each in books)}")

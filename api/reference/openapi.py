@@ -38,7 +38,7 @@ def document(app: FastAPI) -> dict[str, Any]:
         if (index := operation.pop("x-returns", None)) is not None:
             for response in (response for status, response in responses.items() if status.startswith("2")):
                 response.setdefault("content", {})["application/json"] = {"schema": returned[index]}
-        for status, meaning in {"4XX": "The request was refused.", "503": "Kafka does not answer."}.items():
+        for status, meaning in {"4XX": "The request was refused.", "503": "The log cannot be reached."}.items():
             responses[status] = {"description": meaning, "content": {"application/json": {"schema": problem}}}
     requests = described.get("components", {}).get("schemas", {})
     described["components"] = {

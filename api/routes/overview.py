@@ -46,7 +46,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
-    """A book on Kafka."""
+    """A live book."""
 
     id: str
     health: Health

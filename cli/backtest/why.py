@@ -118,10 +118,9 @@ def _place(
         places = [LakeFinder(lake)]
         archives = archives or [place_of(lake)]
     else:
-        from quorum.cli.cluster import cluster
-        from quorum.streams.kafka.finding import OfKafka
+        from quorum.cli.cluster import log_of
 
-        places = [OfKafka(cluster())]
+        places = [log_of("")]
     if cassette is not None:
         places.append(CassetteFinder(cassette))
     return (CombinedFinder(places) if len(places) > 1 else places[0]), archives

@@ -59,12 +59,11 @@ def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: 
 
 
 def _followed(name: str, since: int) -> Timeline:
-    """Read a live book's log from Kafka."""
-    from quorum.cli.cluster import cluster
-    from quorum.streams.ops.following import Follower
+    """Read a live book's log."""
+    from quorum.cli.cluster import log_of
 
     now = time.time_ns()
-    with closing(Follower(cluster(), max(now - since, NS_PER_DAY) / NS_PER_S)) as follower:
+    with closing(log_of(name).follower(max(now - since, NS_PER_DAY) / NS_PER_S)) as follower:
         follower.catch_up()
     if name not in follower.timelines:
         known = f"live books: {', '.join(follower.timelines) or 'none'}"

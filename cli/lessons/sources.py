@@ -12,7 +12,7 @@ from quorum.agents.memory.lessons import cases
 from quorum.agents.memory.search import Case
 from quorum.agents.memory.status import Lesson
 from quorum.cli.backtest.running import completed
-from quorum.cli.cluster import cluster, running_desk
+from quorum.cli.cluster import log_of, running_desk
 from quorum.cli.printing import tell
 from quorum.replay.settings import Settings
 from quorum.reports.pages.lessons import read_cases, read_lessons
@@ -71,4 +71,4 @@ def review_steps(book: str, seq: int) -> list[Event]:
     """Return the events of the review that a live book's journal entry `seq` asked for."""
     from quorum.streams.ops.commands import emitted_at
 
-    return list(emitted_at(cluster(), TOPIC_OF[LessonProposed], book, seq))
+    return list(emitted_at(log_of(book), TOPIC_OF[LessonProposed], book, seq))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import cluster, loaded_registry, money, running_book, running_desk, send
+from quorum.cli.cluster import loaded_registry, log_of, money, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say
 from quorum.envelope import envelope
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
+    from quorum.streams.eventlog import EventLog
     from quorum.streams.journal.registry import Registry
-    from quorum.streams.kafka.settings import Kafka
 
 FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to apply.")
 commands = typer.Typer(
@@ -55,9 +55,9 @@ def apply(
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
     books = [load_book(file, overrides) for file in files]
-    kafka = cluster()
-    registry = loaded_registry(kafka)
-    changed = changes_of(kafka, registry, books)
+    event_log = log_of(books[0].name)
+    registry = loaded_registry(event_log)
+    changed = changes_of(event_log, registry, books)
     if dry_run:
         return
     if not reason.strip() and (limit := next(changed_limits(registry, changed), "")):
@@ -76,7 +76,7 @@ def show(
     """Print a running book as YAML, defaults included.
 
     --code writes every version of the Python files that the book has run, each into a folder named after its digest,
-    and prints their paths, oldest first. They come from Kafka: read them before you trust or run them.
+    and prints their paths, oldest first. They come from the log: read them before you trust or run them.
 
     Example: quorum books show btc >btc.yaml && quorum books show btc --code .
     """
@@ -92,7 +92,7 @@ def show(
     from quorum.strategies.library import library
 
     names = {file: name for name, file in library().items()}
-    running = msgspec.to_builtins(running_book(loaded_registry(cluster()), book))
+    running = msgspec.to_builtins(running_book(loaded_registry(log_of(book)), book))
     settings = with_code_as(running, lambda file: names.get(file) or _path_of(file))
     data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
 
@@ -100,7 +100,7 @@ def show(
 def _write_code(book: str, out: Path) -> None:
     from quorum.streams.ops.changes import code_run_by
 
-    files = code_run_by(cluster(), book)
+    files = code_run_by(log_of(book), book)
     if not files:
         raise QuorumError(f"no book {book!r} has run a Python file; `quorum status` shows the running books")
     for code in files:
@@ -128,15 +128,12 @@ def export(
     Example: quorum books export btc --out runs/live && quorum audit runs/live
     """
     from quorum.storage.rundir import new_run
-    from quorum.streams.kafka.lag import bounds_of
-    from quorum.streams.kafka.settings import partition_of
-    from quorum.streams.kafka.wire import PROGRESS
-    from quorum.streams.lake.export import export as write
+    from quorum.streams.ops.export import export as write
 
-    kafka = cluster()
-    bounds_of(kafka, [(PROGRESS, partition_of(book))])  # fails before the folder is replaced if no cluster answers
+    event_log = log_of(book)
+    loaded_registry(event_log)  # fails before the folder is replaced if the log cannot be read
     with new_run(out) as folder:
-        done = write(kafka, book, folder)
+        done = write(event_log, book, folder)
     say(
         f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
         f" ({done.doubles:,} duplicates ignored), log_sha256 {done.log_sha256}"
@@ -176,7 +173,7 @@ def rename(
 
     from quorum.schemas.book.parse import parse_book
 
-    registry = loaded_registry(cluster())
+    registry = loaded_registry(log_of(book))
     settings = running_book(registry, book)
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
@@ -190,7 +187,7 @@ def rename(
     request(renamed, operator, f"renamed from {book}", wait_s)
 
 
-def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[Book]:
+def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> list[Book]:
     """Print what applying the books would change, and return those that are new or changed.
 
     Sends nothing. Raises BookError if one of them cannot be applied.
@@ -211,7 +208,7 @@ def changes_of(kafka: Kafka, registry: Registry, books: Sequence[Book]) -> list[
             raise BookError(refusal)
         before = running.get(book.name)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
-        lines = [f"  new book; it will start{files}"] if before is None else list(effects(kafka, before, book))
+        lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = (

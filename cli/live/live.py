@@ -14,8 +14,8 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from quorum.schemas.book.book import Book
+    from quorum.streams.eventlog import EventLog
     from quorum.streams.journal.registry import Registry
-    from quorum.streams.kafka.settings import Kafka
 
 Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
 Executor = Annotated[
@@ -72,7 +72,8 @@ def live(
     """
     from quorum.cli.live.service import Service
     from quorum.storage.book.files import load_book
-    from quorum.streams.live import ROLES, tune_interpreter
+    from quorum.streams.live import ROLES
+    from quorum.streams.supervision import tune_interpreter
 
     if not lake:
         refuse_options(ctx, "a session without --lake", "every_s")
@@ -91,10 +92,10 @@ def live(
         service.add_warm_up(warm_up, read)
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
     service.acts_as.append("operator")
-    service.run(roles, start, lambda registry: _apply(service.kafka, registry, read, yes=yes))
+    service.run(roles, start, lambda registry: _apply(service.event_log, registry, read, yes=yes))
 
 
-def _apply(kafka: Kafka, registry: Registry, books: Sequence[Book], *, yes: bool) -> None:
+def _apply(event_log: EventLog, registry: Registry, books: Sequence[Book], *, yes: bool) -> None:
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
     from getpass import getuser
 
@@ -104,10 +105,10 @@ def _apply(kafka: Kafka, registry: Registry, books: Sequence[Book], *, yes: bool
 
     registry.load()
     running = {book.name for book in registry.books}
-    changed = changes_of(kafka, registry, books)
+    changed = changes_of(event_log, registry, books)
     confirm_changes([book for book in changed if book.name in running], yes=yes)
     trust_books(books)
-    request_changes(kafka, changed, getuser(), "the book's file was new or had changed at start-up")
+    request_changes(event_log, changed, getuser(), "the book's file was new or had changed at start-up")
     others = sorted(running - {book.name for book in books})
     if others:
         say(f"also running: {', '.join(others)}; to retire one, run `quorum books retire NAME`")

@@ -13,7 +13,7 @@ from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.cli.cluster import loaded_registry, log_of, running_book
 from quorum.cli.printing import print_json, say
 from quorum.envelope import envelope
 from quorum.formats import moment
@@ -122,19 +122,17 @@ def chosen(ids: Mapping[str, Sequence[str]], begins: str, book: str) -> tuple[st
 
 def _view(book: str, kinds: Collection[str]) -> BookView:
     """Return a live book as the newest records about these kinds show it."""
-    from quorum.streams.ops.overview import Watcher
-
     newest = {topic: count for kind in kinds for topic, count in NEWEST.get(kind, {}).items()}
     if not newest:
         return BookView(book=book)
-    with Watcher(cluster(), newest) as watcher:
+    with log_of(book).watcher(newest) as watcher:
         return watcher.overview.books.get(book) or BookView(book=book)
 
 
 def _live_history(book: str, *, is_required: bool) -> History | None:
     """Return a live book's trades and open lessons; None if it does not learn, unless they are required."""
     if not is_required and not any(
-        each.name == book and each.lessons.learn for each in loaded_registry(cluster()).books
+        each.name == book and each.lessons.learn for each in loaded_registry(log_of(book)).books
     ):
         return None
     from quorum.cli.lessons.sources import of_live
@@ -188,7 +186,7 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
             else _live_history(book, is_required=only_lessons)
         )
     if not (is_run or trades or texts or history):
-        running_book(loaded_registry(cluster()), book)  # a mistyped name must not look like an empty list
+        running_book(loaded_registry(log_of(book)), book)  # a mistyped name must not look like an empty list
     if as_json:
         print_json({"trades": trades, "texts": texts, "lessons": [], "win_rates": []} | _document(history))
     elif history and (only_lessons or history.lessons):

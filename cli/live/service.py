@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from decimal import Decimal
@@ -17,14 +18,17 @@ from typing import TYPE_CHECKING, Literal
 from quorum.cli.options import one_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.topics import Role as User
 from quorum.streams import shutdown
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka import admin
 from quorum.streams.kafka.denials import await_rights
 from quorum.streams.kafka.settings import kafka_from
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.monitoring import logs
-from quorum.streams.monitoring.health import Health, serve
+from quorum.streams.monitoring.health import Health
+from quorum.streams.monitoring.pages import serve
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
@@ -41,6 +45,7 @@ class Service:
     def __init__(self, worker: str, default_name: str, port: int, host: str, secrets: Iterable[str] = ()) -> None:
         """Read the Kafka settings and set up the logs. A `worker` name keeps its partitions over a restart."""
         self.kafka, self.worker, self._address = kafka_from(), worker, (port, host)
+        self.event_log = KafkaLog(self.kafka)
         variables = (value for name, value in os.environ.items() if _SECRET.fullmatch(name))
         logs.configure(worker or default_name, secrets=[self.kafka.password, *secrets, *variables])
         self.health = Health(worker or default_name)
@@ -65,7 +70,7 @@ class Service:
         from quorum.streams.live import Worker
 
         admin.create_topics(self.kafka)
-        registry = Registry(self.kafka)
+        registry = Registry(self.event_log)
         prepare(registry)
         with self.serving() as stopping:
             if await_rights(self.kafka, list(dict.fromkeys([*roles, *self.acts_as])), self.health, stopping):
@@ -76,7 +81,7 @@ class Service:
 
     def run_alerts(self, routes: Path) -> None:
         """Deliver alerts. Unlike other roles, this one starts without Kafka, to report that it is missing."""
-        from quorum.streams.alerts.worker import PROBE_S
+        from quorum.streams.alerts.alerting import PROBE_S
         from quorum.streams.live import Worker
 
         self.add_alerts(routes)
@@ -99,7 +104,7 @@ class Service:
 
         self.parts["alerts"] = deliver_when_ready
         with self.serving() as stopping:
-            Worker(self.kafka, Registry(self.kafka), (), self.health, extra_roles=self.parts).run(stopping)
+            Worker(self.kafka, Registry(self.event_log), (), self.health, extra_roles=self.parts).run(stopping)
 
     def add_alerts(self, path: Path) -> None:
         """Add the parts that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
@@ -108,18 +113,18 @@ class Service:
         from quorum.connectors.alerts.transports import url_in
         from quorum.streams.alerts.courier import Dispatch
         from quorum.streams.alerts.links import Links
-        from quorum.streams.alerts.worker import Sentinel, alerts_role
+        from quorum.streams.alerts.worker import alerts_role, kafka_sentinel
 
         routes = load_routes(path)
         heartbeat = url_in(routes.heartbeat_env) if routes.heartbeat_env else ""
         dispatch = Dispatch(routes, open_channels(routes), heartbeat_url=heartbeat)
         self.acts_as.append("alerts")
         if routes.links:
-            links = Links(self.kafka, routes.links)
+            links = Links(self.event_log, routes.links)
             dispatch = dispatch._replace(link=links.link)
             self.parts["links"] = lambda: links
             self.acts_as.append("operator")
-        sentinel = Sentinel(self.kafka, dispatch)
+        sentinel = kafka_sentinel(self.kafka, dispatch)
         self.health.probe("sentinel", lambda: sentinel.reason)
         self.parts["alerts"] = lambda: alerts_role(self.kafka, dispatch, self.health, self.worker)
         self.parts["sentinel"] = lambda: sentinel
@@ -152,9 +157,14 @@ class Service:
     def add_warm_up(self, archive: str, books: list[Book]) -> None:
         """Add the part that gives the books the newest bars of an archive."""
         from quorum.connectors.store.protocol import place_of
+        from quorum.storage.archive.history import histories
         from quorum.streams.ops.warmup import WarmUp
 
-        self.parts["warm-up"] = lambda: WarmUp(self.kafka, place_of(archive), books, getuser())
+        def read() -> Iterator[HistoryGiven]:
+            for book in books:
+                yield from histories(place_of(archive), book, time.time_ns(), getuser())
+
+        self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
 
 
 def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
@@ -170,6 +180,6 @@ def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Se
     service = Service(worker, f"feed-{name}", port, host, secrets_of(settings))
     service.acts_as += feed_roles(TOPIC_OF[kind] for kind, _ in feed.streams)
     service.parts[f"feed {name}"] = lambda: FeedHost(
-        service.kafka, name, feed, service.health, stale_s=settings.stale_s
+        service.event_log, name, feed, service.health, stale_s=settings.stale_s
     )
     return service

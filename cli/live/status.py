@@ -34,13 +34,12 @@ def status(
     """
     from rich.live import Live
 
-    from quorum.cli.cluster import cluster
+    from quorum.cli.cluster import log_of
     from quorum.cli.live.status_table import table_of
     from quorum.console import Console
-    from quorum.streams.ops.overview import Watcher
 
     console = Console()
-    with Watcher(cluster()) as watcher:
+    with log_of("").watcher() as watcher:
         if as_json:
             print_json(document(watcher.overview, time.time_ns(), retired=retired))
         elif once or not console.is_terminal:

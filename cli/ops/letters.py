@@ -87,16 +87,9 @@ def escaped(payload: bytes) -> str:
 
 
 def _newest_first() -> Iterator[RecordRefused]:
-    from quorum.cli.cluster import cluster
+    from quorum.cli.cluster import log_of
     from quorum.schemas.events.operations import RecordRefused
-    from quorum.streams.kafka.lag import bounds_of
-    from quorum.streams.kafka.reading import newest_first
-    from quorum.streams.kafka.records import read_own
-    from quorum.streams.kafka.wire import DEAD_LETTERS
+    from quorum.schemas.topics import DEAD_LETTERS
 
-    kafka = cluster()
-    bounds_of(kafka, [(DEAD_LETTERS, 0)])  # raises a readable error if the cluster does not answer
-    for block in newest_first(kafka, DEAD_LETTERS, 0):
-        for message in reversed(block):
-            if letter := read_own(message, RecordRefused):
-                yield letter
+    for block in log_of("").newest(DEAD_LETTERS):
+        yield from (letter for letter in reversed(block) if isinstance(letter, RecordRefused))

@@ -106,7 +106,8 @@ def worker(
 
 
 def _run(service: Service, role: str, start: Start) -> None:
-    from quorum.streams.live import ROLES, tune_interpreter
+    from quorum.streams.live import ROLES
+    from quorum.streams.supervision import tune_interpreter
 
     tune_interpreter()
     service.run([each for each in ROLES if each == role], start)

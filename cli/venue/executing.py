@@ -30,7 +30,8 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     from quorum.cli.live.service import Service
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
-    from quorum.streams.executor.worker import VenueExecutor, require_safe
+    from quorum.streams.executor.executing import require_safe
+    from quorum.streams.executor.worker import VenueExecutor
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import cluster, loaded_registry, running_book
+from quorum.cli.cluster import loaded_registry, log_of, running_book
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
@@ -75,22 +75,21 @@ def reconcile(
     from quorum.storage.book.files import inspect_book
     from quorum.streams.executor.checks import disagreement
     from quorum.streams.executor.driver import compare
-    from quorum.streams.executor.topics import history
 
     from_file = inspect_book(Path(which), overrides) if "." in which else None
     if from_file is None:
         refuse_options(ctx, "a running book's name", "overrides")
     else:
         chosen(from_file, venue)
-    kafka = cluster()
-    registry = loaded_registry(kafka)
+    event_log = log_of(from_file.name if from_file else which)
+    registry = loaded_registry(event_log)
     book = from_file or running_book(registry, which)
     name = chosen(book, venue)
     if reason := disagreement(book, name, registry):
         raise BookError(reason)
     account = book.accounts[name]
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
-        events, _, _, orphans = history(kafka, book.name)
+        events, orphans = event_log.executions(book.name)
         differences, missed = compare(book.name, account, opened, events, time.time_ns)
         state = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed])
     for key, inst in state.instruments.items():

@@ -38,7 +38,10 @@ ABSTAINED = "abstained"
 CENTIMICRO_USD = Decimal("1E-8")
 """Precision of cost estimates."""
 
-_UNLISTED = control.BookChangeRequested, control.BookRetirementRequested, control.HistoryGiven, ReviewRequested
+_UNLISTED = (
+    *(control.BookChangeRequested, control.BookRetirementRequested, control.BookMoved),
+    *(control.HistoryGiven, ReviewRequested),
+)
 _COUNTED = (
     *(decisions.NewsVetted, decisions.NewsDiscarded, decisions.NewsFlagged, *get_args(QuestionEnd)),
     *(decisions.TradeApproved, decisions.TradeRejected, decisions.ConfirmationRequested),

@@ -147,6 +147,15 @@ class BookRetirementRequested(Command, frozen=True, kw_only=True):
     reason: Note = ""
 
 
+class BookMoved(Command, frozen=True, kw_only=True):
+    """The book's history has been copied here from an embedded log. Its journal continues after that."""
+
+    entries: PositiveInt
+    """Number of entries that were copied."""
+    last_at: Time
+    """Time of the last one."""
+
+
 class PastBar(Record, frozen=True, kw_only=True):
     """The prices of a closed bar that indicators are computed from."""
 

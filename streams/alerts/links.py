@@ -19,7 +19,6 @@ from typing import NamedTuple
 from urllib.parse import parse_qs
 
 from aiohttp import web
-from confluent_kafka import KafkaException
 
 from quorum.connectors.alerts.routes import LinkSettings
 from quorum.connectors.keys import secret_in
@@ -30,10 +29,8 @@ from quorum.schemas.events.control import TradeConfirmed, TradeDeclined
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.kafka.reading import newest_first
-from quorum.streams.kafka.records import read_own
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.monitoring.health import serving_thread
+from quorum.streams.eventlog import EventLog
+from quorum.streams.monitoring.pages import serving_thread
 from quorum.streams.ops.bookview import trade_of
 from quorum.streams.ops.commands import command
 from quorum.streams.ops.overview import Overview
@@ -70,9 +67,9 @@ class Grant(NamedTuple):
 class Links(Part):
     """Makes links and serves their page."""
 
-    def __init__(self, kafka: Kafka, settings: LinkSettings) -> None:
+    def __init__(self, event_log: EventLog, settings: LinkSettings) -> None:
         """Raises SecretError if the signing secret is missing or short enough to be guessed."""
-        self._kafka, self._settings, self._secret = kafka, settings, secret_in(settings.secret_env)
+        self._event_log, self._settings, self._secret = event_log, settings, secret_in(settings.secret_env)
         if len(self._secret) < MIN_SECRET_CHARS:
             raise SecretError(f"{settings.secret_env} needs {MIN_SECRET_CHARS} characters; use `openssl rand -hex 32`")
         self._answering = threading.Lock()
@@ -94,7 +91,7 @@ class Links(Part):
 
     def _signature(self, claims: str) -> str:
         digest = hmac.digest(
-            self._secret.encode(), f"quorum link\n{self._kafka.namespace}\n{claims}".encode(), "sha256"
+            self._secret.encode(), f"quorum link\n{self._event_log.namespace}\n{claims}".encode(), "sha256"
         )
         return urlsafe_b64encode(digest).decode().rstrip("=")
 
@@ -111,6 +108,7 @@ class Links(Part):
             return _response(404, "Unknown link", "Check that you have the whole link.")
         if time.time() >= int(grant.expires_s):
             return _response(410, "Too late", "This link has expired.")
+        errors: tuple[type[Exception], ...] = (QuorumError, OSError, *self._event_log.errors)
         try:
             if request.method != "POST":
                 return await asyncio.to_thread(self._show, grant)
@@ -118,16 +116,16 @@ class Links(Part):
             if answer not in _ANSWERS:
                 return _response(400, "No answer", "Open the link again, and press a button.")
             return await asyncio.to_thread(self._answer, grant, answer)
-        except (QuorumError, KafkaException, OSError) as error:
+        except errors as error:
             log.warning("link not served", extra={"book": grant.book, "error": str(error)})
             return _response(503, "Something failed", "Open the link again to see whether the trade still waits.")
 
     def _waiting(self, grant: Grant) -> ConfirmationRequested | None:
         """Return the trade if it still waits."""
         overview, blocks = Overview(), list[list[Event]]()
-        for block in newest_first(self._kafka, _DECISIONS, partition_of(grant.book)):
-            blocks.append([event for message in block if (event := read_own(message, Event))])
-            if any(event.id == grant.confirmation for event in blocks[-1]):
+        for block in self._event_log.newest(_DECISIONS, grant.book):
+            blocks.append(block)
+            if any(event.id == grant.confirmation for event in block):
                 break
         for event in chain.from_iterable(reversed(blocks)):
             overview.apply(event)
@@ -156,7 +154,7 @@ class Links(Part):
                 confirmation=grant.confirmation,
                 reason=f"through the link sent to {grant.channel}",
             )
-            outcome = command(self._kafka, event, WAIT_S)
+            outcome = command(self._event_log, event, WAIT_S)
         log.info("trade answered", extra={"book": grant.book, "answer": answer, "status": outcome.status})
         if outcome.status == "done":
             return _response(200, "Confirmed" if answer == "confirm" else "Declined", outcome.sentence(event, WAIT_S))

@@ -25,13 +25,13 @@ from faust.types import TP
 from faust.types.tuples import ConsumerMessage
 
 from quorum.schemas.book.book import Book
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.kafka.faust import running as fausthost
 from quorum.streams.kafka.faust.running import CommittedConsumer, CommittedThread
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL
 
 Records = Sequence[ConsumerRecord[bytes, bytes]]
 

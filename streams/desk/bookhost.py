@@ -20,10 +20,9 @@ from quorum.schemas.events.control import Command
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
 from quorum.schemas.fields import MAX_BLOB_BYTES
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.strategies.runtime import UntrustedError, live
 from quorum.streams.desk.progress import processed
-from quorum.streams.kafka.wire import ORDERS, REQUESTS
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
@@ -93,7 +92,7 @@ class BookHost:
         topics = [TOPIC_OF[type(event)] for event in emitted]
         self.orders += topics.count(ORDERS)
         self.requests += topics.count(REQUESTS)
-        for event in emitted:
+        for event in emitted[:-1] if self.failure else emitted:  # the failure belongs to an entry that is not processed
             self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
         return emitted
 
@@ -191,6 +190,23 @@ class BookHost:
             bars_needed=needed,
             warm_at=self.warm_at(needed),
         )
+
+    def agrees_with(self, published: JournalProcessed) -> bool:
+        """Return whether this book has emitted the same events as the desk that reported some progress.
+
+        Estimates are left out, because they depend on when they were made.
+        """
+        own = msgspec.structs.replace(self.processed(), bars_needed=published.bars_needed, warm_at=published.warm_at)
+        return own == published
+
+    def takeover_error(self, published: JournalProcessed) -> StoppedError:
+        """Return the error for a book that this software cannot continue, because it decides differently."""
+        reason = (
+            f"{self.software} decided up to journal entry {published.seq:,} and saved its state at entry {self.seq:,};"
+            f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
+            " saves its state, then start this one"
+        )
+        return StoppedError("software", published.id, published.seq, reason)
 
     @property
     def bars_needed(self) -> int:

@@ -13,12 +13,12 @@ from typing import Protocol
 from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.schemas.events.operations import StateSaved
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import JOURNAL, SNAPSHOTS, TOPIC_OF
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import backwards, bounds, read_back
 from quorum.streams.kafka.records import header_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL, OFFSET, SNAPSHOTS
+from quorum.streams.kafka.wire import OFFSET
 from quorum.streams.monitoring import metrics
 
 DELIVERY_TIMEOUT_MS = 20_000

@@ -14,8 +14,6 @@ from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
 
-from msgspec.structs import replace
-
 from quorum.connectors.files.trust import is_trusted
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
@@ -23,15 +21,15 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, restore
-from quorum.streams.kafka.letters import Record, refusal
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_position, newest_progress, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord, entries_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, JOURNAL
 from quorum.streams.monitoring.metrics import DeskMeter
+from quorum.streams.records import Record, refusal
 
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
 SNAPSHOT_BYTES_A_ROUND = 200_000
@@ -77,7 +75,7 @@ class DeskPartition:
         """
         sent = self._publisher.sent
         for record in records:
-            offset, entries = record.offset, record.entries()
+            offset, entries = record.offset, [] if record.is_moved else record.entries()
             if entries is None:
                 self._set_aside(Record(JOURNAL, self._partition, offset, 0, record.value))
             by_book = _by_book(entries or ())
@@ -180,7 +178,7 @@ class DeskPartition:
         while (differing := self._replay(offset, names, published, stopped)) is not None:
             host = self.hosts[differing]
             if host.software != this_software():
-                stopped[differing] = _takeover_error(host, published[differing])
+                stopped[differing] = host.takeover_error(published[differing])
             else:
                 log.warning(
                     "events differ from those published before; publishing them again",
@@ -228,7 +226,7 @@ class DeskPartition:
             records += 1
             silent = {name for name in silent if not self.hosts[name].untrusted}
             for name in [name for name in silent if self.hosts[name].seq >= published[name].seq]:
-                if _decided(self.hosts[name].processed()) != _decided(published[name]):
+                if not self.hosts[name].agrees_with(published[name]):
                     return name
                 silent.remove(name)
                 self._take_over(self.hosts[name], at + 1)
@@ -279,21 +277,6 @@ class DeskPartition:
                 saved = host.saved()
                 self._snapshots.save(saved, self._resume_at.get(name, 0))
                 self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
-
-
-def _decided(progress: JournalProcessed) -> JournalProcessed:
-    """Return progress without its estimates, which depend on when they were made."""
-    return replace(progress, bars_needed=0, warm_at=0)
-
-
-def _takeover_error(host: BookHost, published: JournalProcessed) -> StoppedError:
-    """Return the error for a book that this software cannot continue, because it decides differently."""
-    reason = (
-        f"{host.software} decided up to journal entry {published.seq:,} and saved its state at entry {host.seq:,};"
-        f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which saves"
-        " its state, then start this one"
-    )
-    return StoppedError("software", published.id, published.seq, reason)
 
 
 def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:

@@ -21,7 +21,7 @@ from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_or
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.fields import as_name
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import EXECUTORS, FILLS, ORDERS, TOPIC_OF
 from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
@@ -29,7 +29,6 @@ from quorum.streams.kafka.reading import Reader, backwards, newest_position, rea
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
-from quorum.streams.kafka.wire import EXECUTORS, FILLS, ORDERS
 from quorum.streams.monitoring import metrics
 
 SETTLE_S = 60.0

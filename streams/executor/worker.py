@@ -1,178 +1,69 @@
-"""The live executor of one book at one venue: runs the driver on Kafka, and says how it is doing.
-
-It keeps nothing but what the topics contain. After any failure of Kafka it starts over from them, unless another
-executor has taken over meanwhile.
-"""
+"""The executor of a real account on Kafka. Of two, the later one takes over."""
 
 from __future__ import annotations
 
-import secrets
-import threading
-import time
-from contextlib import closing
-from functools import partial
-from logging import getLogger
+from collections.abc import Iterator
 
-from confluent_kafka import KafkaException
+from confluent_kafka import OFFSET_BEGINNING
 
-from quorum.agents.executor.state import RECONCILE_NS
+from quorum.agents.executor.messages import Kill
 from quorum.connectors.venues.protocol import Venue
-from quorum.schemas.base import NS_PER_S, derived_event
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.errors import BookError, KafkaError, ReplacedError, VenueError
-from quorum.schemas.events.operations import ExecutorReported
-from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.schemas.venue import Market
-from quorum.streams.executor.checks import check_access, check_instrument, disagreement
-from quorum.streams.executor.driver import Driver
-from quorum.streams.executor.kills import Kills
-from quorum.streams.executor.topics import FencedLog, Orders, newest_report
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.errors import ReplacedError
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.topics import CONTROL
+from quorum.streams.executor.executing import Executing, kill_of
+from quorum.streams.executor.topics import FencedLog, newest_report
 from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.journal.registry import POLL_S, Registry
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.admin import deployment
+from quorum.streams.kafka.reading import Reader, bounds, newest_progress
+from quorum.streams.kafka.records import read_own
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.logs import printable
-from quorum.streams.monitoring.metrics import Gauge
-from quorum.streams.ops.bookview import SILENT_NS
-from quorum.streams.shutdown import end_process
-from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_failure, until_stopped
 
-PART = "venue"
-IDLE_S = 0.1
-REPORT_S = 5.0
-HUNG_S = 300
-"""Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
-_LABELS = ("book", "venue")
-RECONCILED = Gauge("quorum_venue_reconciled_time_seconds", "Time of the last comparison.", _LABELS)
-DIFFERENCES = Gauge("quorum_venue_differences", "Differences that it found.", _LABELS)
-READY = Gauge("quorum_venue_ready", "1 while the executor reports no problem.", _LABELS)
-log = getLogger("quorum.executor")
+MAX_POLL_RECORDS = 500
 
 
-def require_safe(venue: Venue, *, cannot_withdraw: bool) -> None:
-    """Raise VenueError if the key or the account rules out trading, and log lesser findings."""
-    for subject, verdict, text in check_access(venue.access(), cannot_withdraw=cannot_withdraw):
-        if verdict == "unsafe":
-            raise VenueError(f"{subject}: {text}")
-        if verdict != "ok":
-            log.warning("%s: %s", subject, text)
+class Kills:
+    """Follows the kill switch on `control`. A repeated kill is harmless: it closes only what was decided before it."""
+
+    def __init__(self, kafka: Kafka, book: str) -> None:
+        progress = newest_progress(kafka, partition_of(book), [book]).get(book)
+        self._decided_at = progress.observed_at - MAX_CLOCK_SKEW_NS if progress else 0
+        self._end = bounds(kafka, CONTROL, 0)[1]
+        """A kill before this offset and that time has been obeyed by the desk, or refused for good."""
+        self._deployment = deployment(kafka)
+        self._reader = Reader(kafka, {(CONTROL, 0): OFFSET_BEGINNING})
+
+    def poll(self, book: Book, now: int) -> Iterator[Kill]:
+        """Yield the kills of the last hour that the book's desk would obey. Never waits."""
+        for message in self._reader.client.consume(MAX_POLL_RECORDS, 0):  # an error on this topic must not stop orders
+            command = None if message.error() else read_own(message, KillSwitchPulled)
+            if command is None or ((message.offset() or 0) < self._end and command.occurred_at < self._decided_at):
+                continue
+            if kill := kill_of(command, book, self._deployment, message.timestamp()[1] * NS_PER_MS, now):
+                yield kill
+
+    def close(self) -> None:
+        self._reader.close()
 
 
-def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool:
-    """Wait until a desk has started a book. Return False if `stopping` was set first."""
-    registry.load()
-    if name in registry.retired:
-        raise BookError(f"{name} has been retired; give the book a new name")
-    if not registry.started_at(name):
-        log.warning("waiting for `quorum live` or `quorum books apply` to start the book", extra={"book": name})
-    while not registry.started_at(name) and not stopping.is_set():
-        registry.refresh(POLL_S)
-    return not stopping.is_set()
-
-
-def turn(driver: Driver, orders: Orders) -> None:
-    """Make one call to the venue, then take new orders. Wait for them only if there was nothing to do."""
-    for request in orders.poll(0 if driver.work() else IDLE_S):
-        driver.submit(request)
-
-
-class VenueExecutor(Part):
-    """Executes a running book's orders at one venue, within the limits of the local file `book`."""
+class VenueExecutor(Executing):
+    """Fences off earlier executors by Kafka's transactions."""
 
     def __init__(self, kafka: Kafka, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock) -> None:
-        """`venue` must use the same `clock`. One that jumped ahead and back would hide the trades in between."""
-        self._clock = clock
-        self._kafka, self._book, self._name, self._venue, self._health = kafka, book, name, venue, health
-        self._registry = Registry(kafka)
-        self._id = secrets.token_hex(8)
-        """Tells this process's reports from those of others."""
-        self._problem = "starting"
-        self._reported_at: float | None = None
-        self._silent_s = 0
-        self._vetted: dict[str, tuple[Market, str, int]] = {}
-        """By instrument: the rules that were last checked, what ruled out entries, and when."""
-        health.starting(PART)
-        health.probe("account", self._why_not_ready)
-        health.probe("clock", clock.reason)
-        READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
+        super().__init__(KafkaLog(kafka), book, name, venue, health, clock)
+        self._kafka = kafka
 
-    def run(self, stopping: threading.Event) -> None:
-        """Execute until `stopping` is set, which the book's retirement also does. Resting orders stay at the venue.
-
-        Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
-        command does not end a working executor.
-        """
-        with closing(self._registry) as registry:
-            if not await_book(registry, self._book.name, stopping):
-                return
-            if reason := disagreement(self._book, self._name, registry):
-                raise BookError(reason)
-            Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
-            work, only = partial(super().run, stopping), (KafkaException, KafkaError, VenueError)
-            restart_on_failure(self._kafka, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
-            stopping.set()
-
-    def _on_failure(self, reason: str) -> None:
-        self._problem = reason
-
-    def turns(self) -> Turns:
-        """Fence off earlier executors, rebuild the state from the topics, and execute until the book is retired."""
-        self._silent_s = 0
-        book = self._book.name
+    def _take_over(self) -> FencedLog:
         self._yield_to_successor()
-        fenced = FencedLog(self._kafka, book, self._name)
-        self._report(fenced, self._problem)
-        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
-        self._health.running(PART)
-        with closing(fenced.new_orders()) as orders, closing(Kills(self._kafka, book)) as kills, until_stopped():
-            self._follow_settings(driver)
-            while True:
-                yield 0
-                if self._registry.refresh():
-                    self._follow_settings(driver)
-                if book in self._registry.retired:
-                    log.info("exiting: the book has been retired", extra={"book": book})
-                    return
-                self._vet_instruments(driver)
-                for kill in kills.poll(self._running_book(), self._clock()):
-                    driver.submit(kill)
-                problem = _problem_of(driver) or driver.state.entry_ban
-                if self._report_age_s() >= REPORT_S or problem != self._problem:
-                    self._report(fenced, problem, has_difference=bool(problem) and problem == _difference_of(driver))
-                    RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
-                    DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
-                turn(driver, orders)
-        self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
+        return FencedLog(self._kafka, self._book.name, self._name)
 
-    def _follow_settings(self, driver: Driver) -> None:
-        """Take from the running book what makes the executor more careful, and nothing else."""
-        driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
-        own = self._book.accounts[self._name]
-        driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
-
-    def _running_book(self) -> Book:
-        return next((each for each in self._registry.books if each.name == self._book.name), self._book)
-
-    def _vet_instruments(self, driver: Driver) -> None:
-        """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
-        for instrument in self._venue.instruments:
-            inst, now = driver.state.instruments[instrument.id], self._clock()
-            market, ban, at = self._vetted.get(instrument.id, (None, "", 0))
-            if inst.is_listed and (market != inst.market or (ban and now - at > RECONCILE_NS)):
-                ban = self._objection(instrument, inst.market)
-                self._vetted[instrument.id] = inst.market, ban, now
-            inst.entry_ban = ban
-
-    def _objection(self, instrument: Instrument, market: Market) -> str:
-        findings = [each for each in check_instrument(self._book, instrument, market) if each.verdict != "ok"]
-        for subject, _, text in findings:
-            log.warning("%s: %s", subject, text)
-        try:
-            self._venue.prepare(instrument)
-        except VenueError as error:
-            return f"leverage and margin mode cannot be set: {error}"
-        return next((each.text for each in findings if each.verdict == "unsafe"), "")
+    def _kills(self) -> Kills:
+        return Kills(self._kafka, self._book.name)
 
     def _yield_to_successor(self) -> None:
         """Raise ReplacedError if another executor has reported since this one did.
@@ -186,44 +77,3 @@ class VenueExecutor(Part):
                 raise ReplacedError(
                     f"another executor has taken over {self._book.name} at {self._name}; do not restart this one"
                 )
-
-    def _report(self, fenced: FencedLog, problem: str, *, has_difference: bool = False) -> None:
-        book, now = self._book.name, self._clock()
-        text = printable(problem)[:MAX_NOTE_CHARS]
-        fields = {"venue": self._name, "cause": self._id, "problem": text, "has_difference": has_difference}
-        fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
-        if problem != self._problem:
-            log.info(problem or "ready: book and venue agree")
-        self._problem, self._reported_at, self._silent_s = problem, time.monotonic(), 0
-
-    def _report_age_s(self) -> float:
-        return 0.0 if self._reported_at is None else time.monotonic() - self._reported_at
-
-    def _why_not_ready(self) -> str:
-        is_silent = self._report_age_s() > SILENT_NS / NS_PER_S
-        return self._problem or ("a call to Kafka or the venue hangs" if is_silent else "")
-
-    def _count_silence(self) -> str:
-        """End a hung process. Seconds are counted, not measured: being suspended is not hanging."""
-        self._silent_s += 1
-        if self._silent_s > HUNG_S:
-            end_process("a call to Kafka or the venue hangs; exiting, so that a supervisor can restart the executor")
-        return ""
-
-
-def _problem_of(driver: Driver) -> str:
-    """Return why the driver cannot trade normally, or an empty string."""
-    state = driver.state
-    if driver.failed_at > state.reconciled_at:
-        return driver.failure
-    if not state.reconciled_at:
-        return "comparing the book with the venue"
-    return _difference_of(driver)
-
-
-def _difference_of(driver: Driver) -> str:
-    """Return a lasting difference between book and venue, or an empty string."""
-    state = driver.state
-    found = (each for each in state.differences if each.halts)
-    lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
-    return next((f"{each.instrument}: {each.text}; run `quorum venue reconcile`" for each in lasting), "")

@@ -21,14 +21,13 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import Topic
+from quorum.schemas.topics import CONTROL, Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.reading import Reader, blocked
-from quorum.streams.kafka.records import report_skipped
+from quorum.streams.kafka.records import is_moved, report_skipped
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import CONTROL
+from quorum.streams.records import Record
 
 MAX_RECORDS = 5_000
 """Maximum number of records per poll."""
@@ -222,6 +221,8 @@ class Inputs:
                 sought.add(id(source))
                 continue
             source.read = offset + 1
+            if source.topic not in PUBLIC and is_moved(message):
+                continue
             value, written_ms = message.value(), message.timestamp()[1]
             head = head_of(value)
             at = head.observed_at

@@ -21,13 +21,12 @@ from quorum.schemas.book.parse import check_book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, RefusedError
-from quorum.schemas.events.control import BookChangeRequested, Command
+from quorum.schemas.events.control import BookChangeRequested, BookMoved, Command
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
-from quorum.schemas.topics import TOPIC_OF, TOPICS_OF
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, PAPER_FILLS, TOPIC_OF, TOPICS_OF
 from quorum.strategies.runtime import UntrustedError, live
-from quorum.streams.kafka.letters import Record, refusal
-from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, FILLS, PAPER_FILLS
+from quorum.streams.records import Record, refusal
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
@@ -203,6 +202,10 @@ class Intake:
             raise RefusedError(kind, "book", f"{name} has been retired", event.id)
         if isinstance(event, BookChangeRequested):
             _check_settings(event, name, self.running)
+            self._names.add(name)
+        elif isinstance(event, BookMoved):
+            if name in self._names:
+                raise RefusedError(kind, "book", f"there is already a book {name}", event.id)
             self._names.add(name)
         elif name not in self._names:
             raise RefusedError(kind, "book", f"there is no book {name}", event.id)

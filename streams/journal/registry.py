@@ -1,4 +1,4 @@
-"""The books that run on a cluster, with their settings. Every worker reads them from topic `books`.
+"""The books that run, with their settings. Every worker reads them from topic `books`.
 
 Desks write the topic as they process the journal. Workers therefore need no book lists of their own, and any
 disagreement between them is short.
@@ -6,39 +6,35 @@ disagreement between them is short.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
+from itertools import chain
 from logging import getLogger
 
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
-from quorum.schemas.errors import BookError, KafkaError
+from quorum.schemas.errors import BookError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import Reader
-from quorum.streams.kafka.records import read_own
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import BOOKS, places_of
+from quorum.schemas.topics import BOOKS
+from quorum.streams.eventlog import EventLog
 from quorum.streams.supervision import Part, Turns
 
 POLL_S = 0.5
-TIMEOUT_S = 30.0
 log = getLogger("quorum.registry")
 
 
 class Registry(Part):
     """The running books. One thread reads the topic; any thread may query the result."""
 
-    def __init__(self, kafka: Kafka, books: Iterable[Book] = ()) -> None:
+    def __init__(self, event_log: EventLog, books: Iterable[Book] = ()) -> None:
         """Start with `books` only; `load` reads the topic."""
-        self._kafka = kafka
+        self._tail = event_log.tail(BOOKS)
         self._running = {book.name: book for book in books}
         self.books = tuple(self._running.values())
         """The running books, sorted by name. The tuple remains the same object until something changes."""
         self.retired: frozenset[str] = frozenset()
         """The names of the retired books."""
         self._started_at: dict[str, int] = {}
-        self._reader: Reader | None = None
-        self._next = dict.fromkeys(places_of([BOOKS]), 0)
 
     def started_at(self, book: str) -> int:
         """Return the time in ns at which a book began; 0 if unknown."""
@@ -54,16 +50,9 @@ class Registry(Part):
         return min(self._started_at or self._running, key=lambda book: (self.started_at(book), book), default="")
 
     def load(self) -> None:
-        """Read the topic to its current end. Raises KafkaError if the cluster does not answer."""
-        bounds = bounds_of(self._kafka, self._next)
-        waited_s = 0.0
-        while any(self._next[place] < end for place, (_, end) in bounds.items()):
-            if self.refresh(POLL_S):
-                waited_s = 0.0
-                continue
-            waited_s += POLL_S
-            if waited_s >= TIMEOUT_S:
-                raise KafkaError(f"no records from {self._kafka.name(BOOKS)} for {TIMEOUT_S:g} s; check the broker")
+        """Read the topic to its current end. Raises LogError if it cannot be read."""
+        for event in chain.from_iterable(self._tail.catch_up()):
+            self._apply(event)
 
     def turns(self) -> Turns:
         """Follow the topic."""
@@ -73,18 +62,10 @@ class Registry(Part):
 
     def refresh(self, wait_s: float = 0.0) -> bool:
         """Process new records. Return whether there were any."""
-        if self._reader is None:
-            self._reader = Reader(self._kafka, self._next, group="registry", reset="earliest", finds_ends=True)
-        try:
-            records = self._reader.gather(wait_s, 1_000)
-        except KafkaError:
-            self.close()  # the next reader repeats the records that came with the error
-            raise
-        for message in records:
-            if event := read_own(message, Event):
-                self._apply(event)
-        before, self._next = self._next, dict(self._reader.offsets)
-        return bool(records) or self._next != before
+        events = self._tail.poll(wait_s)
+        for event in events:
+            self._apply(event)
+        return bool(events)
 
     def _apply(self, event: Event) -> None:
         if isinstance(event, BookChanged) and event.book not in self.retired:  # desks may resend it
@@ -108,6 +89,25 @@ class Registry(Part):
 
     def close(self) -> None:
         """Disconnect."""
-        if self._reader is not None:
-            self._reader.close()
-            self._reader = None
+        self._tail.close()
+
+
+class FollowingPart(Part):
+    """Runs a part for the books that `needs` it, and rebuilds it when one of them changes."""
+
+    def __init__(
+        self, registry: Registry, needs: Callable[[Book], object], make: Callable[[Sequence[Book]], Part]
+    ) -> None:
+        self._registry, self._needs, self._make = registry, needs, make
+
+    def turns(self) -> Turns:
+        while True:
+            known = self._registry.books
+            books = list(filter(self._needs, known))
+            with closing(self._make(books).turns()) as turns:
+                for pause_s in turns:
+                    yield pause_s
+                    if self._registry.books is not known:
+                        known = self._registry.books
+                        if list(filter(self._needs, known)) != books:
+                            break

@@ -1,9 +1,6 @@
 """The sequencer: merges the input topics into the journal of one partition, for the books of that partition.
 
-A book's time comes from its journal, so clock entries are written only when the inputs contain nothing older. After an
-outage, the missed records come first, each with the time at which it was observed. A `BacklogFound` precedes them,
-because no position may be opened on old prices. Any other input that is late by itself, such as a slow operator's
-command, is no backlog.
+A book's time comes from its journal, so clock entries are written only when the inputs contain nothing older.
 
 Each sequencer refuses invalid commands for its own books. All sequencers read the other inputs, so only one of them
 refuses those records: the sequencer of the first book that ever ran, which no later change affects. But its clock may
@@ -16,14 +13,13 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Literal
 
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, market_id
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.control import BacklogFound, BookChangeRequested
-from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
+from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
 from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
@@ -31,18 +27,15 @@ from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.reading import Reader, newest_progress
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CONTROL, FILL_TOPICS, JOURNAL, places_of
+from quorum.streams.kafka.wire import places_of
 from quorum.streams.monitoring.metrics import SequencerMeter
+from quorum.streams.records import Record
 from quorum.streams.supervision import Part, Turns
 
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
-TICK_NS = NS_PER_S
-BEHIND_NS = 5 * NS_PER_S
-"""Delay in ns above which a book is behind, and opens no positions."""
 SAVE_S = 60.0
 """Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
 WAIT_S = 0.5
@@ -78,8 +71,6 @@ class Sequencer(Part):
         self._known_books: tuple[Book, ...] | None = None
         self._start_times: dict[str, int] = {}
         """This partition's books, each with the time in ns from which it receives market data and texts."""
-        self._backlog_until: dict[str, int] = {}
-        """The field `until` of each book's last `BacklogFound`."""
         self._refuses_for_all = False
         """Whether this sequencer refuses records on behalf of all sequencers."""
         self._letters: list[RecordRefused] = []
@@ -204,15 +195,14 @@ class Sequencer(Part):
         now = self._clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
-        entries: list[bytes] = []
+        entries: list[Event] = []
         before = dict(self._journal.seqs)
         for record in records:
             self._process(record, now, latest, entries)
         busy_books = len(self._journal.seqs.items() - before.items())
         if self._is_current(inputs, records, now) and now >= self._next_tick:
             for book in self._start_times:
-                at = max(now, self._journal.last.get(book, 0) + 1)  # its time is its id, so no time may repeat
-                self._append(self._journal.clock(book, at), book, now, entries)
+                self._journal.append_clock(book, now, entries)
             self._next_tick = now - now % TICK_NS + TICK_NS
             self._meter.lags(inputs.ends(), self._journal.offsets)
         self._meter.processed(record.topic for record in records)
@@ -249,7 +239,7 @@ class Sequencer(Part):
             return self._is_for_partition(head)
         return self._refuses_for_all or self._intake.knows(head.name)
 
-    def _process(self, record: Record, now: int, latest: int, entries: list[bytes]) -> None:
+    def _process(self, record: Record, now: int, latest: int, entries: list[Event]) -> None:
         """Journal a record for each of our books that it concerns, or refuse it if that is this sequencer's task."""
         accepted = self._intake.accept(record, now, latest)
         if isinstance(accepted, RecordRefused):
@@ -264,31 +254,11 @@ class Sequencer(Part):
         if record.topic in PUBLIC:
             for book in books:
                 if event.observed_at >= self._start_times.get(book, NEVER):
-                    self._append(event, book, now, entries)
+                    self._journal.append(event, book, now, entries)
         elif partition_of(books[0]) == self._partition:
-            self._append(event, books[0], now, entries)
+            self._journal.append(event, books[0], now, entries)
 
-    def _append(self, event: Event, book: str, now: int, entries: list[bytes]) -> None:
-        """Journal an event. Precede it with a `BacklogFound` if the book is behind, or if it is an old price."""
-        is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
-        if is_old_price or now - self._journal.last.get(book, 0) > BEHIND_NS:
-            self._append_backlog(event, book, now, entries, is_old_price=is_old_price)
-        entries.append(self._journal.entry(event, book))
-
-    def _append_backlog(self, event: Event, book: str, now: int, entries: list[bytes], *, is_old_price: bool) -> None:
-        """Journal a `BacklogFound`, unless the last one covers the event or the event changes settings."""
-        last, until = self._journal.last.get(book, 0), self._backlog_until.get(book, 0)
-        at = max(last, event.observed_at)
-        is_behind = now - (max(last, until) or event.observed_at) > BEHIND_NS
-        if at < until or not (is_behind or is_old_price) or type(event) is BookChangeRequested:
-            return
-        until = self._backlog_until[book] = max(now, at + 1)
-        since = last or event.observed_at  # it must not move the book's time
-        name = market_id(book, "backlog", until)
-        found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
-        entries.append(self._journal.entry(found, book))
-
-    def _write(self, entries: list[bytes]) -> None:
+    def _write(self, entries: list[Event]) -> None:
         self._journal.write(entries, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
         self.entries += len(entries)

@@ -21,8 +21,8 @@ from typing import Literal
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
 from quorum.streams.journal.intake import MARKET, Head
-from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.records import Record
 
 MAX_KEPT_BYTES = 64_000_000
 """Memory for the records that a reader keeps for sequencers that are behind it."""

@@ -7,23 +7,22 @@ input is lost or processed twice. Transactional ids fence off a writer that was 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
-import msgspec
 from confluent_kafka import Producer
 
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
-from quorum.schemas.events.control import ClockTicked, clock_id
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import TOPIC_OF
-from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
+from quorum.schemas.topics import JOURNAL
+from quorum.streams.journal.entries import Entries
+from quorum.streams.journal.intake import REMEMBERED_IDS
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_first, newest_position
-from quorum.streams.kafka.records import EntryHead, JournalRecord
+from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions, transaction
-from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers, pack
+from quorum.streams.kafka.wire import Position, frame_headers, pack
 
 MAX_FRAME_BYTES = 400_000
 PRODUCERS = 3
@@ -32,7 +31,6 @@ PRODUCERS = 3
 A commit returns before its markers are written. Until they are, for the 20 ms that the client waits, the same producer
 cannot begin another transaction.
 """
-_TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
 
 
 def transactional_id(partition: int, number: int) -> str:
@@ -40,18 +38,15 @@ def transactional_id(partition: int, number: int) -> str:
     return f"sequencer-{partition}-{number}"
 
 
-class Journal:
+class Journal(Entries):
     """The only writer of a journal partition."""
 
     def __init__(self, kafka: Kafka, partition: int) -> None:
         """Create a writer; it writes nothing before `open`."""
+        super().__init__()
         self._kafka, self._partition = kafka, partition
         self._producers: deque[Producer] = deque()
         self._publisher = Publisher(kafka)
-        self.seqs: dict[str, int] = {}
-        """Position of each book's last entry."""
-        self.last: dict[str, int] = {}
-        """Time of each book's last entry, in ns."""
         self.offsets: dict[str, dict[str, int]] = {}
         """Next offset to read, by input topic and partition."""
 
@@ -82,32 +77,16 @@ class Journal:
         newest: Position | None = None
         identities: list[str] = []
         for block in newest_first(self._kafka, JOURNAL, self._partition):
-            frames = [frame for message in block if (frame := JournalRecord.of(message).heads())]
+            frames = [frame for each in map(JournalRecord.of, block) if not each.is_moved and (frame := each.heads())]
             if frames and newest is None:
                 newest = frames[-1][0]
                 self._resume(newest)
-            identities += [self._restore_entry(head) for _, heads in frames for head in heads]
+            identities += [self.recall(head) for _, heads in frames for head in heads]
             if len(identities) >= REMEMBERED_IDS:
                 break
         return identities
 
-    def _restore_entry(self, head: EntryHead) -> str:
-        """Return an entry's identity and remember its time, because a journal's time never goes back."""
-        self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
-        return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id)
-
-    def entry(self, event: Event, book: str) -> bytes:
-        """Return an event encoded as the next entry of a book's journal. Its time is never before the last entry's."""
-        seq = self.seqs[book] = self.seqs.get(book, 0) + 1
-        at = self.last[book] = max(self.last.get(book, 0), event.observed_at)
-        return encode(msgspec.structs.replace(event, book=book, seq=seq, observed_at=at))
-
-    def clock(self, book: str, now: int) -> ClockTicked:
-        """Return the next clock event for a book."""
-        at = max(now, self.last.get(book, 0))
-        return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
-
-    def write(self, lines: list[bytes], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
+    def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Write refusals and alerts, and then entries and positions in one transaction.
 
         A crash in between repeats the former. The transaction includes no topic that another role could block it on.
@@ -117,11 +96,11 @@ class Journal:
         self._producers.rotate(1)
         topic, position = self._kafka.name(JOURNAL), Position(self.seqs, self.offsets)
         with transaction(self._producers[0]) as producer:
-            for frame in _frames(lines):
+            for frame in frames_of(map(encode, entries)):
                 producer.produce(topic, pack(frame), None, self._partition, headers=frame_headers(position, len(frame)))
 
 
-def _frames(lines: list[bytes]) -> list[list[bytes]]:
+def frames_of(lines: Iterable[bytes]) -> list[list[bytes]]:
     """Split entries into records that a broker accepts. Without entries, one empty record carries the positions."""
     frames: list[list[bytes]] = [[]]
     size = 0

@@ -20,12 +20,12 @@ from confluent_kafka.admin import (
 )
 
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import TOPICS, Topic
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS, TOPICS, Topic
 from quorum.streams.kafka.cluster import CHANGE_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import TOPIC, Right, denied
 from quorum.streams.kafka.settings import MAX_MESSAGE_BYTES, Kafka
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, PARTITIONS_OF, SNAPSHOTS, places_of
+from quorum.streams.kafka.wire import PARTITIONS_OF, places_of
 
 MS_PER_DAY = 86_400_000
 MAX_REPLICATION = 3

@@ -15,10 +15,11 @@ from confluent_kafka.admin import OffsetSpec
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, once_led
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, JOURNAL, Place
+from quorum.streams.kafka.wire import Place
 from quorum.streams.monitoring.metrics import DeskMeter
 from quorum.streams.supervision import Part, Turns
 

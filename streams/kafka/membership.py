@@ -15,6 +15,7 @@ from functools import partial
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from confluent_kafka import KafkaError as Code
 
+from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring.health import Health
@@ -73,5 +74,5 @@ class Membership(Part):
     def _supervise(self, partition: int, stop: threading.Event) -> None:
         """Run a partition's part until `stop` is set."""
         name = f"{self._group}-{partition}"
-        supervise(self._kafka, self._health, name, partial(self._make, partition), stop)
+        supervise(partial(explain_failure, self._kafka), self._health, name, partial(self._make, partition), stop)
         self._health.gone(name)

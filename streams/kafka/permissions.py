@@ -9,10 +9,12 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple, Self, get_args
 
+from confluent_kafka import KafkaException
 from confluent_kafka.admin import AclOperation, ResourceType
 
 from quorum.schemas.topics import READERS, TOPICS, Role
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.supervision import why_failed
 
 ROLES: tuple[Role, ...] = get_args(Role)
 TOPIC, GROUP, TRANSACTION = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.TRANSACTIONAL_ID
@@ -127,9 +129,9 @@ def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
     return f"{user} lacks {' and '.join(missing)}; run `quorum ops acl --apply` as the cluster's administrator"
 
 
-def explain_failure(kafka: Kafka, role: str, error: Exception) -> str:
-    """Return why a role ended. If it may not join its consumer group, name the missing right."""
-    text = str(error)
+def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
+    """Return why a role ended; nothing for a crash. If it may not join its consumer group, name the missing right."""
+    text = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
     if role in ROLES and re.search("group_?authorization_?failed", text, re.IGNORECASE):
         return denied(kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]])
     return text

@@ -14,11 +14,12 @@ from confluent_kafka import KafkaError as Code
 from quorum.schemas.base import Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.kafka.cluster import once_led
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL, PROGRESS, Place, Position
+from quorum.streams.kafka.wire import Place, Position
 
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0

@@ -20,8 +20,9 @@ from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.operations import StateSaved
 from quorum.schemas.wire import Headers
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import Position, unpack
+from quorum.streams.kafka.wire import MOVED, Position, unpack
 from quorum.streams.monitoring.logs import Repeats
+from quorum.streams.records import EntryHead, read_head
 
 E = TypeVar("E", bound=Event)
 LOST_HEADERS: Headers = [("unreadable-headers", None)]
@@ -58,6 +59,11 @@ def header_of(message: Message, name: str) -> bytes | None:
     return cast("bytes | None", dict(headers_in([message])[0] or ()).get(name))
 
 
+def is_moved(message: Message) -> bool:
+    """Return whether a record belongs to the history that a book has brought from an embedded log."""
+    return header_of(message, MOVED) is not None
+
+
 def read_own(message: Message, kind: type[E]) -> E | None:
     """Return an event that a worker has written, of any size; None if the record is anything but one of this type."""
     value = message.value()
@@ -73,18 +79,7 @@ def read_own(message: Message, kind: type[E]) -> E | None:
     return event if isinstance(event, kind) else None
 
 
-class EntryHead(msgspec.Struct, gc=False):
-    """The fields that a journal entry has in every version."""
-
-    type: str
-    id: str
-    book: str
-    seq: int
-    observed_at: int
-
-
 _read_position = msgspec.json.Decoder(Position).decode
-_read_head = msgspec.json.Decoder(EntryHead).decode
 
 
 class JournalRecord(NamedTuple):
@@ -105,6 +100,11 @@ class JournalRecord(NamedTuple):
         headers = headers_in([message])[0] or ()
         return cls(message.partition() or 0, message.offset() or 0, message.value() or b"", headers)
 
+    @property
+    def is_moved(self) -> bool:
+        """Whether it was copied from an embedded log. Its position then says nothing about the partition."""
+        return MOVED in dict(self.headers)
+
     def entries(self) -> list[Event] | None:
         """Return the entries; None if no sequencer wrote the record, or this version cannot read one of them."""
         frame = self._read(decode_own)
@@ -112,7 +112,7 @@ class JournalRecord(NamedTuple):
 
     def heads(self) -> tuple[Position, list[EntryHead]] | None:
         """Return the position and the entries' heads, whichever version wrote them; None if no sequencer did."""
-        return self._read(_read_head)
+        return self._read(read_head)
 
     def _read(self, read_line: Any) -> tuple[Position, list[Any]] | None:  # noqa: ANN401 - either decoder
         headers, lines = dict(self.headers), unpack(self.value)
@@ -144,7 +144,8 @@ def heads_of(message: Message) -> list[EntryHead]:
 
 def position_of(message: Message) -> Position | None:
     """Return the position that a journal record contains; None if it is not a sequencer's."""
-    frame = JournalRecord.of(message).heads()
+    record = JournalRecord.of(message)
+    frame = record.heads()
     if frame is None:
         report_skipped(message, "a record that is not a journal entry")
-    return None if frame is None else frame[0]
+    return None if frame is None or record.is_moved else frame[0]

@@ -16,25 +16,10 @@ from quorum.schemas.fields import Count, Name
 from quorum.schemas.topics import PARTITIONS, TOPICS
 from quorum.schemas.wire import Headers
 
-JOURNAL = "journal"
-CONTROL = "control"
-REQUESTS = "verdict-requests"
-VERDICTS = "verdicts"
-CALLS = "model-calls"
-ORDERS = "orders"
-FILLS = "fills"
-PAPER_FILLS = "paper-fills"
-FILL_TOPICS = (FILLS, PAPER_FILLS)
-"""A book with `accounts` takes its executor's events only from the first, any other book from both."""
-EXECUTORS = "executors"
-PROGRESS = "progress"
-BOOKS = "books"
-SNAPSHOTS = "snapshots"
-ACCOUNTS = "paper-accounts"
-"""Topic for states of the paper executor. It is separate, so that its writer cannot write the desk's states."""
-DEAD_LETTERS = "dead-letters"
 OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
+MOVED = "moved"
+"""Header of a record copied from an embedded log: its position there. It is history, and no role acts on it."""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}

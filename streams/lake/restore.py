@@ -23,6 +23,7 @@ from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, StoreError
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.journal.writer import PRODUCERS, transactional_id
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.cluster import Cluster
@@ -31,7 +32,7 @@ from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
-from quorum.streams.kafka.wire import JOURNAL, PARTITIONS_OF
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.lake.writer import Writer
 
 THREADS = 4

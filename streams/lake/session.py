@@ -38,7 +38,7 @@ from quorum.schemas.events.execution import CancelRequested, ReleaseRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.predictions import Prediction
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import BOOKS, ORDERS, PROGRESS, TOPIC_OF
 from quorum.storage.archive.files import WRITTEN_MS, SourceFile, extent, tables
 from quorum.storage.archive.listing import ALWAYS
 from quorum.storage.archive.locate import LAKE, journal_files, lake_files
@@ -46,7 +46,6 @@ from quorum.storage.archive.sources import Archive
 from quorum.storage.log import FileLog
 from quorum.storage.rundir import BOOK, new_run
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.kafka.wire import BOOKS, ORDERS, PROGRESS
 from quorum.streams.paper.account import Order, PaperBook
 
 MAX_ROWS = 4_096

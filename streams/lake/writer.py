@@ -17,9 +17,9 @@ from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.connectors.lake.kept import KafkaRecord, unpacked
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, SNAPSHOTS
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, SNAPSHOTS
 
 TIMEOUT_S = 60.0
 POLL_S = 0.001

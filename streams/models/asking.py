@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Container, Iterator, Mapping
 from heapq import heappop, heappush
 from logging import getLogger
-from queue import SimpleQueue
-from typing import Literal
+from queue import Empty, SimpleQueue
+from typing import Literal, TypeVar
 
 from quorum.connectors.voters import Voter
 from quorum.replay.cassette.gateway import answered, failed
@@ -23,12 +23,12 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictRequested
-from quorum.streams.models.calls import drained
 from quorum.streams.models.limits import Terms
 
 MAX_HANGING = 100
 """Maximum number of calls to one model that timed out and still hold a thread. Beyond it, new requests fail."""
 log = getLogger("quorum.gateway")
+T = TypeVar("T")
 Name = tuple[str, str]
 """Book and model."""
 
@@ -214,3 +214,12 @@ def _refusal(terms: Terms, request: VerdictRequested, now: int) -> str:
 def latency_ms(request: VerdictRequested, now: int) -> int:
     """Return the time since a request in whole ms, rounded up so that no answer is dated before it was given."""
     return max(0, -((request.observed_at - now) // NS_PER_MS))
+
+
+def drained(queue: SimpleQueue[T]) -> Iterator[T]:
+    """Yield the items of a queue until it is empty."""
+    while True:
+        try:
+            yield queue.get_nowait()
+        except Empty:
+            return

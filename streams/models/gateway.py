@@ -1,56 +1,44 @@
-"""The model gateway: sends each request on `verdict-requests` to its model and publishes the answer on `verdicts`.
+"""The gateway on Kafka: sends each request on `verdict-requests` to its model and publishes the answer on `verdicts`.
 
 Gateways share the topic's partitions as a consumer group. A request is done once its verdict is on the topic, and the
 group never commits past an open request. After a crash, open requests are asked again under the same ids, and readers
 drop the second answer. Unreadable requests go to the dead-letter topic.
-
-Calls over a network cost money: `streams.models.accounts` decides whether a call is allowed, `streams.models.recall`
-whether it is needed at all.
 """
 
 from __future__ import annotations
 
 import time
-from collections import OrderedDict
 from collections.abc import Callable, Mapping, Sequence
 from logging import getLogger
-from queue import SimpleQueue
-from typing import cast, get_args
+from typing import cast
 
 from confluent_kafka import Consumer, Message, TopicPartition
 
 from quorum.connectors.models import model_clients
-from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.voters import Voter, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, failed
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, RefusedError
-from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
-from quorum.streams.kafka.letters import Record, refusal
+from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
+from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import REQUESTS
-from quorum.streams.models.accounts import Accounts, ModelClients, Opened, alert_of
-from quorum.streams.models.asking import Asking, latency_ms
-from quorum.streams.models.calls import drained
-from quorum.streams.models.limits import Circuit, State, terms_of
-from quorum.streams.models.recall import Key, Recall, repeated
-from quorum.streams.monitoring import metrics
+from quorum.streams.models.accounts import ModelClients
+from quorum.streams.models.answering import Answering
+from quorum.streams.models.asking import latency_ms
+from quorum.streams.models.calls import CallLogs
 from quorum.streams.monitoring.health import Health
+from quorum.streams.records import Record, refusal
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 GROUP = "gateway"
 MAX_POLL_RECORDS = 200
-REMEMBERED_ANSWERS = 20_000
-"""Number of answered requests remembered, so that one sent again is recognized."""
-BUSY_WAIT_S, IDLE_WAIT_S = 0.01, 0.2
 COMMIT_EVERY_S = 0.5
-DRAIN_S = 10.0
-"""How long shutdown waits for calls under way, which are already paid for."""
 log = getLogger("quorum.gateway")
 
 
@@ -109,32 +97,23 @@ class Gateway(Part):
         }
         self._is_rehearsal = rehearsal is not None
         live = [] if self._is_rehearsal else list(books)
-        self._alerts: SimpleQueue[AlertRaised] = SimpleQueue()
-        self._accounts = Accounts(kafka, live, outside, self._alerts.put, clock)
-        self._recall = Recall(live)
-        self._terms = terms_of(live)
-        self._circuits = {circuit: set[str]() for terms in self._terms.values() for circuit in terms.circuits}
-        for (book, _), terms in self._terms.items():
-            for circuit in terms.circuits:
-                self._circuits[circuit].add(book)
-        free = {(book.name, model): voter for book in live for model, voter in voters(book).items()}
-        self._asking = Asking(free | self._accounts.voters, clock, self._terms)
+        self._answering = Answering(
+            live, self._publish, clock, on_finished=self._finish, voters=voters, outside=outside
+        )
+        self._calls = CallLogs(kafka, self._answering.accounts, clock)
         self._assigned: set[int] = set()
         self._offset_tracker = OffsetTracker()
         self._offsets_by_request: dict[str, list[tuple[int, int]]] = {}
-        self._answered_requests: OrderedDict[str, None] = OrderedDict()
-        self._unpublished_verdicts: list[Verdict] = []
-        self._deferred_requests: list[VerdictRequested] = []
-        self._key_by_request: dict[str, Key] = {}
-        self._request_by_key: dict[Key, str] = {}
-        self._alerted_circuits: set[Circuit] = set()
         self._committed: dict[int, int] = {}
         self._next_commit = 0.0
-        self.answered = 0
-        """Verdicts produced since the start."""
         if health is not None and not self._is_rehearsal:
             health.probe("gateway", self._why_not_ready)
-            health.show("circuits", self._states)
+            health.show("circuits", self._answering.circuit_states)
+
+    @property
+    def answered(self) -> int:
+        """Verdicts produced since the start."""
+        return self._answering.count
 
     @property
     def partitions(self) -> list[int]:
@@ -157,37 +136,23 @@ class Gateway(Part):
                 while True:
                     yield 0
                     self._turn()
-            self._drain()
+            self._answering.drain()
         finally:
-            self._accounts.end()
+            self._answering.close()
+            self._calls.end()
             self._reader.close()
 
     def _turn(self) -> None:
-        wait_s = BUSY_WAIT_S if len(self._asking) or self._deferred_requests else IDLE_WAIT_S
-        for message in self._reader.poll(wait_s, MAX_POLL_RECORDS):
+        for message in self._reader.poll(self._answering.wait_s, MAX_POLL_RECORDS):
             self._process(message)
-        for opened in self._accounts.opened():
-            self._admit(opened)
-        deferred, self._deferred_requests = self._deferred_requests, []
-        for request in deferred:
-            self._ask_outside(request)
-        for account in self._accounts:
-            for call in account.retries():
-                self._asking.record_call((call.book, call.model), call.observed_at)
-        self._publish([*self._unpublished_verdicts, *self._asking.answers()])
-        self._unpublished_verdicts = []
-        self._watch_circuits()
+        for opened in self._calls.opened():
+            self._answering.remember(opened.started, opened.verdicts)
+            self._calls.admit(opened)
+        self._answering.step()
         if time.monotonic() >= self._next_commit:
             self._commit()
-            for account in self._accounts:
+            for account in self._answering.accounts.values():
                 account.update_metrics()
-
-    def _drain(self) -> None:
-        """Wait up to `DRAIN_S` for calls under way: their answers are already paid for."""
-        until = time.monotonic() + DRAIN_S
-        while self._key_by_request and time.monotonic() < until:
-            self._publish(self._asking.answers())
-            time.sleep(BUSY_WAIT_S)
 
     def _process(self, message: Message) -> None:
         place = cast("int", message.partition()), cast("int", message.offset())
@@ -201,56 +166,17 @@ class Gateway(Part):
             log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
             self._offset_tracker.done(*place)
             return
-        if request.id in self._answered_requests:
+        if self._answering.is_answered(request.id) or is_moved(message):
             self._offset_tracker.done(*place)
             return
         self._offsets_by_request.setdefault(request.id, []).append(place)
         if self._is_rehearsal:
-            self._unpublished_verdicts.append(self._replay(request))
-        elif (request.book, request.model) not in self._accounts.voters:
-            self._asking.ask(request)
-        elif place[0] == partition_of(request.book):
-            self._ask_outside(request)
-        else:
+            self._answering.give(self._replay(request))
+        elif (request.book, request.model) in self._answering.outside and place[0] != partition_of(request.book):
             latency = latency_ms(request, self._clock())
-            self._unpublished_verdicts.append(
-                failed(request, "unavailable", latency, "lies in another partition than its book's")
-            )
-
-    def _ask_outside(self, request: VerdictRequested) -> None:
-        """Ask the outside model, or reuse a known answer. Hold the request if neither is possible yet."""
-        if request.id in self._answered_requests:
-            self._finish(request.id)
-            return
-        if request.deadline_at <= self._clock():
-            self._asking.ask(request)  # fails it, as its deadline has passed
-            return
-        if not self._accounts.is_open(request.book):
-            self._deferred_requests.append(request)
-            return
-        key = self._key_by_request.get(request.id) or self._recall.key(request)
-        recorded = self._recall.find(key) if key else None
-        if recorded is not None:
-            self._unpublished_verdicts.append(repeated(recorded, request, latency_ms(request, self._clock())))
-            metrics.REPEATED.labels(request.model).inc()
-        elif key is None or self._request_by_key.setdefault(key, request.id) == request.id:
-            if key is not None:
-                self._key_by_request[request.id] = key
-            self._asking.ask(request)
+            self._answering.give(failed(request, "unavailable", latency, "lies in another partition than its book's"))
         else:
-            self._deferred_requests.append(request)
-
-    def _admit(self, opened: Opened) -> None:
-        """Load the history that was read back, then let the books call their models."""
-        keys = opened.keys()
-        for verdict in opened.verdicts:
-            self._remember_answered(verdict.cause)
-            key = keys.get(verdict.cause)
-            if isinstance(verdict, VerdictGiven) and key is not None:
-                self._recall.add(key, verdict)
-        for call in opened.started:
-            self._asking.record_call((call.book, call.model), call.observed_at)
-        self._accounts.admit(opened)
+            self._answering.ask(request)
 
     def _replay(self, request: VerdictRequested) -> Verdict:
         replay = self._replays.get(request.book)
@@ -260,63 +186,16 @@ class Gateway(Part):
             )
         return replay.answer(request)
 
-    def _publish(self, verdicts: Sequence[Verdict]) -> None:
-        """Publish verdicts. Once Kafka confirms them, mark every copy of their requests as finished."""
-        sent = [verdict for verdict in verdicts if self._should_publish(verdict)]
-        alerts = list(drained(self._alerts))
-        if sent or alerts:
-            self._publisher.publish([*sent, *alerts])
-        for verdict in sent:
-            self._finish(verdict.cause)
-            self._remember_answered(verdict.cause)
-            metrics.verdict(verdict)
-        for verdict in verdicts:
-            key = self._key_by_request.pop(verdict.cause, None)
-            if key is not None:
-                del self._request_by_key[key]
-                if isinstance(verdict, VerdictGiven):
-                    self._recall.add(key, verdict)
-        for alert in alerts:
-            metrics.ALERTS.labels(alert.book, alert.severity).inc()
-        self.answered += len(sent)
-
-    def _should_publish(self, verdict: Verdict) -> bool:
-        """Return whether to publish a verdict. A failure is dropped if another gateway now has the request."""
-        return isinstance(verdict, VerdictGiven) or verdict.cause in self._offsets_by_request
+    def _publish(self, events: Sequence[Event]) -> None:
+        self._publisher.publish(events)
 
     def _finish(self, request: str) -> None:
         """Mark every copy of a request as finished."""
         for place in self._offsets_by_request.pop(request, ()):
             self._offset_tracker.done(*place)
 
-    def _remember_answered(self, request: str) -> None:
-        self._answered_requests[request] = None
-        if len(self._answered_requests) > REMEMBERED_ANSWERS:
-            self._answered_requests.popitem(last=False)
-
-    # State
-
-    def _watch_circuits(self) -> None:
-        """Update the circuit metrics, and alert each book when one of its circuits opens."""
-        now = self._clock()
-        for circuit, books in self._circuits.items():
-            state = circuit.state(now)
-            metrics.CIRCUIT.labels(circuit.endpoint).set(get_args(State).index(state))
-            if state == "closed":
-                self._alerted_circuits.discard(circuit)
-            elif circuit not in self._alerted_circuits:
-                self._alerted_circuits.add(circuit)
-                text = f"calls to {circuit.endpoint} are paused: {circuit.reason}"
-                for book in sorted(books):
-                    if self._accounts.is_open(book):
-                        self._alerts.put(alert_of(book, f"{book}/{circuit.endpoint}/{now}", now, "warning", text))
-
-    def _states(self) -> dict[str, str]:
-        now = self._clock()
-        return {circuit.endpoint: circuit.state(now) for circuit in self._circuits}
-
     def _why_not_ready(self) -> str:
-        opening = self._accounts.opening
+        opening = self._calls.opening
         return f"still reading what the models of partitions {opening} have spent" if opening else ""
 
     # Consumer group
@@ -336,7 +215,7 @@ class Gateway(Part):
     def _on_assign(self, _: Consumer, partitions: Sequence[TopicPartition]) -> None:
         assigned = [each.partition for each in partitions]
         self._assigned.update(assigned)
-        self._accounts.open(assigned)
+        self._calls.open(assigned)
 
     def _on_revoke(self, consumer: Consumer, partitions: Sequence[TopicPartition]) -> None:
         self._commit()
@@ -345,7 +224,7 @@ class Gateway(Part):
     def _on_lost(self, _: Consumer, partitions: Sequence[TopicPartition]) -> None:
         """Forget partitions. Calls under way still publish their answers; the new owner asks those questions again."""
         lost = {each.partition for each in partitions}
-        self._accounts.close(lost)
+        self._calls.close(lost)
         for partition in lost:
             self._assigned.discard(partition)
             self._offset_tracker.drop(partition)
@@ -355,11 +234,7 @@ class Gateway(Part):
         dropped = {request for request, places in self._offsets_by_request.items() if not places}
         for request in dropped:
             del self._offsets_by_request[request]
-        self._deferred_requests = [request for request in self._deferred_requests if request.id not in dropped]
-        for request in self._asking.drop(dropped):
-            key = self._key_by_request.pop(request, None)
-            if key is not None:
-                del self._request_by_key[key]
+        self._answering.drop(dropped)
 
 
 def _request(record: Record) -> VerdictRequested:
@@ -369,16 +244,3 @@ def _request(record: Record) -> VerdictRequested:
     if not isinstance(event, VerdictRequested):
         raise RefusedError(type(event).__name__, "type", f"does not belong on topic {REQUESTS}", event.id)
     return event
-
-
-def askable(books: Sequence[Book]) -> list[Book]:
-    """Return the books whose models can be called from here. Only questions of the other books fail."""
-    found = []
-    for book in books:
-        try:
-            model_clients(book, CappedBudget(book.budget), lambda _: None, lambda: 0)
-        except (BookError, LookupError) as error:  # settings on `books` may be forged, and name an undefined model
-            log.error("models cannot be called", extra={"book": book.name, "error": str(error)})  # noqa: TRY400
-        else:
-            found.append(book)
-    return found

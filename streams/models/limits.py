@@ -6,6 +6,7 @@ Pure: callers pass the time, in ns. Each object belongs to one thread; other thr
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Sequence
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
@@ -147,7 +148,7 @@ def endpoint_of(model: ModelSettings) -> str:
     return f"{model.kind}/{host}" if host else model.kind
 
 
-def terms_of(books: list[Book]) -> dict[tuple[str, str], Terms]:
+def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], Terms]:
     """Return the terms of each book's outside models. Models at the same endpoint share a circuit."""
     outside = {(book.name, name): model for book in books for name, model in book.models.items() if model.is_outside}
     circuits = {endpoint: Circuit(endpoint) for endpoint in map(endpoint_of, outside.values())}

@@ -7,30 +7,27 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable
+from contextlib import closing
 
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import bars_until_warm
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.errors import BookError
+from quorum.schemas.topics import JOURNAL
 from quorum.storage.archive.history import CLOSED_NS, ROUND_THE_CLOCK
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import Author, LivePredictor
+from quorum.streams.eventlog import EventLog, Publisher
 from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import Reader, bounds, offset_at
-from quorum.streams.kafka.records import entries_of
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, supervise
 
 POLL_S = 0.2
 END_S = 2.0
 """How long shutdown waits for a model that is busy."""
-MAX_POLL_RECORDS = 2_000
 SETTLED = 20
 """Multiple of the features' warm-up that a start reads. Wilder's average then keeps 2e-9 of its seed."""
 
@@ -38,9 +35,11 @@ SETTLED = 20
 class Predictors(Part):
     """Runs one thread per model, so that a model that hangs silences only its own book."""
 
-    def __init__(self, kafka: Kafka, registry: Registry, owns: Callable[[int], bool], clock: Callable[[], int]) -> None:
-        """`owns` says whether this gateway has a partition. A second gateway's answer to a bar changes nothing."""
-        self._kafka, self._registry, self._owns, self._clock = kafka, registry, owns, clock
+    def __init__(
+        self, event_log: EventLog, registry: Registry, owns: Callable[[str], bool], clock: Callable[[], int]
+    ) -> None:
+        """`owns` says whether this gateway has a book. A second gateway's answer to a bar changes nothing."""
+        self._event_log, self._registry, self._owns, self._clock = event_log, registry, owns, clock
 
     def turns(self) -> Turns:
         """Start and end threads as books and partitions change."""
@@ -48,9 +47,9 @@ class Predictors(Part):
             while True:
                 yield POLL_S
                 wanted = {
-                    f"{book.name}/{model_sha256(book, code)}": Predictor(self._kafka, book, code, self._clock)
+                    f"{book.name}/{model_sha256(book, code)}": Predictor(self._event_log, book, code, self._clock)
                     for book in self._registry.books
-                    if (code := model_of(book)) and self._owns(partition_of(book.name))
+                    if (code := model_of(book)) and self._owns(book.name)
                 }
                 threads.stop(*threads.running.keys() - wanted.keys(), wait=False)
                 for name in wanted.keys() - threads.running.keys():
@@ -60,19 +59,19 @@ class Predictors(Part):
 class Predictor(Part):
     """Answers for one book."""
 
-    def __init__(self, kafka: Kafka, book: Book, code: Code, clock: Callable[[], int]) -> None:
-        self._kafka, self._book, self._code, self._clock = kafka, book, code, clock
+    def __init__(self, event_log: EventLog, book: Book, code: Code, clock: Callable[[], int]) -> None:
+        self._event_log, self._book, self._code, self._clock = event_log, book, code, clock
         self._has_reported = False
 
     def serve(self, stopping: threading.Event) -> None:
         """Answer until `stopping` is set, whatever fails."""
         name = f"model of {self._book.name}"
         health = Health(name)  # not the worker's, which one book's model must not make unhealthy
-        supervise(self._kafka, health, name, lambda: self, stopping)
+        supervise(self._event_log.why_failed, health, name, lambda: self, stopping)
 
     def turns(self) -> Turns:
         """Follow the journal. If the model cannot be loaded, tell the book once."""
-        publisher = Publisher(self._kafka, self._clock)
+        publisher = self._event_log.publisher(self._clock)
         try:
             yield from self._follow(LivePredictor(self._book, self._code), publisher)
         except BookError as error:
@@ -83,16 +82,16 @@ class Predictor(Part):
             raise
 
     def _follow(self, predictor: LivePredictor, publisher: Publisher) -> Turns:
-        kafka, partition = self._kafka, partition_of(self._book.name)
-        since_ms = (self._clock() - _lookback_ns(self._book, predictor.features.graph)) // NS_PER_MS
-        start, end = offset_at(kafka, JOURNAL, partition, max(0, since_ms)), bounds(kafka, JOURNAL, partition)[1]
-        with Reader(kafka, {(JOURNAL, partition): start}) as reader:
+        since = max(0, self._clock() - _lookback_ns(self._book, predictor.features.graph))
+        with closing(self._event_log.tail(JOURNAL, self._book.name, since)) as journal:
+            for entries in journal.catch_up():
+                predictor.read(entries)
+                yield 0
             while True:
                 yield 0
-                if records := reader.poll(POLL_S, MAX_POLL_RECORDS):
-                    predictor.read(entry for record in records for entry in entries_of(record))
-                    if (records[-1].offset() or 0) >= end:  # the clock adds a record every second
-                        publisher.publish(predictor.answers(self._clock))
+                if entries := journal.poll(POLL_S):  # the clock adds one every second
+                    predictor.read(entries)
+                    publisher.publish(predictor.answers(self._clock))
 
 
 def _lookback_ns(book: Book, graph: Graph) -> int:

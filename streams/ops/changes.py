@@ -11,33 +11,28 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
+from quorum.schemas.topics import BOOKS
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import restore
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import read_events, read_journal
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS
+from quorum.streams.eventlog import EventLog
 from quorum.streams.ops.operators import signed
 
 
-def present_state(kafka: Kafka, name: str, named: Sequence[Code] = ()) -> BookHost:
+def present_state(event_log: EventLog, name: str, named: Sequence[Code] = ()) -> BookHost:
     """Return a book restored from its newest snapshot and brought to the end of its journal. Publishes nothing.
 
     Raises BookError if that takes code which is neither trusted nor `named`.
     """
     host = BookHost(name, named=named)
-    start = restore(kafka, partition_of(name), {name: host})[name]
-    for entries in read_journal(kafka, name, start):
+    for entries in event_log.journal(name, host):
         host.feed(entries)
     if host.untrusted and host.failure:
         raise BookError(host.failure.error)
     return host
 
 
-def code_run_by(kafka: Kafka, name: str) -> list[Code]:
+def code_run_by(event_log: EventLog, name: str) -> list[Code]:
     """Return every Python file in the settings that a book has had, oldest first."""
-    changes = read_events(kafka, BOOKS, partition_of(name), BookChanged)
-    books = (book_of(change.settings) for change in changes if change.book == name)
+    books = (book_of(each.settings) for each in event_log.events(BOOKS, name) if isinstance(each, BookChanged))
     return list(dict.fromkeys(code for book in books for code in book.code))
 
 
@@ -60,7 +55,7 @@ def change_request(book: Book, operator: str, reason: str = "") -> BookChangeReq
     )
 
 
-def request_changes(kafka: Kafka, books: Iterable[Book], operator: str, reason: str = "") -> None:
+def request_changes(event_log: EventLog, books: Iterable[Book], operator: str, reason: str = "") -> None:
     """Request new settings for books. They apply once the sequencer and the desk have processed the request."""
     requests = [change_request(book, operator, reason) for book in books]
-    Publisher(kafka).publish(signed(request, kafka) for request in requests)
+    event_log.publisher().publish(signed(request, event_log) for request in requests)

@@ -11,8 +11,8 @@ from quorum.agents.running import bars_needed_by, continued, held_by
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.runtime import live
+from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.settings import Kafka
 from quorum.streams.ops.changes import present_state
 
 MAX_SHOWN = 80
@@ -30,7 +30,7 @@ def changed_limits(registry: Registry, books: Sequence[Book]) -> Iterator[str]:
                 yield f"{book.name}: {path}"
 
 
-def effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
+def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     """Yield lines that describe what a change does to a running book. Raises BookError if it is not allowed now."""
     found = list(differences(before, after))
     if not found:
@@ -40,7 +40,7 @@ def effects(kafka: Kafka, before: Book, after: Book) -> Iterator[str]:
     if after.accounts and (before.accounts, before.instruments) != (after.accounts, after.instruments):
         yield "  a running executor obeys lower limits; for other changes of accounts or instruments, restart it"
     try:
-        host = present_state(kafka, before.name, after.code)
+        host = present_state(event_log, before.name, after.code)
     except BookError as error:
         yield f"  its positions cannot be shown, and a desk on this machine cannot continue it: {error}"
         return

@@ -13,8 +13,7 @@ from quorum.connectors.files.wholefile import atomic_write
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import Command
 from quorum.schemas.signing import signed_part
-from quorum.streams.kafka.admin import deployment
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.eventlog import EventLog
 
 if TYPE_CHECKING:
     from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -30,7 +29,7 @@ def key_file(operator: str) -> Path:
     return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "quorum" / f"{operator}.key"
 
 
-def signed(command: C, kafka: Kafka) -> C:
+def signed(command: C, event_log: EventLog) -> C:
     """Return a command signed for this deployment, or unchanged if this machine has no key of its operator.
 
     Raises QuorumError if the key cannot be used.
@@ -38,7 +37,7 @@ def signed(command: C, kafka: Kafka) -> C:
     path = key_file(command.operator)
     if not path.exists():
         return command
-    key, command = _private_key(path), replace(command, deployment=deployment(kafka))
+    key, command = _private_key(path), replace(command, deployment=event_log.deployment())
     return replace(command, signature=b64encode(key.sign(signed_part(command))).decode())
 
 

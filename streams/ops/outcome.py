@@ -12,6 +12,7 @@ from quorum.schemas.events.control import Command, KillSwitchPulled, TradeReques
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
+NOT_SENT = "the command was not sent"
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -70,7 +71,7 @@ class Outcome(msgspec.Struct, frozen=True):
             case "sent":
                 return (
                     f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; it takes "
-                    f"effect once a sequencer runs{direct}: check `quorum status`"
+                    f"effect once `quorum paper` or a sequencer runs{direct}: check `quorum status`"
                 )
             case "journaled":
                 why = f"has stopped ({self.stopped})" if self.stopped else f"is at entry {self.taken_seq:,} {after}"

@@ -6,17 +6,12 @@ records are read, so older facts may be missing; `Overview.partial` shows where.
 
 from __future__ import annotations
 
-import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from itertools import chain
 from typing import Any, Self, get_args
 
-from confluent_kafka import Message
-
 from quorum.reports.projection import PROJECTED
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
-from quorum.schemas.codec import decode
-from quorum.schemas.errors import RefusedError
+from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (
     BookPaused,
@@ -39,23 +34,8 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.fields import BOOK_NAME
-from quorum.schemas.topics import TOPICS_OF
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import Reader
-from quorum.streams.kafka.records import header_of, position_of, report_skipped
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import (
-    BOOKS,
-    EXECUTORS,
-    FILL_TOPICS,
-    JOURNAL,
-    ORDERS,
-    PAPER_FILLS,
-    PARTITIONS_OF,
-    PROGRESS,
-    Place,
-    places_of,
-)
+from quorum.schemas.topics import BOOKS, EXECUTORS, FILL_TOPICS, ORDERS, PAPER_FILLS, PROGRESS, TOPICS_OF
+from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.bookview import BookView
 
 PORTFOLIO = "portfolio"
@@ -72,12 +52,6 @@ NEWEST = {
     "alerts": 500,
 }
 """Number of newest offsets to read per partition, by topic. Of `portfolio`, everything since yesterday is read too."""
-JOURNAL_NEWEST = 8
-"""Number of offsets to search for a journal partition's newest record, because transactions leave markers."""
-CLOCKS_MS = 60_000
-"""Maximum difference between the clocks of desk and executor, in ms."""
-_STATEFUL_TOPICS = frozenset({PORTFOLIO, "risk-decisions", ORDERS})
-"""Topics whose older records may concern something that is still open."""
 
 
 class Overview:
@@ -219,97 +193,24 @@ _STREAM: dict[type[Event], str] = {
     BreakerReset: "breakers",
 }
 """Streams of events in which only the newest one counts. Older ones that arrive again are skipped."""
-_HANDLED_TYPES = frozenset(kind.__name__.encode() for kind in _HANDLERS)
+HANDLED_TYPES = frozenset(kind.__name__ for kind in _HANDLERS)
 
 
-class Watcher:
-    """Reads the topics of a namespace into an overview. A context manager that closes the connection at the end."""
+class Watcher(ABC):
+    """Reads topics into an overview. A context manager that reads what is there, and disconnects at the end."""
 
-    def __init__(self, kafka: Kafka, newest: Mapping[str, int] | None = None) -> None:
-        """`newest` maps the topics to read to their number of newest offsets; by default `NEWEST`."""
-        self._kafka = kafka
+    def __init__(self, newest: Mapping[str, int] | None) -> None:
+        """`newest` maps the topics to read to the number of newest records that is enough; by default `NEWEST`."""
         self._newest = NEWEST if newest is None else newest
-        self._reader = _reader(kafka)
-        self._journal_read = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
         self.overview = Overview()
 
+    @abstractmethod
     def __enter__(self) -> Self:
-        """Read the newest records. Raises KafkaError if the cluster does not return them."""
-        places = places_of(self._newest)
-        starts = {}
-        bounds = bounds_of(self._kafka, places)
-        since = self._since_yesterday() if PORTFOLIO in self._newest else {}
-        for (topic, n), (low, high) in bounds.items():
-            starts[topic, n] = max(low, min(high - self._newest[topic], since.get((topic, n), high)))
-            if starts[topic, n] > low and topic in _STATEFUL_TOPICS:
-                self.overview.partial.add(n)
-        for place, at in self._since_orders(starts).items():
-            starts[place] = min(at, starts[place])
-        settings = {place: starts.pop(place) for place in places if place[0] == BOOKS}
-        for each in (settings, starts):
-            for message in chain.from_iterable(self._reader.read_to_end(each)):
-                self._process(message)
-        self._read_journal_ends()
-        return self
+        """Read the newest records. Raises LogError if they cannot be read."""
 
-    def __exit__(self, *_: object) -> None:
-        self._reader.close()
+    @abstractmethod
+    def __exit__(self, *_: object) -> None: ...
 
-    def _since_yesterday(self) -> dict[Place, int]:
-        """Return the offsets at which yesterday's `portfolio` records begin.
-
-        A mark from before midnight shows which one is today's first.
-        """
-        now = time.time_ns()
-        yesterday_ms = (now - now % NS_PER_DAY - NS_PER_DAY) // NS_PER_MS
-        return self._reader.offsets_at(dict.fromkeys(places_of([PORTFOLIO]), yesterday_ms))
-
-    def _since_orders(self, starts: Mapping[Place, int]) -> dict[Place, int]:
-        """Return the offsets at which the fills begin that may answer the orders read from `starts` on.
-
-        If an answer were missed, a completed order would appear as open.
-        """
-        orders = {place: at for place, at in starts.items() if place[0] == ORDERS}
-        if not orders or (PAPER_FILLS, 0) not in starts:
-            return {}
-        oldest: dict[int, int] = {}
-        with _reader(self._kafka) as reader:
-            for message in chain.from_iterable(reader.read_to_end(orders)):
-                oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
-            return reader.offsets_at({(topic, n): at_ms for topic in FILL_TOPICS for n, at_ms in oldest.items()})
-
+    @abstractmethod
     def follow(self, seconds: float) -> None:
         """Process new records for up to `seconds`, then update how far the journals reach."""
-        for message in self._reader.gather(seconds, 10_000):
-            self._process(message)
-        self._read_journal_ends()
-
-    def _process(self, message: Message) -> None:
-        kind = header_of(message, "type")
-        if kind is not None and kind not in _HANDLED_TYPES:
-            return
-        try:
-            event = decode(message.value() or b"")
-        except RefusedError:
-            report_skipped(message, "a record that is not an event")
-            return
-        if self.overview.trusts(self._reader.topic_of(message), event):
-            self.overview.apply(event)
-
-    def _read_journal_ends(self) -> None:
-        """Read the newest record of each journal partition that has grown. Other journal records are not read."""
-        starts = {}
-        for (topic, n), (low, high) in bounds_of(self._kafka, [(JOURNAL, n) for n in self._journal_read]).items():
-            if high > self._journal_read[n]:
-                starts[topic, n] = max(low, high - JOURNAL_NEWEST)
-                self._journal_read[n] = high
-        if not starts:
-            return
-        with _reader(self._kafka) as reader:
-            for message in chain.from_iterable(reader.read_to_end(starts)):
-                if (position := position_of(message)) is not None:
-                    self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
-
-
-def _reader(kafka: Kafka) -> Reader:
-    return Reader(kafka, group="watcher", reset="earliest", finds_ends=True)

@@ -23,21 +23,21 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_events, read_journal
-from quorum.streams.kafka.records import entries_of, heads_of, read_own, report_skipped
+from quorum.streams.kafka.records import entries_of, heads_of, is_moved, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
-from quorum.streams.kafka.wire import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
@@ -78,6 +78,9 @@ class PaperExecutor(Part):
         self._new_books: set[str] = set()
         """Books without a journal entry so far."""
         self._retired: set[str] = set()
+        self._restored: set[str] = set()
+        self._has_newcomer = False
+        """Whether a book has moved here since the start, with an account that has to be restored."""
         self._next_offsets: dict[str, int] = {}
         self._orders_read = 0
         self._complete_at = time.monotonic()
@@ -91,15 +94,19 @@ class PaperExecutor(Part):
     def turns(self) -> Turns:
         """Execute, and save the states at the end. Raises if the cluster fails or another executor takes over."""
         self._producer = open_transactions(self._kafka, f"executor-{self._partition}")
-        self._next_snapshot = time.monotonic() + self._snapshot_every_s
-        yield from self._recover()
-        starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
-        with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
-            while True:
-                yield 0
-                self._turn()
-        self._save()
-        self._snapshots.finish()
+        while True:
+            self._next_snapshot = time.monotonic() + self._snapshot_every_s
+            self._new_books, self._retired, self._has_newcomer = set(), set(), False
+            yield from self._recover()
+            starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
+            with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
+                while not self._has_newcomer:
+                    yield 0
+                    self._turn()
+            self._save()
+            self._snapshots.finish()
+            if not self._has_newcomer:
+                return
 
     # Recovery
 
@@ -110,6 +117,7 @@ class PaperExecutor(Part):
         """
         names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
+        self._restored = set(names)
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
         bounds = self._bounds()
@@ -121,9 +129,9 @@ class PaperExecutor(Part):
         for message in read_back(self._kafka, PAPER_FILLS, self._partition, self._fills_end):
             self._fills_end = cast("int", message.offset()) + 1
             answer = read_own(message, Event)
-            book = self.books.get(answer.book) if answer else None
-            if isinstance(answer, Answer) and book is not None and self._fills_end > book.offsets.fills:
-                produced[book.name].append(answer)
+            owner = self.books.get(answer.book) if answer else None
+            if isinstance(answer, Answer) and owner is not None and self._fills_end > owner.offsets.fills:
+                produced[owner.name].append(answer)
         for name, book in self.books.items():
             book.mark_produced(produced[name])
             log.info("book resumed", extra={"book": name, "seq": book.seq, "produced_since": len(produced[name])})
@@ -216,6 +224,8 @@ class PaperExecutor(Part):
         topic, offset = self._topics[cast("str", message.topic())], cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
         for event in _events(topic, message):
+            if type(event) is BookMoved and event.book not in self._restored:
+                self._has_newcomer = True
             book = self._book_of(event, topic)
             if book is None or offset < getattr(book.offsets, topic):
                 continue
@@ -365,7 +375,9 @@ class PaperExecutor(Part):
 
 
 def _events(topic: str, message: Message) -> list[Event]:
-    """Return the events in a record; none if it does not belong on its topic and partition."""
+    """Return the events in a record; none if it belongs elsewhere, or to the past of a book that has moved."""
+    if is_moved(message):
+        return []
     if topic == JOURNAL:
         return entries_of(message)
     event = read_own(message, Event)

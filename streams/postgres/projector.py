@@ -16,12 +16,14 @@ from confluent_kafka import KafkaException, Message, TopicCollection
 
 from quorum.schemas.base import Event
 from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL, places_of
+from quorum.streams.kafka.wire import places_of
 from quorum.streams.monitoring.health import Health
 from quorum.streams.postgres.database import connect
 from quorum.streams.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Partition, Tables
@@ -55,7 +57,8 @@ def follow(dsn: str, kafka: Kafka, stopping: threading.Event, *, allow_gaps: boo
         Projector(connection, kafka)
     health = Health(PART)
     work = partial(Following(dsn, kafka, health, allow_gaps=allow_gaps).run, stopping)
-    restart_on_failure(kafka, health, PART, work, stopping, only=(DatabaseError, KafkaError, KafkaException))
+    only = DatabaseError, KafkaError, KafkaException
+    restart_on_failure(partial(explain_failure, kafka), health, PART, work, stopping, only=only)
 
 
 class Projector:

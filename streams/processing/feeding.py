@@ -1,6 +1,6 @@
 """The host of a feed: publishes each of its events once, and restarts it when its source fails.
 
-A feed's position is read from its topics in Kafka; there is no other cursor. Only the host uses clock and randomness.
+A feed's position is read from the log; there is no other cursor. Only the host uses clock and randomness.
 """
 
 from __future__ import annotations
@@ -11,29 +11,21 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from logging import getLogger
 from typing import Any
-from zlib import crc32
 
 from quorum.connectors.feeds.protocol import Feed, Newest, Stream
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import check
-from quorum.schemas.errors import FeedError, KafkaError, RefusedError
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.errors import FeedError, LogError, RefusedError
+from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_first
-from quorum.streams.kafka.records import read_own
-from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 REMEMBERED_IDS = 100_000
 """Minimum number of recent events among which duplicates are recognized."""
-MAX_SEARCHED = 20_000
-"""Number of newest records in a partition that are searched for a stream's last event."""
 POLL_S = 0.2
-"""Interval at which the host checks the clock, the broker's answers and the stop signal."""
+"""Interval at which the host checks the clock, the log's answers and the stop signal."""
 QUEUE_FULL_S = 5.0
 LOGGED_CHARS = 200
 LOG_EVERY_NS = 10 * NS_PER_S
@@ -120,7 +112,7 @@ class FeedHost(Part):
 
     def __init__(
         self,
-        kafka: Kafka,
+        event_log: EventLog,
         name: str,
         feed: Feed,
         health: Health,
@@ -129,16 +121,16 @@ class FeedHost(Part):
         jitter: Callable[[], float] = random.random,
     ) -> None:
         """`stale_s` is the silence after which the source is called again, 0 for never; `jitter` returns 0 to 1."""
-        self._kafka, self._name, self._feed, self._health = kafka, name, feed, health
+        self._event_log, self._name, self._feed, self._health = event_log, name, feed, health
         self._part, self._stale_s, self._jitter = f"feed {name}", stale_s, jitter
         self._meter = FeedMeter(name, feed.streams)
-        self._publisher = Publisher(kafka)
+        self._publisher = event_log.publisher()
         self._sink = HostSink(self._send, self._meter, SteadyClock())
         health.probe(f"feed {name} is heard", self._silence)
 
     def turns(self) -> Turns:
-        """Publish the feed's events. Raises KafkaError if the broker does not accept them."""
-        self._sink.resume(*newest_events(self._kafka, self._feed.streams))
+        """Publish the feed's events. Raises LogError if the log does not accept them."""
+        self._sink.resume(*newest_events(self._event_log, self._feed.streams))
         try:
             with asyncio.Runner() as runner, until_stopped():
                 while True:
@@ -171,7 +163,7 @@ class FeedHost(Part):
             runner.run(_cancel(call))
 
     def _turn(self, runner: asyncio.Runner, wait: Coroutine[Any, Any, object]) -> None:
-        """Run the feed's event loop during a wait, then handle the broker's answers."""
+        """Run the feed's event loop during a wait, then handle the log's answers."""
         runner.run(wait)
         self._publisher.poll()
         self._meter.update_staleness(self._sink.now())
@@ -190,12 +182,12 @@ class FeedHost(Part):
     def _send(self, event: Event) -> None:
         try:
             self._publisher.send(event)
-        except BufferError:  # the broker is slower than the source: let the source wait
+        except BufferError:  # the log is slower than the source: let the source wait
             self._publisher.poll(QUEUE_FULL_S)
             try:
                 self._publisher.send(event)
             except BufferError:
-                raise KafkaError(f"{self._name}: the broker has accepted no records for {QUEUE_FULL_S:g} s") from None
+                raise LogError(f"{self._name}: the log has accepted no records for {QUEUE_FULL_S:g} s") from None
 
 
 async def _cancel(call: asyncio.Task[Any]) -> None:
@@ -205,35 +197,8 @@ async def _cancel(call: asyncio.Task[Any]) -> None:
         raise error
 
 
-def newest_events(kafka: Kafka, streams: Sequence[Stream]) -> tuple[dict[Stream, Newest], list[str]]:
-    """Return the newest event of each stream, and the ids of recent events, as found on the topics.
-
-    A stream counts as new if it is not among the last `MAX_SEARCHED` records of its partition.
-    """
-    found: dict[Stream, Newest] = {}
-    ids: list[str] = []
-    for topic, count in PARTITIONS_OF.items():
-        topic_streams = {stream for stream in streams if TOPIC_OF[stream[0]] == topic}
-        likely = {crc32(key.encode()) % count for _, key in topic_streams}  # as librdkafka partitions keys
-        for partition in sorted(range(count), key=lambda n: n not in likely) if topic_streams else ():
-            _search_back(kafka, topic, partition, topic_streams, found, ids)
-            if topic_streams <= found.keys():
-                break
-    ids.reverse()
-    return found, ids
-
-
-def _search_back(
-    kafka: Kafka, topic: str, partition: int, topic_streams: set[Stream], found: dict[Stream, Newest], ids: list[str]
-) -> None:
-    searched = 0
-    for block in newest_first(kafka, topic, partition):
-        for message in reversed(block):
-            event = read_own(message, Event)
-            if event is None or (type(event), event.key) not in topic_streams:
-                continue
-            ids.append(event.id)
-            found.setdefault((type(event), event.key), Newest(event.occurred_at, event.id))
-        searched += len(block)
-        if topic_streams <= found.keys() or searched >= MAX_SEARCHED:
-            return
+def newest_events(event_log: EventLog, streams: Sequence[Stream]) -> tuple[dict[Stream, Newest], list[str]]:
+    """Return the newest event of each stream that has one in the log, and the ids of recent events."""
+    oldest_first = [*event_log.newest_of(streams)][::-1]
+    found = {(type(event), event.key): Newest(event.occurred_at, event.id) for event in oldest_first}
+    return found, [event.id for event in oldest_first]

@@ -19,9 +19,10 @@ from quorum.storage.archive.sources import open_archive
 from quorum.storage.rundir import new_run
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.lake.export import Exported, export
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.live import DeskPart
 from quorum.streams.models.gateway import Gateway
+from quorum.streams.ops.export import Exported, export
 from quorum.streams.rehearsal.stage import RehearsalExecutor, RehearsalSequencer
 from quorum.streams.supervision import Part, Threads
 
@@ -63,7 +64,7 @@ def rehearse(
             "sequencer": sequencer,
         }
         _run(parts, sequencer.done, stopping)
-        exported = export(stage, book.name, out, book=book, market_data=False)
+        exported = export(KafkaLog(stage), book.name, out, book=book, market_data=False)
         replayed.write(out)
         return exported
 

@@ -28,21 +28,21 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused
 from quorum.schemas.fields import LATEST_NS
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
 from quorum.storage.archive.records import RANKS
 from quorum.storage.archive.sources import Archive, archived_inputs
 from quorum.streams.desk.progress import part_key, processed
 from quorum.streams.journal.intake import Intake
 from quorum.streams.journal.sequencer import INPUTS
 from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.publisher import ANY_PARTITION, produce
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import FILLS, PROGRESS, REQUESTS, places_of
+from quorum.streams.kafka.wire import places_of
 from quorum.streams.paper.account import PaperBook, snapshot_key
 from quorum.streams.paper.executor import PaperExecutor
+from quorum.streams.records import Record
 from quorum.streams.supervision import Part, Turns
 
 PART = "sequencer"

@@ -22,16 +22,16 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import QuoteTicked
-from quorum.schemas.topics import PARTITIONS, TOPIC_OF
+from quorum.schemas.topics import BOOKS, FILL_TOPICS, JOURNAL, ORDERS, PARTITIONS, PROGRESS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
 from quorum.strategies.runtime import live
 from quorum.streams.desk.progress import processed
-from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.publisher import CONFIRM_S
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, FILL_TOPICS, JOURNAL, ORDERS, PROGRESS, Position, frame_headers, pack
+from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.ops.changes import change_request
+from quorum.streams.records import Record
 from quorum.testkit.conformance.transcript import Reply, Transcript
 
 QUOTE_EVERY_S = 0.2

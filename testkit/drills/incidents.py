@@ -16,10 +16,10 @@ from quorum.schemas.events.control import BookResumed, TradeConfirmed, TradeDecl
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.market import QuoteTicked
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.reading import newest_first
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import JOURNAL
 from quorum.testkit.drills.grading import Check, Drill, Evidence
 from quorum.testkit.drills.stage import BOOK, Stage
 from quorum.testkit.drills.world import PRICE, SYMBOL

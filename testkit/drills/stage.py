@@ -17,17 +17,16 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.topics import TOPIC_OF, TOPICS
+from quorum.schemas.topics import JOURNAL, TOPIC_OF, TOPICS
 from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.changes import request_changes
 from quorum.streams.ops.commands import command
-from quorum.streams.ops.overview import Watcher
 from quorum.testkit.drills.services import Services
 from quorum.testkit.drills.world import INSTRUMENT, PRICE, World
 
@@ -73,7 +72,7 @@ class Stage:
         self.write(FILE, self.settings)
         book = load_book(self.folder / FILE)
         trust_books([book])
-        request_changes(self.kafka, [book], COLLEAGUE)
+        request_changes(KafkaLog(self.kafka), [book], COLLEAGUE)
 
     def start(self, *roles: str, **sections: Any) -> None:  # noqa: ANN401
         """Start the book with the usual workers and `roles`, and wait until it runs."""
@@ -103,7 +102,7 @@ class Stage:
         """Ask for a long position with a distant stop."""
         terms: dict[str, Any] = {"max_quantity": Decimal(quantity), "stop_price": 0.8 * PRICE, "reason": ""}
         asked = TradeRequested(**envelope(BOOK, "trade", COLLEAGUE), instrument=INSTRUMENT, target="long", **terms)
-        command(self.kafka, asked, SET_UP_S / 10)
+        command(KafkaLog(self.kafka), asked, SET_UP_S / 10)
 
     def open_position(self) -> None:
         """Buy, and wait for the fill and its stop. A request that comes too early or too late is repeated."""
@@ -131,12 +130,12 @@ class Stage:
 
     def view(self) -> BookView:
         """Return the book as `quorum status` shows it."""
-        with Watcher(self.kafka) as watcher:
+        with KafkaLog(self.kafka).watcher() as watcher:
             return watcher.overview.books.get(BOOK) or BookView(book=BOOK)
 
     def book(self) -> Book | None:
         """Return the settings in force; None if the book has been retired."""
-        with closing(Registry(self.kafka)) as registry:
+        with closing(Registry(KafkaLog(self.kafka))) as registry:
             registry.load()
         return next((book for book in registry.books if book.name == BOOK), None)
 

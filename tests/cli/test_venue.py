@@ -23,9 +23,10 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, SecretError, VenueError
 from quorum.schemas.venue import Access
 from quorum.streams.executor.checks import check_holdings, disagreement
-from quorum.streams.executor.worker import require_safe
+from quorum.streams.executor.executing import require_safe
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
@@ -157,7 +158,7 @@ def test_rejects_unsafe_accounts(settings: dict[str, Any], reason: str) -> None:
 
 def test_file_and_running_book_must_agree_except_in_limits() -> None:
     def reason(*running: Book) -> str:
-        return disagreement(BOOK, "test", Registry(Kafka(), running))
+        return disagreement(BOOK, "test", Registry(KafkaLog(Kafka()), running))
 
     assert not reason(with_account(BOOK, max_daily_loss=1))
     assert "trades on paper" in reason(replace(BOOK, accounts={}))

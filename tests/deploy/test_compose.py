@@ -13,8 +13,8 @@ import pytest
 import yaml
 
 from quorum.streams.live import ROLES
-from quorum.streams.monitoring.health import NAMES_ENV
 from quorum.streams.monitoring.metrics import REGISTRY
+from quorum.streams.monitoring.pages import NAMES_ENV
 from tests.architecture.tree import packages
 
 ROOT = Path(__file__).parents[2]

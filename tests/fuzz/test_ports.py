@@ -11,7 +11,8 @@ import pytest
 from quorum.connectors.feeds.settings import WebhookFeed
 from quorum.connectors.feeds.webhook import Webhook
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.monitoring.health import Health, serve
+from quorum.streams.monitoring.health import Health
+from quorum.streams.monitoring.pages import serve
 from tests.connectors.feeds.texts_told import RecordingSink, running, until
 from tests.fuzz.ports import KEY, NOW, SECRET, Case, cases
 from tests.patience import PATIENCE_S

@@ -14,6 +14,7 @@ from quorum.schemas.codec import decode
 from quorum.schemas.topics import TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.monitoring.health import Health
 from quorum.streams.processing.feeding import FeedHost
 from tests.patience import PATIENCE_S
@@ -23,7 +24,8 @@ from tests.patience import PATIENCE_S
 def fed(kafka: Kafka, feed: Feed, host: type[FeedHost] = FeedHost, *, stale_s: float = 0.0) -> Iterator[None]:
     """Run a feed's host in a thread. Raise its exception, or TimeoutError if it does not stop."""
     stopping, thread = threading.Event(), ThreadPoolExecutor(1)
-    ended = thread.submit(host(kafka, type(feed).__name__, feed, Health("test"), stale_s=stale_s).run, stopping)
+    part = host(KafkaLog(kafka), type(feed).__name__, feed, Health("test"), stale_s=stale_s)
+    ended = thread.submit(part.run, stopping)
     thread.shutdown(wait=False)
     try:
         yield

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from quorum.schemas.book.book import Book
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.api.serving import Server, serving
 from tests.integration.test_status import BOOK, deciding, sequencing, wait_for_leaders
@@ -18,6 +19,8 @@ def serving_live(kafka: Kafka, book: Book = BOOK) -> Iterator[Server]:
     """Run a book's sequencer and desk, but no executor, and serve it as `live:NAME`."""
     wait_for_leaders(kafka)
     with sequencing(kafka, book), deciding(kafka, book), serving(kafka=kafka) as server:
-        request_changes(kafka, [book], next(iter(book.operators), "test"))  # the server reads settings from the log
+        request_changes(
+            KafkaLog(kafka), [book], next(iter(book.operators), "test")
+        )  # the server reads settings from the log
         wait_for(lambda: any(source.name == book.name for source in server.sources.all()))
         yield server

@@ -24,14 +24,14 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.topics import TOPIC_OF, TOPICS, TOPICS_OF
+from quorum.schemas.topics import FILL_TOPICS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.schemas.wire import key_of
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import newest_first, newest_position, read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafka.wire import FILL_TOPICS
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.patience import PATIENCE_S, is_reached
 
@@ -131,7 +131,7 @@ class Session:
         reads_inputs = arguments[0] == "live" or arguments[2] in ("sequencer", "bars", "sentiment")
         books = [*map(str, self.books), "--yes"] if arguments[0] == "live" else []
         if not books and not self._has_started:
-            request_changes(self.kafka, [load_book(path) for path in self.books], "test")
+            request_changes(KafkaLog(self.kafka), [load_book(path) for path in self.books], "test")
         self._has_started = True
         command = [
             sys.executable,

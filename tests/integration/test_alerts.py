@@ -32,6 +32,7 @@ from quorum.streams.alerts.outbox import notice_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.lake import archiver, segments
 from quorum.streams.models.accounts import alert_of
 from quorum.streams.ops.operators import public_key
@@ -193,7 +194,7 @@ def test_a_trade_is_confirmed_once_through_its_link(
         )
         link_settings = load_routes(Path(routes)).links
         assert link_settings is not None
-        assert visit(Links(kafka, link_settings).link(old, "a"), "confirm")[0] == 410
+        assert visit(Links(KafkaLog(kafka), link_settings).link(old, "a"), "confirm")[0] == 410
         assert len(events_on(kafka, "control")) == 2  # the book and the request
 
         status, page = visit(link, "confirm")

@@ -32,6 +32,7 @@ from quorum.api.security.guard import PROOF
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from tests.agents.builders import BTC
 from tests.api.conftest import run  # noqa: F401 - a fixture
 from tests.api.serving import Server
@@ -139,8 +140,9 @@ class Target:
         return [each for each in self.routes if each.method not in ("GET", "HEAD", "WS") and "/api/" in each.path]
 
     def commands(self) -> int:
-        assert self.server.sources.kafka
-        return bounds_of(self.server.sources.kafka, [("control", 0)])["control", 0][1]
+        event_log = self.server.sources.event_log
+        assert isinstance(event_log, KafkaLog)
+        return bounds_of(event_log.kafka, [("control", 0)])["control", 0][1]
 
     def send(self, route: Route, headers: dict[str, str], body: bytes | None = None, **values: str) -> int:
         """Send a request without normalizing it, check that the answer leaks nothing, and return its status."""

@@ -18,9 +18,10 @@ from quorum.replay.settings import Settings
 from quorum.reports.pages.results import Summary
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL, unpack
+from quorum.streams.kafka.wire import unpack
 from quorum.streams.lake.restore import restore
 from tests.conftest import on_servers
 from tests.faultproxy import Fault, FaultProxy

@@ -36,13 +36,13 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
-from quorum.schemas.topics import TOPIC_OF, TOPICS, TOPICS_OF
+from quorum.schemas.topics import DEAD_LETTERS, TOPIC_OF, TOPICS, TOPICS_OF
 from quorum.streams.journal.intake import TIMELESS
-from quorum.streams.kafka.letters import MAX_PAYLOAD_BYTES
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import DEAD_LETTERS
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
+from quorum.streams.records import MAX_PAYLOAD_BYTES
 from tests.integration.session import Session, write_live_book
 from tests.patience import PATIENCE_S
 
@@ -166,7 +166,7 @@ def test_invalid_input_becomes_dead_letters_while_valid_input_is_journaled(kafka
         bad.append(("fills", b"?", "not JSON"))
         letters = wait_for_letters(session, len(bad))
         session.wait_until_processed(book)
-        done = export(kafka, book.name, tmp_path / "run")
+        done = export(KafkaLog(kafka), book.name, tmp_path / "run")
     finally:
         session.close()
     assert len(letters) == len(bad)
@@ -201,7 +201,7 @@ def test_a_restarted_sequencer_still_rejects_duplicates(kafka: Kafka, tmp_path: 
         session.start("ops", "worker", "sequencer")
         session.send_unchanged(first)
         (letter,) = wait_for_letters(session, 1)
-        export(kafka, book.name, tmp_path / "run")
+        export(KafkaLog(kafka), book.name, tmp_path / "run")
     finally:
         session.close()
     assert "is a duplicate" in letter.reason

@@ -13,8 +13,8 @@ from playwright.sync_api import Locator, Page, expect
 from quorum.api.security.credentials import READ_ONLY
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events import control
-from quorum.streams.journal import sequencer
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.agents.builders import make_book
 from tests.agents.scenarios.test_lessons import LEARN
@@ -33,7 +33,7 @@ __all__ = ["browser", "complaints", "tab"]
 
 @pytest.fixture
 def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    monkeypatch.setattr(sequencer, "BEHIND_NS", NS_PER_DAY)  # or a busy machine would trip the backlog breaker
+    monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", NS_PER_DAY)  # or a busy machine trips a breaker
     with serving_live(kafka, BOOK) as running:
         yield running
 
@@ -192,7 +192,7 @@ def test_a_kill_without_a_worker_is_not_called_done_and_is_sent_once(tab: Page, 
         server.log_in(tab)
         book, dialog = card(tab, "live btc"), tab.get_by_role("dialog")
         with sequencing(kafka, BOOK), deciding(kafka, BOOK):
-            request_changes(kafka, [BOOK], "test")
+            request_changes(KafkaLog(kafka), [BOOK], "test")
             expect(book).to_be_visible()
         expect(book.get_by_role("alert")).to_contain_text("out of date")
         let_commands_wait(tab, 0)

@@ -19,14 +19,15 @@ from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, SoftwareChanged
+from quorum.schemas.topics import ORDERS
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import ORDERS
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.commands import command
+from quorum.streams.ops.export import export
 from tests.integration.session import ROOT, Session, sample_events, write_live_book
 from tests.patience import PATIENCE_S
 
@@ -36,7 +37,7 @@ BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 
 
 def holdings(kafka: Kafka, book: str) -> dict[str, Decimal]:
-    desk = present_state(kafka, book).running.desk
+    desk = present_state(KafkaLog(kafka), book).running.desk
     assert desk is not None
     return {name: desk.portfolio.state.quantity(k) for k, name in enumerate(desk.view.instruments)}
 
@@ -100,12 +101,14 @@ def test_editing_a_running_book_keeps_its_positions(kafka: Kafka, tmp_path: Path
         refused = quorum(session, "books", "apply", str(path), "--yes", "--wait", str(PATIENCE_S))
         assert refused.returncode == 2
         assert f"{ETH}: cannot leave the book with a position of" in refused.stderr
-        late = command(kafka, change_request(load_book(path), "test"), PATIENCE_S)  # as if it was flat when requested
+        late = command(
+            KafkaLog(kafka), change_request(load_book(path), "test"), PATIENCE_S
+        )  # as if it was flat when requested
         assert "cannot leave the book" in late.refused
         session.send_events(events, pause_s=0.01, limit=100)
         session.wait_until_settled(book)
         for name in ("alpha", "beta"):
-            export(kafka, name, tmp_path / name)
+            export(KafkaLog(kafka), name, tmp_path / name)
     finally:
         session.close()
     for name in ("alpha", "beta"):
@@ -150,7 +153,7 @@ def test_a_new_release_keeps_positions_and_each_release_audits_its_part(kafka: K
         while entries(kafka, "alpha") == ordered:  # both releases decide the same in everything else
             assert session.send_events(events, pause_s=0.01, limit=50)
             session.wait_until_settled(book)
-        export(kafka, "alpha", tmp_path / "run")
+        export(KafkaLog(kafka), "alpha", tmp_path / "run")
     finally:
         session.close()
     began, changed = RunDir(tmp_path / "run").events("books", SoftwareChanged)

@@ -16,12 +16,14 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.reading import newest_progress, read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL, unpack
+from quorum.streams.kafka.wire import unpack
+from quorum.streams.kafkalog import KafkaLog
 from tests.agents.builders import BTC
 from tests.integration.commits import wait_for_commits
 from tests.integration.test_executor import recreate_topic
@@ -46,7 +48,9 @@ def sequencing(kafka: Kafka, wall_clock: WallClock) -> Iterator[Sequencer]:
     """Run the book's sequencer as a worker does."""
     stopping = threading.Event()
     clock = SteadyClock(wall_clock)
-    sequencer = Sequencer(kafka, PARTITION, Registry(kafka, [BOOK]), start="earliest", clock=clock, latest=clock.latest)
+    sequencer = Sequencer(
+        kafka, PARTITION, Registry(KafkaLog(kafka), [BOOK]), start="earliest", clock=clock, latest=clock.latest
+    )
     thread = threading.Thread(target=sequencer.run, args=(stopping,))
     thread.start()
     try:
@@ -115,5 +119,5 @@ def test_refuses_to_restart_a_deleted_journal_that_a_desk_has_processed(kafka: K
         wait_for(lambda: bool(newest_progress(kafka, PARTITION, [BOOK.name])))
     recreate_topic(kafka, JOURNAL)
     with pytest.raises(KafkaError, match=r"is empty, but a desk has processed entry .* restore the topic"):
-        Sequencer(kafka, PARTITION, Registry(kafka, [BOOK])).run(threading.Event())
+        Sequencer(kafka, PARTITION, Registry(KafkaLog(kafka), [BOOK])).run(threading.Event())
     assert journal(kafka) == []

@@ -23,10 +23,12 @@ from quorum.schemas.events.control import (
     TradeDeclined,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL, unpack
+from quorum.streams.kafka.wire import unpack
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
 from tests.agents.builders import BTC, bar, make_book
 from tests.cli.commands import CommandResult, quorum
@@ -91,7 +93,7 @@ def test_a_command_reports_its_own_journal_entry(kafka: Kafka) -> None:
 
 def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     # However slow the machine is, nothing counts as old.
-    monkeypatch.setattr("quorum.streams.journal.sequencer.BEHIND_NS", 3600 * NS_PER_S)
+    monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", 3600 * NS_PER_S)
     monkeypatch.setattr("quorum.agents.common.commands.MAX_AGE_S", 3600)
     book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
     with sequencing(kafka, book), deciding(kafka, book):
@@ -255,7 +257,7 @@ def test_reports_that_there_are_no_dead_letters(kafka: Kafka) -> None:
 @pytest.mark.nightly
 def test_limits_change_with_who_and_why_and_why_not_reads_the_live_book(kafka: Kafka) -> None:
     with sequencing(kafka), deciding(kafka):
-        request_changes(kafka, [BOOK], "test")  # `quorum why` reads the settings from the log
+        request_changes(KafkaLog(kafka), [BOOK], "test")  # `quorum why` reads the settings from the log
         lowered = patiently("control", "limits", "btc", "order_pct=1", "--reason", "thin", "--operator", "ann")
         assert "at most" in patiently("control", "limits", "btc", "order_pct=999", "--reason", "greed").err
         patiently("control", "pause", "btc", "--reason", "lunch", "--operator", "ann")

@@ -21,7 +21,7 @@ from quorum.schemas.book.book import settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS, SNAPSHOTS, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.progress import processed
@@ -30,7 +30,7 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, BY_BOOK, JOURNAL, PROGRESS, SNAPSHOTS, Position, frame_headers, pack
+from quorum.streams.kafka.wire import BY_BOOK, Position, frame_headers, pack
 from tests.agents.builders import clock, make_input
 from tests.patience import PATIENCE_S
 from tests.streams.papers import History, replayed

@@ -15,9 +15,9 @@ from faust.transport.consumer import Consumer
 
 from quorum.crashes import CRASHED
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk import app as application
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL
 from quorum.streams.live import DeskPart
 from tests.patience import PATIENCE_S, is_reached
 

@@ -23,11 +23,12 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.execution import OrderAccepted
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, Position, frame_headers, pack
+from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.monitoring import metrics
 from quorum.streams.paper.executor import PaperExecutor
 from tests.patience import PATIENCE_S, wait_for

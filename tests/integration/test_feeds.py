@@ -14,6 +14,7 @@ from benchmarks.realdata import REAL_DATA
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.processing.feeding import newest_events
 from tests.conftest import MISSING_DATA
 from tests.connectors.feeds.servers import Binance, Item, binance_ticks
@@ -70,7 +71,7 @@ def test_trades_match_the_recording_after_a_disconnect_and_a_restart(
         assert (event.price, event.size) == (float(trade["p"]), float(trade["q"]))
         assert event.side == ("sell" if trade["m"] else "buy")
         assert event.occurred_at == trade["T"] * NS_PER_MS
-    newest, ids = newest_events(kafka, [(TradeTicked, KEY), (QuoteTicked, KEY)])
+    newest, ids = newest_events(KafkaLog(kafka), [(TradeTicked, KEY), (QuoteTicked, KEY)])
     assert {stream: each.id for stream, each in newest.items()} == {(TradeTicked, KEY): events[-1].id}
     assert ids == [event.id for event in events]
 

@@ -18,15 +18,14 @@ from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import BOOKS, CONTROL, DEAD_LETTERS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPICS
 from quorum.streams.journal import inputs
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka import reading
 from quorum.streams.kafka.reading import newest_position, read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, CONTROL, DEAD_LETTERS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.operators import public_key
-from quorum.streams.ops.overview import Watcher
 from quorum.streams.paper.executor import PaperExecutor
 from tests.agents.builders import make_book
 from tests.integration import test_desk, test_executor
@@ -142,5 +141,5 @@ def test_a_misframed_record_holds_up_no_other_partition(kafka: Kafka, monkeypatc
     with closing(inputs.Inputs(kafka, topics, {}, "earliest")) as reader:
         wait_for(has_caught_up)
     assert read == {(CONTROL, 0, encode(pause)), (PAPER_FILLS, 1, b"next")}
-    with Watcher(kafka):  # what `quorum status` and `quorum control` read
+    with KafkaLog(kafka).watcher():  # what `quorum status` and `quorum control` read
         pass

@@ -14,11 +14,11 @@ from benchmarks.fuzz_wire import PACKINGS, Raw, RawProducer
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import LOST_HEADERS, headers_in
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL, Position, frame_headers
+from quorum.streams.kafka.wire import Position, frame_headers
 from quorum.streams.paper.executor import PaperExecutor
 from tests.integration import test_executor
 from tests.schemas.samples import full

@@ -28,12 +28,11 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import bounds, read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import DEAD_LETTERS, REQUESTS
 from quorum.streams.models.gateway import GROUP, Gateway
 from tests.connectors.models.asking import question as model_question
 from tests.connectors.models.own import BUY, book_with

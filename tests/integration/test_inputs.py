@@ -9,12 +9,11 @@ from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient
 
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import PAPER_FILLS, TOPICS
 from quorum.streams.journal import inputs
 from quorum.streams.journal.inputs import Inputs
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PAPER_FILLS
 from tests.integration.test_forged import forge
 from tests.patience import PATIENCE_S, wait_for
 

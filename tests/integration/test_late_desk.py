@@ -11,10 +11,11 @@ from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderAccepted, OrderExpired, OrderFilled, OrderRequested
+from quorum.schemas.topics import ORDERS, PAPER_FILLS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import ORDERS, PAPER_FILLS
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly
@@ -42,7 +43,7 @@ def test_entry_orders_from_an_outage_expire_while_later_ones_trade(kafka: Kafka,
             assert session.send_events(events, pause_s=0.01, limit=50), "the sample ended before an order was filled"
             session.wait_until_processed(book)
         session.wait_until_settled(book)
-        export(kafka, book.name, tmp_path / "run")
+        export(KafkaLog(kafka), book.name, tmp_path / "run")
     finally:
         session.close()
     audit(tmp_path / "run")

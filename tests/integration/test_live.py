@@ -12,7 +12,8 @@ from quorum.replay.audit.run import audit
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.feeding import published
 from tests.integration.session import Session, sample_events, write_live_book
 
@@ -48,7 +49,7 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
             workers[role] = session.start("ops", "worker", role, "--worker", role)
         session.wait_for("a voter has answered", lambda: bool(published(kafka, "verdicts")))
         session.wait_until_settled(book)
-        done = export(kafka, book.name, tmp_path / "run")
+        done = export(KafkaLog(kafka), book.name, tmp_path / "run")
     finally:
         session.close()
     audited = audit(tmp_path / "run")

@@ -20,7 +20,8 @@ from quorum.schemas.events.market import TradeTicked
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.cli.commands import quorum
 from tests.integration.session import Session
 from tests.integration.venues import NO_BACKLOG
@@ -80,7 +81,7 @@ def test_each_planted_effect_shows_in_its_own_part(kafka: Kafka, tmp_path: Path)
         session.wait_until_settled(book)
     finally:
         session.close()
-    export(kafka, "btc", run)
+    export(KafkaLog(kafka), "btc", run)
     reference = archive(tmp_path / "archive", trades=ticks)
     sys.stdout.write(quorum("compare", run, "--archive", reference).out)
 

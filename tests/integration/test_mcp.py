@@ -42,7 +42,7 @@ def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
     for name in ("api.mcp.venue.WAIT_S", "api.mcp.routing.MAX_SKEW_S", "agents.common.commands.MAX_AGE_S"):
         monkeypatch.setattr(f"quorum.{name}", PATIENCE_S)
     monkeypatch.setattr("quorum.streams.ops.bookview.OLD_NS", NS_PER_DAY)
-    monkeypatch.setattr("quorum.streams.journal.sequencer.BEHIND_NS", NS_PER_DAY)
+    monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", NS_PER_DAY)
     with serving_live(kafka, BOOK) as running:
         for instrument, bid in ((DEAR, 100.0), (CHEAP, 99.0)):
             publish(kafka, QuoteTicked, instrument, bid=bid, ask=bid + 2, bid_size=5.0, ask_size=7.0)

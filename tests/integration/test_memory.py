@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from quorum.replay.audit.live import _spans
 from quorum.replay.software import Software
 from quorum.schemas.book.lessons import RagSettings
+from quorum.schemas.topics import BOOKS, SNAPSHOTS
 from quorum.storage.rundir import RunDir
 from quorum.streams.desk import worker
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import BOOKS, SNAPSHOTS
 from tests.agents.memories import fill_memory
 from tests.integration.test_desk import HISTORY, PARTITION, process_all, publish
 

@@ -16,7 +16,8 @@ from quorum.storage.book.files import load_book
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.session import Session
 from tests.strategies.models import BTC, write_model
 
@@ -56,5 +57,5 @@ def test_a_restarted_gateway_rebuilds_the_features_and_the_session_passes_an_aud
     finally:
         session.close()
     assert wanted() == ["dip.py wants flat: strength 100", "dip.py wants long: strength 25"]
-    export(kafka, book.name, tmp_path / "run")
+    export(KafkaLog(kafka), book.name, tmp_path / "run")
     assert any("@model" in each for each in audit(tmp_path / "run").trusted)

@@ -51,9 +51,9 @@ from quorum.streams.kafka.permissions import (
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.monitoring.health import Health
 from quorum.streams.ops.bookview import BookView
-from quorum.streams.ops.overview import Watcher
 from quorum.testkit.venue.server import serve
 from tests.cli.commands import CommandResult, quorum
 from tests.connectors.receivers import HttpReceiver, running
@@ -260,7 +260,7 @@ class RealSession(VenueSession):
 
     def shown(self) -> BookView:
         """Return the book as `quorum status` reads it."""
-        with Watcher(self.kafka) as watcher:
+        with KafkaLog(self.kafka).watcher() as watcher:
             return watcher.overview.books["real"]
 
     def forge(self, role: Role, events: Sequence[Event]) -> None:

@@ -13,12 +13,13 @@ from confluent_kafka import Message, Producer
 
 from quorum.schemas.codec import decode, decode_own
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, PARTITIONS
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafka.wire import DEAD_LETTERS, JOURNAL, unpack
+from quorum.streams.kafka.wire import unpack
+from quorum.streams.kafkalog import KafkaLog
 from tests.integration.commits import wait_for_commits
 from tests.integration.session import ROOT, write_live_book
 from tests.patience import is_reached
@@ -62,7 +63,7 @@ def test_events_of_the_example_producer_enter_the_journal_once(
     producer.flush()
 
     book = write_live_book(tmp_path / "b.yaml", "alpha", [INSTRUMENT])
-    sequencer = Sequencer(kafka, partition_of(book.name), Registry(kafka, [book]), start="earliest")
+    sequencer = Sequencer(kafka, partition_of(book.name), Registry(KafkaLog(kafka), [book]), start="earliest")
     stop = threading.Event()
     running = threading.Thread(target=sequencer.run, args=(stop,))
     running.start()

@@ -50,7 +50,8 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.session import Session, archived_events
 from tests.patience import PATIENCE_S
 
@@ -387,7 +388,7 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         inputs = {name: [*events, *operator.commands(name)] for name, events in feeds.items()}
         wait_until_settled(session, books, inputs)
         supervisor.end()
-        exported = {book.name: export(kafka, book.name, tmp_path / "runs" / book.name) for book in books}
+        exported = {book.name: export(KafkaLog(kafka), book.name, tmp_path / "runs" / book.name) for book in books}
         letters = [decode_own(letter.value() or b"") for letter in read_back(kafka, "dead-letters", 0, 0)]
     finally:
         operator.close()

@@ -18,14 +18,15 @@ from quorum.schemas.events.control import BacklogFound, BookChangeRequested, Boo
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.topics import TOPIC_OF
+from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, TOPIC_OF
 from quorum.schemas.wire import key_of
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import DEAD_LETTERS, JOURNAL, unpack
+from quorum.streams.kafka.wire import unpack
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
 from tests.agents.builders import make_book
 from tests.integration.commits import wait_for_commits
@@ -105,7 +106,7 @@ def test_a_backlog_keeps_its_timestamps_while_the_clock_waits(
     kafka: Kafka, monkeypatch: pytest.MonkeyPatch, held_bytes: int
 ) -> None:
     monkeypatch.setattr("quorum.streams.journal.inputs.MAX_HELD_BYTES", held_bytes)
-    registry, outage_ns = Registry(kafka, [ALPHA]), 180 * NS_PER_S
+    registry, outage_ns = Registry(KafkaLog(kafka), [ALPHA]), 180 * NS_PER_S
     with sequencing(kafka, registry, "alpha", clock=lambda: time.time_ns() - outage_ns):
         wait_for(lambda: bool(entries(kafka, "alpha")))
     down = entries(kafka, "alpha")[-1]
@@ -134,7 +135,7 @@ def test_a_frozen_process_catches_up_before_its_clock_continues(kafka: Kafka) ->
             thaw.wait()
         return time.time_ns() + shift_ns
 
-    with sequencing(kafka, Registry(kafka, [ALPHA]), "alpha", clock=clock):
+    with sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), "alpha", clock=clock):
         wait_for(lambda: bool(entries(kafka, "alpha")))
         thaw.clear()
         assert frozen.wait(PATIENCE_S)
@@ -151,12 +152,12 @@ def test_a_frozen_process_catches_up_before_its_clock_continues(kafka: Kafka) ->
 
 def test_a_new_book_receives_no_events_from_before_its_start(kafka: Kafka) -> None:
     new = make_book(KEYS, name=neighbour(ALPHA))
-    with sequencing(kafka, Registry(kafka, [ALPHA]), "alpha", clock=lambda: time.time_ns() - 60 * NS_PER_S):
+    with sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), "alpha", clock=lambda: time.time_ns() - 60 * NS_PER_S):
         wait_for(lambda: bool(entries(kafka, "alpha")))
     now = time.time_ns()
     missed = [trade(KEYS[0], n, now - 50 * NS_PER_S + n) for n in range(100)]
     send(kafka, missed)
-    with sequencing(kafka, Registry(kafka, [ALPHA, new]), "alpha"):
+    with sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA, new]), "alpha"):
         wait_for(is_ticking(kafka, new.name, now))
         fresh = trade(KEYS[0], 100, time.time_ns())
         send(kafka, [fresh])
@@ -171,7 +172,7 @@ def test_unread_events_are_counted_but_not_dead_lettered(kafka: Kafka) -> None:
         return REGISTRY.get_sample_value("quorum_sequencer_unread_total", {"topic": "ticks"}) or 0.0
 
     before = unread()
-    with sequencing(kafka, Registry(kafka, [ALPHA]), "alpha"):
+    with sequencing(kafka, Registry(KafkaLog(kafka), [ALPHA]), "alpha"):
         wait_for(lambda: bool(entries(kafka, "alpha")))
         now = time.time_ns()
         wrong = msgspec.structs.replace(trade(KEYS[0], 1, now), observed_at=now + 60 * NS_PER_S)
@@ -216,7 +217,7 @@ def answer(kafka: Kafka, kind: type[BookChanged | BookRetired], book: Book, **fi
 
 def test_a_book_starts_changes_and_retires_while_the_sequencer_runs(kafka: Kafka) -> None:
     first = make_book(KEYS[:1], name="new")
-    registry, following = Registry(kafka), threading.Event()
+    registry, following = Registry(KafkaLog(kafka)), threading.Event()
     registry.load()
     follower = threading.Thread(target=registry.run, args=(following,))
     follower.start()
@@ -260,7 +261,7 @@ def test_a_book_starts_changes_and_retires_while_the_sequencer_runs(kafka: Kafka
 
 def test_rejects_invalid_book_settings(kafka: Kafka) -> None:
     book = make_book(KEYS, name="new")
-    with sequencing(kafka, Registry(kafka), "new"):
+    with sequencing(kafka, Registry(KafkaLog(kafka)), "new"):
         send(kafka, [request(book, settings="{"), request(book, settings='{"name":"new"}')])
         other = next(name for name in map(str, range(100)) if partition_of(name) == partition_of("new"))
         send(kafka, [request(book, name=other)])

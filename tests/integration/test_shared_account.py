@@ -18,8 +18,8 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
-from quorum.streams.executor.kills import Kills
 from quorum.streams.executor.topics import history
+from quorum.streams.executor.worker import Kills
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.venues.rig import SPOT

@@ -31,12 +31,11 @@ from quorum.schemas.events.verdicts import (
     VerdictGiven,
     VerdictRequested,
 )
-from quorum.schemas.topics import PARTITIONS
+from quorum.schemas.topics import CALLS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.alerts.events import kind_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import CALLS, REQUESTS
 from quorum.streams.models.calls import CallLog
 from quorum.streams.models.gateway import GROUP, Gateway
 from quorum.streams.models.limits import FAILURES_IN_A_ROW
@@ -232,7 +231,7 @@ def test_successive_gateways_never_exceed_a_shared_cap(kafka: Kafka) -> None:
             with running(older):
                 wait_for(lambda: bool(older.partitions))  # noqa: B023 - called immediately
                 stack.close()
-                wait_for(lambda: older._accounts.is_open(book.name))  # noqa: B023
+                wait_for(lambda: older._answering.is_open(book.name))  # noqa: B023
                 wait_for_verdicts(kafka, feed(5))
                 feed(10)  # in flight during the handover
                 stack.enter_context(running(gateway(kafka, slow, book)))

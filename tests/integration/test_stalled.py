@@ -8,7 +8,8 @@ import pytest
 
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly
@@ -51,7 +52,7 @@ def test_a_stalled_desk_is_restarted(kafka: Kafka, tmp_path: Path) -> None:
         (tmp_path / "stall").touch()
         sent += session.send_events(events)
         session.wait_until_settled(book)
-        export(kafka, book.name, tmp_path / "run")
+        export(KafkaLog(kafka), book.name, tmp_path / "run")
     finally:
         session.close()
     assert "no progress on journal partition" in next(tmp_path.glob("live*.log")).read_text()

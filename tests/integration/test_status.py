@@ -22,7 +22,7 @@ from quorum.schemas.events.control import BookPaused
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.topics import TOPICS
+from quorum.schemas.topics import JOURNAL, TOPICS
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
@@ -32,9 +32,9 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.monitoring.metrics import REGISTRY
-from quorum.streams.ops.overview import NEWEST, Watcher
+from quorum.streams.ops.overview import NEWEST
 from tests.agents.builders import make_book
 from tests.cli.commands import CommandResult, quorum
 from tests.integration.commits import wait_for_commits
@@ -59,7 +59,7 @@ def wait_for_leaders(kafka: Kafka) -> None:
 def sequencing(kafka: Kafka, book: Book = BOOK) -> Iterator[Sequencer]:
     """Run the book's sequencer in a thread."""
     stopping = threading.Event()
-    sequencer = Sequencer(kafka, partition_of(book.name), Registry(kafka, [book]))
+    sequencer = Sequencer(kafka, partition_of(book.name), Registry(KafkaLog(kafka), [book]))
     thread = threading.Thread(target=sequencer.run, args=(stopping,))
     thread.start()
     try:
@@ -131,7 +131,7 @@ def test_reports_missing_topics_as_a_user_error(monkeypatch: pytest.MonkeyPatch)
 
 def test_names_a_missing_topic(kafka: Kafka) -> None:
     delete_topics(kafka, ["orders"])
-    with pytest.raises(KafkaError, match=kafka.name("orders")), Watcher(kafka):
+    with pytest.raises(KafkaError, match=kafka.name("orders")), KafkaLog(kafka).watcher():
         pass
 
 
@@ -156,7 +156,7 @@ def test_the_watcher_follows_new_events(kafka: Kafka) -> None:
     with sequencing(kafka):
         pass
     decide(kafka)
-    with Watcher(kafka) as watcher, deciding(kafka):
+    with KafkaLog(kafka).watcher() as watcher, deciding(kafka):
         before = watcher.overview.books["btc"]
         assert (before.state(before.entry_at), before.alert, before.lag) == ("running", None, 0)
         assert before.state(time.time_ns() + 11 * NS_PER_S) == "no worker"
@@ -197,7 +197,7 @@ def test_reads_far_enough_back_for_the_profit_since_midnight(kafka: Kafka) -> No
         figures = {"realised_pnl": Decimal(profit), "unrealised_pnl": Decimal(0), "fees": Decimal(0)}
         publisher.send(msgspec.structs.replace(marked, observed_at=at, **figures))
     publisher.confirm()
-    with Watcher(kafka, {**NEWEST, "portfolio": 4}) as watcher:
+    with KafkaLog(kafka).watcher({**NEWEST, "portfolio": 4}) as watcher:
         assert watcher.overview.books["btc"].profit_today(now) == -5
 
 
@@ -211,10 +211,10 @@ def test_marks_an_overview_of_only_the_newest_records_as_partial(kafka: Kafka) -
         confirmation = msgspec.structs.replace(full(ConfirmationRequested), book="btc", key="btc")
         publisher.send(msgspec.structs.replace(confirmation, id=f"c{number}", proposal=f"c{number}"))
     publisher.confirm()
-    with Watcher(kafka, {**NEWEST, "risk-decisions": 4}) as watcher:
+    with KafkaLog(kafka).watcher({**NEWEST, "risk-decisions": 4}) as watcher:
         assert set(watcher.overview.books["btc"].projection.confirmations) == {"c2", "c3", "c4", "c5"}
         assert watcher.overview.partial_of("btc")
-    with Watcher(kafka) as watcher:
+    with KafkaLog(kafka).watcher() as watcher:
         assert len(watcher.overview.books["btc"].projection.confirmations) == 6
         assert not watcher.overview.partial_of("btc")
 

@@ -21,10 +21,10 @@ from quorum.storage.archive.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import present_state
 from quorum.streams.ops.commands import FOLLOWED, positions_of
-from quorum.streams.ops.overview import Watcher
+from quorum.streams.ops.export import export
 from quorum.streams.rehearsal.run import rehearse
 from tests.cli.commands import quorum
 from tests.integration.session import ARCHIVE, Session, sample_events, settings_of
@@ -68,7 +68,7 @@ def test_a_rule_with_limit_entries_writes_the_same_log_on_kafka(broker: Kafka, t
 
 
 def stopped(kafka: Kafka) -> str:
-    with Watcher(kafka, FOLLOWED) as watcher:
+    with KafkaLog(kafka).watcher(FOLLOWED) as watcher:
         return watcher.overview.books["alpha"].stopped
 
 
@@ -82,7 +82,7 @@ def test_a_restart_with_a_changed_file_waits_for_trust_and_loses_nothing(
 
     def holds_after_a_bar() -> bool:
         session.send_events(events, limit=1)
-        return bool(positions_of(kafka, "alpha"))
+        return bool(positions_of(KafkaLog(kafka), "alpha"))
 
     try:
         first = session.start("live", "--worker", "a")
@@ -98,9 +98,9 @@ def test_a_restart_with_a_changed_file_waits_for_trust_and_loses_nothing(
         assert quorum("strategy", "trust", fetched).code == 0
         session.wait_for("the new rule sells", lambda: not holds_after_a_bar())
         session.wait_for("the book runs again", lambda: not stopped(kafka))
-        seq = present_state(kafka, "alpha").seq
+        seq = present_state(KafkaLog(kafka), "alpha").seq
         session.wait_for("the desk reports its progress", lambda: session.processed_seq(new) >= seq)
-        export(kafka, "alpha", tmp_path / "run")
+        export(KafkaLog(kafka), "alpha", tmp_path / "run")
     finally:
         session.close()
     printed = "".join(path.read_text(encoding="utf-8") for path in tmp_path.glob("*.log"))

@@ -9,7 +9,8 @@ import pytest
 
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
 
 pytestmark = pytest.mark.nightly
@@ -42,7 +43,7 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
             workers[name] = session.start("live", "--worker", name)
         session.wait_until_settled(*books)
         for book in books:
-            export(kafka, book.name, tmp_path / book.name)
+            export(KafkaLog(kafka), book.name, tmp_path / book.name)
     finally:
         session.close()
     for book in books:

@@ -8,6 +8,7 @@ import pytest
 
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.processing.feeding import newest_events
 from tests.connectors.feeds.text_sources import XSource
 from tests.integration.feeding import fed, published, wait_for_published
@@ -42,5 +43,5 @@ def test_publishes_every_post_once_despite_a_disconnect_and_a_restart(kafka: Kaf
         assert isinstance(event, TweetPosted)
         assert (event.author, event.occurred_at) == (item.who, item.at_ns)
         assert event.text == item.text
-    newest, _ = newest_events(kafka, [(TweetPosted, "BTC")])
+    newest, _ = newest_events(KafkaLog(kafka), [(TweetPosted, "BTC")])
     assert newest[TweetPosted, "BTC"].id == source.expected[-1]

@@ -10,9 +10,9 @@ import pytest
 
 from quorum.connectors.archive.folders import write
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.topics import PROGRESS
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import ENVIRONMENT, Kafka, partition_of
-from quorum.streams.kafka.wire import PROGRESS
 from tests.cli.commands import quorum
 from tests.integration.session import Session, write_live_book
 from tests.replay.archives import DAY, bar, table

@@ -17,7 +17,7 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.storage.archive.sources import open_archive
 from quorum.streams.journal.intake import Intake
-from quorum.streams.kafka.letters import Record
+from quorum.streams.records import Record
 from tests.connectors.lake.lakes import START_NS, fill, kafka_record
 from tests.replay.archives import sequence
 

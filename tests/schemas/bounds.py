@@ -65,7 +65,7 @@ NUMBERS = {
     "price or zero": "PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price",
     "change": "PositionAdjusted.quantity",
     "above zero": """
-        BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
+        BookMoved.entries BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
@@ -100,7 +100,7 @@ NUMBERS = {
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         VerdictRequested.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
-        BacklogFound.until""",
+        BacklogFound.until BookMoved.last_at""",
     "time or zero": """
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         TradeApproved.closes_at
@@ -207,6 +207,7 @@ MAY_BE_EMPTY = """
     TextRejected.signature KillSwitchPulled.deployment KillSwitchPulled.signature RulesChanged.deployment
     RulesChanged.reason RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
     BookRetirementRequested.deployment BookRetirementRequested.signature HistoryGiven.deployment
+    BookMoved.deployment BookMoved.signature
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason RuleFailed.error
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error

@@ -11,7 +11,7 @@ import pytest
 from quorum.connectors.models.budget import OverBudgetError
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictGiven
 from quorum.streams.models.accounts import Account
@@ -48,7 +48,7 @@ class Scene:
 def test_a_closed_account_blocks_model_calls() -> None:
     scene = Scene()
     started, ended = scene.call(0, T0)
-    with pytest.raises(KafkaError, match=r"no call was made: book .* belongs to another gateway now"):
+    with pytest.raises(LogError, match=r"no call was made: book .* belongs to another gateway now"):
         scene.account.record_call(started)
     scene.account.record_call(ended)  # the end of a call that was paid is still accepted
 

@@ -52,6 +52,7 @@ from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
 from quorum.streams.alerts.worker import Alerter
 from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.models.accounts import alert_of
 from tests.agents.builders import make_book
 from tests.schemas.samples import full, sparse
@@ -413,14 +414,14 @@ def test_a_link_grants_one_trade_and_cannot_be_altered(monkeypatch: pytest.Monke
     settings = LinkSettings(url="https://trades.example.com/", channels=("a",))
     monkeypatch.setenv(settings.secret_env, "s" * 31)
     with pytest.raises(SecretError, match="needs 32 characters"):
-        Links(Kafka(), settings)
+        Links(KafkaLog(Kafka()), settings)
     monkeypatch.setenv(settings.secret_env, "s" * 32)
-    links = Links(Kafka(), settings)
+    links = Links(KafkaLog(Kafka()), settings)
     notice = notice_of("", "confirmation", "warning", "", at=T0, book="btc", cause="c1", expires_at=T0)
     page, _, token = links.link(notice, "a").partition("?t=")
     assert (page, links.grant_of(token)) == ("https://trades.example.com/answer", ("btc", "c1", "a", "1700000000"))
     altered = [f"{token[:n]}{'x' if token[n] != 'x' else 'y'}{token[n + 1 :]}" for n in range(len(token))]
     assert [each for each in [*altered, "", ".", "é.é", token[:-1]] if links.grant_of(each)] == []
-    assert Links(Kafka(namespace="rehearsal."), settings).grant_of(token) is None
-    assert Links(Kafka(), replace(settings, channels=("b",))).grant_of(token) is None
+    assert Links(KafkaLog(Kafka(namespace="rehearsal.")), settings).grant_of(token) is None
+    assert Links(KafkaLog(Kafka()), replace(settings, channels=("b",))).grant_of(token) is None
     assert links.link(notice, "b") == links.link(replace(notice, expires_at=0), "a") == ""

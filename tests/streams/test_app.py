@@ -13,9 +13,9 @@ from faust.types import TP
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL
 
 PLACE = TP(JOURNAL, 0)
 TURN = 10

@@ -21,6 +21,7 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import pack, unpack
+from quorum.streams.kafkalog import KafkaLog
 from tests.agents.builders import make_input
 from tests.schemas.samples import full
 from tests.streams.papers import replayed
@@ -126,7 +127,7 @@ def test_settings_of_another_version_stop_the_book_without_a_usable_snapshot() -
 
 
 def test_a_retired_book_cannot_be_restarted() -> None:
-    registry = Registry(Kafka())
+    registry = Registry(KafkaLog(Kafka()))
     changed = msgspec.structs.replace(full(BookChanged), settings=settings_of(HISTORY.book), book=HISTORY.book.name)
     for event in (changed, msgspec.structs.replace(full(BookRetired), book=HISTORY.book.name), changed):
         registry._apply(event)

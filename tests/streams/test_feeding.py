@@ -6,19 +6,19 @@ import asyncio
 import secrets
 import threading
 from collections.abc import Callable, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from quorum.connectors.feeds.protocol import Newest, Since, Sink, Stream
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.errors import FeedError, KafkaError
+from quorum.schemas.errors import FeedError, LogError
 from quorum.schemas.events.market import TradeTicked
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing import feeding
 from quorum.streams.processing.feeding import FeedHost, HostSink, RecentIds
 from tests.patience import is_reached
 
@@ -80,15 +80,13 @@ def name() -> str:
     return f"feed-{secrets.token_hex(4)}"
 
 
-@pytest.fixture(autouse=True)
-def _no_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(feeding, "Publisher", Publisher)
-    monkeypatch.setattr(feeding, "newest_events", lambda _kafka, _streams: ({}, []))
+def empty_log() -> Any:
+    return SimpleNamespace(publisher=lambda: Publisher(Kafka()), newest_of=lambda _: ())
 
 
 def run(feed: Script, name: str, until: Callable[[FeedHost], bool], **options: Any) -> FeedHost:
     """Run a host until a condition is true, then stop it cleanly."""
-    host = FeedHost(Kafka(), name, feed, Health("test"), jitter=lambda: 0.0, **options)
+    host = FeedHost(empty_log(), name, feed, Health("test"), jitter=lambda: 0.0, **options)
     stopping = threading.Event()
 
     def watch() -> None:
@@ -159,7 +157,7 @@ def test_restarts_a_failed_feed_from_its_newest_event(name: str) -> None:
 
 
 def test_honors_the_retry_delay_requested_by_a_source(name: str) -> None:
-    host = FeedHost(Kafka(), name, Script(), Health("test"), jitter=lambda: 1.0)
+    host = FeedHost(empty_log(), name, Script(), Health("test"), jitter=lambda: 1.0)
     assert host._pause_s(FeedError("429", retry_after_s=7)) == 7
     usual = [host._pause_s(FeedError("gone")) for _ in range(6)]
     assert usual == sorted(usual)
@@ -181,7 +179,7 @@ def test_restarts_a_silent_feed_and_reports_it_as_not_ready(name: str) -> None:
 
 
 def test_ignores_silence_without_a_staleness_limit(name: str) -> None:
-    host = FeedHost(Kafka(), name, Script(), Health("test"))
+    host = FeedHost(empty_log(), name, Script(), Health("test"))
     host._sink.last_received_at -= 3_600 * NS_PER_S
     assert host._silence() == ""
 
@@ -204,13 +202,13 @@ def test_does_not_restart_a_feed_after_a_programming_error(name: str) -> None:
 
 
 def test_a_full_queue_delays_the_source_and_then_raises(name: str) -> None:
-    host = FeedHost(Kafka(), name, Script(), Health("test"))
+    host = FeedHost(empty_log(), name, Script(), Health("test"))
     publisher: Any = host._publisher
     publisher.full = 1
     host._sink.put(trade(1))
     assert sent(host) == [trade(1)]
     publisher.full = 2
-    with pytest.raises(KafkaError, match="the broker has accepted no records for 5 s"):
+    with pytest.raises(LogError, match="accepted no records"):
         host._sink.put(trade(2))
 
 

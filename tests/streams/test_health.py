@@ -11,7 +11,8 @@ import pytest
 
 from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.health import HEALTHY_S, LOCAL, NAMES_ENV, TROUBLED_S, Health, serve
+from quorum.streams.monitoring.health import HEALTHY_S, TROUBLED_S, Health
+from quorum.streams.monitoring.pages import LOCAL, NAMES_ENV, serve
 from tests.patience import PATIENCE_S
 
 

@@ -23,8 +23,8 @@ from quorum.storage.archive.sources import open_archive
 from quorum.strategies.runtime import live
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake, alert_about
-from quorum.streams.kafka.letters import Record
 from quorum.streams.ops.effects import rule_effects
+from quorum.streams.records import Record
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input
 from tests.agents.scene import all_of, only
 from tests.replay import archives

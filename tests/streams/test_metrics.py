@@ -24,9 +24,9 @@ from quorum.schemas.refusals import reason_class
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.executor import worker  # noqa: F401 - registers its gauges
 from quorum.streams.journal.intake import Intake
-from quorum.streams.kafka.letters import Record
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.metrics import DeskMeter, SequencerMeter
+from quorum.streams.records import Record
 from tests.agents.builders import BTC, ETH, T0, bar, clock, make_book
 from tests.architecture.tree import ROOT
 from tests.schemas.samples import full

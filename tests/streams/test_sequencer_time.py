@@ -22,8 +22,9 @@ from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.letters import Record
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.records import Record
 from tests.agents.builders import BTC, make_book
 
 START = 1_700_000_000 * NS_PER_S
@@ -105,8 +106,8 @@ class Written(Journal):
         self.seqs, self.last = self._world.seqs, self._world.last
         return []
 
-    def write(self, lines: list[bytes], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
-        self._world.entries += [(self._world.now, decode_own(line)) for line in lines]
+    def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
+        self._world.entries += [(self._world.now, entry) for entry in entries]
         self._world.refused += [event.reason for event in events if isinstance(event, RecordRefused)]
 
 
@@ -143,7 +144,7 @@ class World:
         self._patch.setattr(module, "newest_progress", lambda *_: {})
         self._patch.setattr(module, "deployment", lambda _: "")
         kafka, partition, clock = Kafka(), partition_of(BOOK.name), self.clock
-        registry = Registry(kafka, self.books)
+        registry = Registry(KafkaLog(kafka), self.books)
         Sequencer(kafka, partition, registry, start="earliest", clock=clock, latest=clock.latest).run(inputs.stopping)
         return Span(self.entries[before:])
 

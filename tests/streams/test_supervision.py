@@ -15,9 +15,10 @@ import pytest
 
 from quorum import crashes
 from quorum.schemas.errors import KafkaError
-from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.registry import FollowingPart, Registry
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.live import FollowingPart, Worker
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.live import Worker
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped
 from tests.architecture.tree import ROOT
@@ -60,7 +61,9 @@ def test_a_failing_role_is_restarted_while_the_others_run(
         stopping.wait()
 
     failing.run.side_effect = fail_twice
-    worker = Worker(Kafka(), Registry(Kafka()), (), health, extra_roles={"a": lambda: steady, "b": lambda: failing})
+    worker = Worker(
+        Kafka(), Registry(KafkaLog(Kafka())), (), health, extra_roles={"a": lambda: steady, "b": lambda: failing}
+    )
     thread = threading.Thread(target=worker.run, args=(stopping,), daemon=True)
     thread.start()
     wait_for(lambda: stopping.is_set() or (failing.run.call_count, steady.run.call_count) == (3, 1))
@@ -115,7 +118,7 @@ def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes()
         made.append(Counting(lambda: None))
         return made[-1]
 
-    turns = FollowingPart(registry, make).turns()
+    turns = FollowingPart(registry, lambda book: book.asked, make).turns()
     for books, parts in (((asking,), 1), ((asking, plain), 1), ((plain,), 2)):
         registry.books = books
         next(turns)
@@ -130,7 +133,7 @@ def test_no_worker_has_a_loop_or_a_restart_of_its_own() -> None:
         for path in ROOT.glob("streams/**/*.py")
         if own.search(path.read_text("utf-8"))
     }
-    starters = {"streams/live.py", "streams/executor/worker.py"}  # they start parts under the loop
+    starters = {"streams/live.py", "streams/executor/executing.py"}  # they start parts under the loop
     assert found - starters == {"streams/supervision.py"}
     assert not any("while not stopping" in (ROOT / path).read_text("utf-8") for path in starters)
 

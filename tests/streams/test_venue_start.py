@@ -179,7 +179,7 @@ def test_missed_bars_fill_the_indicators_but_open_no_position(
     assert {each.reason for each in all_of(TradeRejected, decided)} == {"stale price"}
 
     venue.run(bar_s + 10 - venue.clock() // NS_PER_S % bar_s if late_s else 0, 10)
-    since = {(BarClosed, venue.key): history_ends(given)[BarClosed, venue.key]._replace(occurred_at=newest.occurred_at)}
+    since = {stream: end._replace(occurred_at=newest.occurred_at) for stream, end in history_ends(given).items()}
     prompt = all_of(BarClosed, venue.listen(feeds, since)) if late_s else [newest]
     assert only(TradeApproved, feed(host, *prompt)).observed_at == venue.clock()
 

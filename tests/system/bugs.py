@@ -34,7 +34,7 @@ BUGS = {
     "new-transactional-id": Bug(
         "sequencer",
         "streams.journal.writer",
-        'f"sequencer-{self._partition}-{number}"',
+        'transactional_id(self._partition, number)',
         'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
     ),
     "forgets-ids-at-restart": Bug(
@@ -53,7 +53,7 @@ BUGS = {
     "commits-past-open-request": Bug(
         "gateway", "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
     ),
-    "forgets-spending": Bug("gateway", "streams.models.accounts", "            account.budget.apply(call)\n", ""),
+    "forgets-spending": Bug("gateway", "streams.models.calls", "            account.budget.apply(call)\n", ""),
     "calls-before-logging": Bug(
         "gateway", "streams.models.calls", "if isinstance(event, ModelCallStarted):", "if self.failure:"
     ),
@@ -64,8 +64,8 @@ BUGS = {
     "saves-end-of-fills": Bug(
         "executor",
         "streams.paper.executor",
-        "fills=self._fills_end)",
-        "fills=bounds_of(self._kafka, [(PAPER_FILLS, self._partition)])[PAPER_FILLS, self._partition][1])",
+        "**self._next_offsets, fills=self._fills_end)",
+        "**self._next_offsets, fills=self._bounds()[PAPER_FILLS][1])",
     ),
     "places-before-logging": Bug(
         "venue",

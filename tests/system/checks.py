@@ -29,7 +29,25 @@ from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ExecutorReported, ProcessingFailed
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.events.verdicts import ModelCallStarted
-from quorum.schemas.topics import TOPIC_OF, TOPICS, identity
+from quorum.schemas.topics import (
+    ACCOUNTS,
+    BOOKS,
+    CALLS,
+    DEAD_LETTERS,
+    EXECUTORS,
+    FILL_TOPICS,
+    FILLS,
+    JOURNAL,
+    ORDERS,
+    PAPER_FILLS,
+    PROGRESS,
+    REQUESTS,
+    SNAPSHOTS,
+    TOPIC_OF,
+    TOPICS,
+    VERDICTS,
+    identity,
+)
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka import wire
@@ -62,13 +80,13 @@ class Topics:
         self.broker = broker
         self.records: dict[str, list[tuple[Message, Any]]] = {topic: [] for topic in broker.topics}
         """Each with its event; None if it is unreadable."""
-        self._read = {each: 0 for each in broker if each.topic not in (wire.SNAPSHOTS, wire.ACCOUNTS)}
+        self._read = {each: 0 for each in broker if each.topic not in (SNAPSHOTS, ACCOUNTS)}
 
     def refresh(self) -> None:
         for partition, start in self._read.items():
             self._read[partition] = end = partition.end()
             for message in partition.read(start, end) if end > start else ():
-                events = entries_of(message) if partition.topic == wire.JOURNAL else [read_own(message, Event)]
+                events = entries_of(message) if partition.topic == JOURNAL else [read_own(message, Event)]
                 self.records[partition.topic] += [(message, event) for event in events]
 
     def of(self, book: Book, topic: str) -> list[tuple[Message, Any]]:
@@ -97,7 +115,7 @@ class BookChecks:
 
     def journal(self) -> Missing:
         """Check that the journal has no gap, never goes back in time, and is being written and processed."""
-        name, records = self.book.name, self._topics.of(self.book, wire.JOURNAL)
+        name, records = self.book.name, self._topics.of(self.book, JOURNAL)
         for failure in self._topics.events(self.book, "alerts"):
             if isinstance(failure, ProcessingFailed):
                 raise ViolationError("stopped", f"book {name} has stopped: {failure.error}")
@@ -108,7 +126,7 @@ class BookChecks:
             if self.entries and entry.observed_at < self.entries[-1].observed_at:
                 raise ViolationError("diverged", f"the time of {name} goes back at entry {entry.seq}")
             self._apply(entry)
-        done = max((each.seq for each in self._topics.events(self.book, wire.PROGRESS)), default=0)
+        done = max((each.seq for each in self._topics.events(self.book, PROGRESS)), default=0)
         if not records or self._topics.age(records[-1][0]) > CURRENT_NS:
             yield "stuck", f"no sequencer writes the journal of {name}"
         elif done < len(records) and self._topics.age(records[done][0]) > CURRENT_NS:
@@ -121,7 +139,7 @@ class BookChecks:
         self._paper.add_entry(0, entry)
         for event in derived:
             self._derived[TOPIC_OF[type(event)]].append(encode(event))
-            if TOPIC_OF[type(event)] == wire.BOOKS:
+            if TOPIC_OF[type(event)] == BOOKS:
                 self._paper.add_decision(0, event)
 
     def inputs(self) -> Missing:
@@ -130,9 +148,9 @@ class BookChecks:
         if len(places) < len(self.entries):
             twice = next(entry for entry in self.entries if places[identity(entry)] != entry.seq)
             raise ViolationError("duplicated", f"the journal of {name} has {identity(twice)} twice")
-        letters = {letter.position: letter.reason for _, letter in self._topics.records[wire.DEAD_LETTERS]}
+        letters = {letter.position: letter.reason for _, letter in self._topics.records[DEAD_LETTERS]}
         keys = {name, *self.book.text.keys, *(instrument.id for instrument in self.book.instruments)}
-        read = position_of(self._topics.of(self.book, wire.JOURNAL)[-1][0]) or wire.Position()
+        read = position_of(self._topics.of(self.book, JOURNAL)[-1][0]) or wire.Position()
         for topic in INPUTS:
             for message, event in self._topics.records[topic]:
                 place = f"{topic}/{message.partition()}/{message.offset()}"
@@ -140,7 +158,7 @@ class BookChecks:
                     yield "lost", f"the unreadable record {place} has no dead letter"
                 elif event is not None and (event.book or event.key) in keys and identity(event) not in places:
                     reason = letters.get(place, "")
-                    if topic not in wire.FILL_TOPICS and "clock jump" in self._plan.faults and "observed_at" in reason:
+                    if topic not in FILL_TOPICS and "clock jump" in self._plan.faults and "observed_at" in reason:
                         continue
                     text = f"{type(event).__name__} at {place} is not in the journal of {name}. {reason}"
                     if read.offsets.get(topic, {}).get(str(message.partition()), 0) > cast("int", message.offset()):
@@ -159,8 +177,8 @@ class BookChecks:
 
     def orders(self) -> Missing:
         """Check that each order is answered, and that no answer is repeated or comes after the order's end."""
-        orders = {order.id: order for order in self._topics.events(self.book, wire.ORDERS)}
-        fills = self._topics.events(self.book, wire.FILLS if self.book.accounts else wire.PAPER_FILLS)
+        orders = {order.id: order for order in self._topics.events(self.book, ORDERS)}
+        fills = self._topics.events(self.book, FILLS if self.book.accounts else PAPER_FILLS)
         if repeated := [id for id, count in Counter(each.id for each in fills).items() if count > 1]:
             raise ViolationError("duplicated", f"fills has {repeated[0]} twice")
         answered = {each.order for each in fills if isinstance(each, OrderAnswer)}
@@ -172,14 +190,14 @@ class BookChecks:
     def paper(self) -> Missing:
         """Check that the fills are those of a paper account that never failed."""
         paper = self._paper
-        for message, order in self._topics.of(self.book, wire.ORDERS):
+        for message, order in self._topics.of(self.book, ORDERS):
             if order.id not in self._submitted:
                 self._submitted.add(order.id)
                 paper.add_order(0, order, message.timestamp()[1] * NS_PER_MS)
-        paper.update_progress(processed("", paper.name, len(self.entries), 0, orders=len(self._derived[wire.ORDERS])))
+        paper.update_progress(processed("", paper.name, len(self.entries), 0, orders=len(self._derived[ORDERS])))
         paper.advance()
         self._answers += map(encode, paper.release(NEVER - 1))
-        found = [message.value() for message, _ in self._topics.of(self.book, wire.PAPER_FILLS)]
+        found = [message.value() for message, _ in self._topics.of(self.book, PAPER_FILLS)]
         if strange := set(found).difference(self._answers):
             raise ViolationError("diverged", f"fills has {min(map(str, strange))}, which does not follow")
         if missing := set(self._answers).difference(found):
@@ -187,8 +205,8 @@ class BookChecks:
 
     def venue(self, engine: Engine) -> Missing:
         """Check that book and venue agree, that a stop protects the position, and that the account's limit has held."""
-        orders, fills = self._topics.events(self.book, wire.ORDERS), self._topics.events(self.book, wire.FILLS)
-        reports: list[tuple[Message, ExecutorReported]] = self._topics.of(self.book, wire.EXECUTORS)
+        orders, fills = self._topics.events(self.book, ORDERS), self._topics.events(self.book, FILLS)
+        reports: list[tuple[Message, ExecutorReported]] = self._topics.of(self.book, EXECUTORS)
         if not reports or self._topics.age(reports[-1][0]) > 2 * CURRENT_NS or reports[-1][1].problem:
             yield "stuck", f"no executor is ready at the venue. {reports[-1][1].problem if reports else ''}"
         booked = sum(isinstance(each, OrderFilled) for each in fills)
@@ -209,14 +227,14 @@ class BookChecks:
 
     def models(self, provider: Provider) -> Missing:
         """Check that each question is answered, and that each paid call was logged and within the budget."""
-        answered = {verdict.cause for verdict in self._topics.events(self.book, wire.VERDICTS)}
-        for request in self._topics.events(self.book, wire.REQUESTS):
+        answered = {verdict.cause for verdict in self._topics.events(self.book, VERDICTS)}
+        for request in self._topics.events(self.book, REQUESTS):
             if request.id not in answered:
                 yield "lost", f"request {request.id} of {self.book.name} has no verdict"
         spent, cap = provider.paid_calls * CALL_USD, self.book.budget.per_day_usd
         if cap is not None and spent > cap:
             raise ViolationError("limit", f"{self.book.name} has spent ${spent} on models, and its cap is ${cap}")
-        logged = sum(isinstance(call, ModelCallStarted) for call in self._topics.events(self.book, wire.CALLS))
+        logged = sum(isinstance(call, ModelCallStarted) for call in self._topics.events(self.book, CALLS))
         if logged < provider.paid_calls:
             yield "lost", f"{self.book.name} has paid for {provider.paid_calls} calls, and logged {logged}"
 

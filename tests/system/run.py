@@ -16,7 +16,7 @@ from typing import cast
 from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
-from quorum.streams.kafka import wire
+from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, VERDICTS
 from quorum.streams.live import DeskPart
 from quorum.streams.monitoring.logs import extra_fields
 from quorum.testkit.venue.engine import Engine
@@ -105,9 +105,7 @@ class Simulation:
     def _trade(self, senders: Senders) -> None:
         """Run the market from when every book has a clock: a book gets no prices from before its start."""
         kernel, topics = self.kernel, self._topics
-        while len({each.book for _, each in topics.records[wire.JOURNAL] if type(each) is ClockTicked}) < len(
-            self._books
-        ):
+        while len({each.book for _, each in topics.records[JOURNAL] if type(each) is ClockTicked}) < len(self._books):
             kernel.sleep(1)
             topics.refresh()
         while kernel.now < self._errors.until:
@@ -158,15 +156,15 @@ class Simulation:
         for checks in self._books:
             names = Counter(type(event).__name__ for event in checks.log)
             counts.update({f"event: {name}": names[name] for name in COUNTED_EVENTS})
-            for topic in (wire.ORDERS, wire.VERDICTS):
+            for topic in (ORDERS, VERDICTS):
                 events = self._topics.events(checks.book, topic)
                 counts[f"repeat on topic {topic}"] += len(events) - len({event.id for event in events})
         counts["trade at the venue"] = len(self._venue.engine.fills)
         counts["paid model call"] = sum(provider.paid_calls for provider in self._providers.values())
         counts["budget stopped a call"] = sum(
-            getattr(verdict, "reason", "") == "over_budget" for _, verdict in self._topics.records[wire.VERDICTS]
+            getattr(verdict, "reason", "") == "over_budget" for _, verdict in self._topics.records[VERDICTS]
         )
-        counts["dead letter"] = len(self._topics.records[wire.DEAD_LETTERS])
+        counts["dead letter"] = len(self._topics.records[DEAD_LETTERS])
         counts["segment archived"] = sum(key.endswith(".json") for key in self._store.objects)
         return +counts
 

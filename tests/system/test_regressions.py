@@ -13,6 +13,7 @@ from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import ProcessingFailed
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
@@ -20,7 +21,7 @@ from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import change_request
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import FOREVER_S, START, Kernel, Process
@@ -100,7 +101,9 @@ def test_clock_entries_have_different_ids_while_the_journal_is_ahead_of_the_cloc
         stopping = Event(kernel)
         kernel.at(kernel.after(3), lambda _: stopping.set())
         kernel.sleep(0.5)
-        Sequencer(KAFKA, PARTITION, Registry(KAFKA, [BOOK]), start="earliest").run(cast("threading.Event", stopping))
+        Sequencer(KAFKA, PARTITION, Registry(KafkaLog(KAFKA), [BOOK]), start="earliest").run(
+            cast("threading.Event", stopping)
+        )
         ids = [entry.id for each in read_back(KAFKA, JOURNAL, PARTITION, 0) for entry in entries_of(each)]
         assert ids[0] == tick.id
         assert len(set(ids)) == len(ids) > 3
@@ -114,7 +117,7 @@ def test_a_price_that_only_one_sequencer_finds_in_the_future_gets_a_dead_letter(
     first = next(book for seed in count() for book in plan_of(seed).books if partition_of(book.name) != PARTITION)
 
     def refuse() -> None:
-        registry, stopping = Registry(KAFKA, [first, BOOK]), Event(kernel)
+        registry, stopping = Registry(KafkaLog(KAFKA), [first, BOOK]), Event(kernel)
         tick = TradeTicked(id="t", key=BTC, occurred_at=START, observed_at=START, price=1.0, size=1.0)
         broker.topics["ticks"][0].append((None, encode(tick), None, START // NS_PER_MS), None, START)
         kernel.at(kernel.after(3), lambda _: stopping.set())

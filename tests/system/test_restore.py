@@ -23,6 +23,7 @@ from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
@@ -31,7 +32,7 @@ from quorum.streams.journal.sequencer import Sequencer
 from quorum.streams.kafka.reading import Reader, read_events
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.supervision import Part, Turns, until_stopped
@@ -106,7 +107,7 @@ class Stage:
 
     @contextmanager
     def deciding(self) -> Iterator[None]:
-        registry = Registry(KAFKA)
+        registry = Registry(KafkaLog(KAFKA))
         registry.load()
         with self.running(registry, Sequencer(KAFKA, N, registry), Desk()):
             yield
@@ -141,7 +142,7 @@ def filled(answers: Sequence[Event]) -> Decimal:
 
 def check_agreement(executor: PaperExecutor) -> Decimal:
     """Check that fills, book and exchange agree on position, cash and orders. Return the position."""
-    answers, desk = events(PAPER_FILLS), present_state(KAFKA, BOOK.name).running.desk
+    answers, desk = events(PAPER_FILLS), present_state(KafkaLog(KAFKA), BOOK.name).running.desk
     assert desk is not None
     assert not any(isinstance(each, DifferenceFound) for each in answers)
     assert set(Counter(each.id for each in answers).values()) == {1}
@@ -217,7 +218,7 @@ def test_a_desk_skips_a_snapshot_from_before_the_restore_although_the_journal_ha
             stage.kernel.sleep(4)
         assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] > journal
         stage.cut(JOURNAL, journal)
-        with stage.running(Sequencer(KAFKA, N, Registry(KAFKA, [BOOK]))):
+        with stage.running(Sequencer(KAFKA, N, Registry(KafkaLog(KAFKA), [BOOK]))):
             stage.kernel.sleep(8)
         assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] == 0
 

@@ -12,13 +12,14 @@ from quorum.connectors.store.protocol import Store
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import KafkaError, QuorumError, ReplacedError
+from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.lake.archiver import Archiver
 from quorum.streams.live import ROLES, Worker
 from quorum.streams.monitoring.health import Health
@@ -90,7 +91,9 @@ class Machine:
             else:
                 roles, extra = [role for role in ROLES if role in self.roles], {"archiver": archiver}
                 extra_roles = extra if "archiver" in self.roles else {}
-                Worker(KAFKA, Registry(KAFKA), roles, health, name=name, extra_roles=extra_roles).run(stopping)
+                Worker(KAFKA, Registry(KafkaLog(KAFKA)), roles, health, name=name, extra_roles=extra_roles).run(
+                    stopping
+                )
         except ReplacedError as error:
             self.is_retired = True
             kernel.note(self.name, str(error), "venue executor gave way to another")

@@ -18,10 +18,11 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.operations import JournalProcessed, StateSaved
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.kafka.wire import ACCOUNTS, JOURNAL, PROGRESS, SNAPSHOTS, unpack
+from quorum.streams.kafka.wire import unpack
 from quorum.streams.paper.account import PaperBook
 from tests.upgrades.recordings import Recording
 

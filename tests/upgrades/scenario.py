@@ -35,7 +35,8 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.export import export
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.export import export
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.agents.builders import BTC, ETH, TRADING_RULES, bar, news
 from tests.connectors.venues.rig import PRICE, SPOT
@@ -284,7 +285,7 @@ def _logs(session: Upgrade, workers: Sequence[subprocess.Popen[bytes]]) -> str:
 def _audited(session: Upgrade, book: str) -> str:
     """Audit a book's whole log with the current code, which must be able to repeat the old release's decisions."""
     run = session.folder / "across" / book
-    export(session.kafka, book, run)
+    export(KafkaLog(session.kafka), book, run)
     audited = audit(run)
     assert not [caveat for caveat in audited.trusted if "audit them with that release" in caveat]
     return f"{book}: {audited.derived_events:,} events rebuilt from {audited.journal_entries:,} journal entries"

@@ -25,13 +25,14 @@ from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafkalog import KafkaLog
 from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.slow
 
 
 def following(run: Path, **timelines: Timeline) -> Sources:
-    sources = Sources([run], Kafka(bootstrap="unused:9092"))
+    sources = Sources([run], KafkaLog(Kafka(bootstrap="unused:9092")))
     sources.follower = cast("Any", SimpleNamespace(timelines=timelines))
     return sources
 

@@ -1,4 +1,4 @@
-"""Dead letters: refused records, stored with their bytes, their position and the reason."""
+"""Records that have not been decoded in full: inputs, the dead letters of refused ones, and the heads of entries."""
 
 from __future__ import annotations
 
@@ -40,3 +40,16 @@ def refusal(record: Record, key: str, reason: str, now: int) -> RecordRefused:
         position=record.place,
         reason=reason[:500],
     )
+
+
+class EntryHead(msgspec.Struct, gc=False):
+    """The fields that a journal entry has in every version."""
+
+    type: str
+    id: str
+    book: str
+    seq: int
+    observed_at: int
+
+
+read_head = msgspec.json.Decoder(EntryHead).decode

@@ -7,23 +7,19 @@ and a news item may have the same id, and then so do the events derived from the
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from itertools import chain, takewhile
 from pathlib import Path
 
 import msgspec
 
-from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import DivergedError, KafkaError
+from quorum.schemas.errors import DivergedError, LogError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
-from quorum.streams.kafka.reading import read_events, read_journal
-from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import BOOKS, BY_BOOK, JOURNAL, PARTITIONS_OF, PROGRESS
+from quorum.streams.eventlog import EventLog
 
 
 class Exported(msgspec.Struct, frozen=True):
@@ -36,25 +32,29 @@ class Exported(msgspec.Struct, frozen=True):
     log_sha256: str
 
 
-def export(kafka: Kafka, name: str, out: Path, *, book: Book | None = None, market_data: bool = True) -> Exported:
+def export(
+    event_log: EventLog, name: str, out: Path, *, book: Book | None = None, market_data: bool = True
+) -> Exported:
     """Write `book.json` and `log/` with all that a book's desk has processed so far.
 
     The settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without
     `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Raises
-    KafkaError if the desk has processed nothing yet, DivergedError if the journal has a gap.
+    LogError if the desk has processed nothing yet, DivergedError if the journal has a gap.
     """
-    last = _processed(kafka, name)
+    last = _processed(event_log, name)
     log = FileLog(out)
     seq = derived = doubles = 0
-    for entry in takewhile(lambda each: each.seq <= last, chain.from_iterable(read_journal(kafka, name))):
+    for entry in takewhile(lambda each: each.seq <= last, chain.from_iterable(event_log.journal(name))):
         if entry.seq != seq + 1:
-            raise DivergedError(f"{kafka.name(JOURNAL)}: entries of {name} are missing between {seq} and {entry.seq}")
+            raise DivergedError(
+                f"{event_log.where}: journal entries of {name} are missing between {seq} and {entry.seq}"
+            )
         seq = entry.seq
         if market_data or type(entry) not in MARKET_EVENTS:
             log.journal(entry)
     for topic in DERIVED_TOPICS:
         seen: set[tuple[int, str]] = set()
-        for event in _derived(kafka, name, topic, last):
+        for event in (each for each in event_log.events(topic, name) if each.seq <= last):
             if (event.seq, event.id) in seen:
                 doubles += 1
                 continue
@@ -65,25 +65,16 @@ def export(kafka: Kafka, name: str, out: Path, *, book: Book | None = None, mark
                 book = book_of(event.settings)
     digest = log.close()
     if book is None:
-        raise KafkaError(f"topic {kafka.name(BOOKS)} has no settings for book {name}")
+        raise LogError(f"{event_log.where} has no settings for book {name}")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
     return Exported(seq, derived, doubles, digest)
 
 
-def _processed(kafka: Kafka, name: str) -> int:
+def _processed(event_log: EventLog, name: str) -> int:
     """Return the last entry that the book's desk has processed. A restarted desk may report older ones again."""
-    progress = read_events(kafka, PROGRESS, partition_of(name), JournalProcessed)
-    seqs = [each.seq for each in progress if each.key == name]
+    seqs = [each.seq for each in event_log.events(PROGRESS, name) if each.key == name]
     if seqs:
         return max(seqs)
-    raise KafkaError(
-        f"book {name}: no desk on {kafka.bootstrap} has processed it yet; `quorum status` shows the running books"
+    raise LogError(
+        f"book {name}: no desk in {event_log.where} has processed it yet; `quorum status` shows the running books"
     )
-
-
-def _derived(kafka: Kafka, name: str, topic: str, last: int) -> Iterator[Event]:
-    partitions = [partition_of(name)] if topic in BY_BOOK else range(PARTITIONS_OF[topic])
-    for partition in partitions:
-        yield from (
-            each for each in read_events(kafka, topic, partition, Event) if each.book == name and each.seq <= last
-        )

@@ -1,0 +1,146 @@
+"""The role `alerts`: scan the topics, queue notices on `notices`, deliver them, and record each delivery.
+
+    alerts, risk-decisions ─▶ events.py ─────┐
+    journal, progress, ... ─▶ conditions.py ─┴▶ outbox.py ─▶ courier.py ─▶ channels
+
+A sentinel watches the log itself, and reports an outage without it.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+import time
+from abc import abstractmethod
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
+from logging import getLogger
+
+from quorum.connectors.alerts.transports import DeliveryError, request
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.notices import NoticeQueued
+from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
+from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
+from quorum.streams.alerts.courier import END_S, PENDING, Courier, Dispatch, start_couriers
+from quorum.streams.alerts.events import report
+from quorum.streams.alerts.outbox import Outbox
+from quorum.streams.eventlog import EventLog
+from quorum.streams.journal.registry import Registry
+from quorum.streams.supervision import Part, Threads, Turns
+
+NOTICES, PORTFOLIO = TOPIC_OF[NoticeQueued], TOPIC_OF[EquityMarked]
+SCANNED = ("alerts", "risk-decisions")
+"""Topics whose events are reported. A new worker continues where the last one stopped."""
+FIRST_SCAN_NS = 60 * NS_PER_MIN
+"""How far the very first worker looks back."""
+POLL_S = 0.5
+CHECK_S = 2.0
+PROBE_S = 5.0
+HEARTBEAT_S = 60.0
+LOOK_BACK_NS = {PORTFOLIO: LOSS_WINDOW_NS + 60 * NS_PER_MIN} | dict.fromkeys(SCANNED, FIRST_SCAN_NS)
+READ = (*LOOK_BACK_NS, BOOKS, JOURNAL, PROGRESS, EXECUTORS)
+log = getLogger("quorum.alerts")
+
+
+class Alerting(Part):
+    """Finds and delivers alerts, from the state in the log."""
+
+    def __init__(self, event_log: EventLog, dispatch: Dispatch) -> None:
+        self._event_log, self._dispatch = event_log, dispatch
+        self._conditions = Conditions(dispatch.routes.loss_pct)
+        self._offsets: dict[str, int] = {}
+        """How far `SCANNED` has been read. It is saved with the notices."""
+        self._beat_at = 0.0
+
+    @abstractmethod
+    def _open_outbox(self) -> Outbox:
+        """Become the only writer of `notices`, and return the outbox that they describe."""
+
+    @abstractmethod
+    def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+        """Read the topics in `READ` for `POLL_S` at a time, and yield whether their ends have been reached."""
+
+    def _own_problems(self, known: dict[str, NoticeQueued]) -> Iterable[Problem]:
+        """Return the problems that only this kind of log can have. `known` are the open incidents."""
+        return ()
+
+    def turns(self) -> Turns:
+        """Scan and deliver. Raises if the log fails or another worker has taken over."""
+        routes, outbox = self._dispatch.routes, self._open_outbox()
+        for name in outbox.unreachable():
+            log.warning("alerts wait for a channel that the routes no longer have", extra={"channel": name})
+        incidents, checked_at = Incidents(outbox, routes.grace_s), 0.0
+        with (
+            closing(self._scan(outbox)) as scan,
+            closing(Registry(self._event_log)) as registry,
+            Threads(END_S) as threads,
+        ):
+            couriers = start_couriers(self._dispatch, outbox, threads)
+            registry.load()
+            log.info("delivering alerts", extra={"channels": list(routes.channels)})
+            while not threads.failures:
+                yield 0
+                is_current = next(scan)  # until then, no condition can be judged
+                outbox.commit(time.time_ns(), self._offsets)
+                if is_current and time.monotonic() - checked_at >= CHECK_S:
+                    registry.refresh()
+                    now, known = time.time_ns(), outbox.open_incidents()
+                    problems = list(self._conditions.problems(registry.books, known, now))
+                    problems += [*self._own_problems(known), *self._failing(couriers, outbox)]
+                    problems += misrouted(routes, {book.name for book in registry.books} | registry.retired)
+                    incidents.update(problems, now)
+                    self._beat(couriers)
+                    checked_at = time.monotonic()
+        raise next(iter(threads.failures.values()))
+
+    def _on_event(self, topic: str, event: Event, outbox: Outbox) -> None:
+        if topic in SCANNED:
+            report(event, outbox, time.time_ns())
+        else:
+            self._conditions.on_event(event)
+
+    def _failing(self, couriers: Sequence[Courier], outbox: Outbox) -> Iterator[Problem]:
+        """Yield the channels that fail, so that the others report them."""
+        for courier in couriers:
+            PENDING.labels(courier.name).set(len(outbox.pending(courier.name)))
+            if courier.failure:
+                text = f"channel {courier.name} fails: {courier.failure}. Its alerts are kept, and sent when it works"
+                yield Problem(f"channel/{courier.name}", "channel", "critical", text)
+
+    def _beat(self, couriers: Sequence[Courier]) -> None:
+        """Send a heartbeat to the outside monitor, unless every channel fails."""
+        url = self._dispatch.heartbeat_url
+        if url and time.monotonic() >= self._beat_at and not all(each.failure for each in couriers):
+            self._beat_at = time.monotonic() + HEARTBEAT_S
+            threading.Thread(target=_ping, args=(url,), name="heartbeat", daemon=True).start()
+
+
+def _ping(url: str) -> None:
+    try:
+        request(url)
+    except DeliveryError as error:
+        log.warning("heartbeat not delivered", extra={"error": str(error)})
+
+
+class Sentinel(Part):
+    """Reports that the log cannot be used. Its outbox is in memory, so each process reports each outage."""
+
+    def __init__(self, where: str, check: Callable[[], str], dispatch: Dispatch) -> None:
+        """`check` returns why the log cannot be used, or an empty string. `where` names it."""
+        self._where, self._check, self._dispatch = where, check, dispatch
+        self.reason = f"{where} has not answered yet"
+        """The last result. Any thread may read it."""
+
+    def turns(self) -> Turns:
+        """Check the log every few seconds."""
+        outbox = Outbox(self._dispatch.routes, lambda _: None)
+        incidents = Incidents(outbox, self._dispatch.routes.grace_s)
+        with Threads(END_S) as threads:
+            start_couriers(self._dispatch, outbox, threads)
+            while True:
+                self.reason = self._check()
+                text = f"{socket.gethostname()} cannot use {self._where}, so nothing is decided: {self.reason}"
+                incidents.update([Problem("log", "broker", "critical", text)] if self.reason else [], time.time_ns())
+                outbox.commit(time.time_ns())
+                yield PROBE_S

@@ -1,0 +1,268 @@
+"""The live executor of one book at one venue: runs the driver on the book's log, and says how it is doing.
+
+It keeps nothing but what the log contains. After any failure of the log it starts over from there.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from abc import abstractmethod
+from collections.abc import Iterable, Sequence
+from contextlib import closing
+from functools import partial
+from logging import getLogger
+from typing import Any, Protocol
+
+from msgspec.structs import replace
+
+from quorum.agents.common.authority import MAX_AGE_NS, Authority
+from quorum.agents.executor.messages import Kill
+from quorum.agents.executor.state import RECONCILE_NS
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import NS_PER_S, derived_event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.errors import BookError, VenueError
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.operations import ExecutorReported
+from quorum.schemas.fields import MAX_NOTE_CHARS
+from quorum.schemas.venue import Market
+from quorum.streams.eventlog import EventLog
+from quorum.streams.executor.checks import check_access, check_instrument, disagreement
+from quorum.streams.executor.driver import Driver, Log
+from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.journal.registry import POLL_S, Registry
+from quorum.streams.monitoring.health import Health
+from quorum.streams.monitoring.logs import printable
+from quorum.streams.monitoring.metrics import Gauge
+from quorum.streams.ops.bookview import SILENT_NS
+from quorum.streams.shutdown import end_process
+from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_failure, until_stopped
+
+PART = "venue"
+IDLE_S = 0.1
+REPORT_S = 5.0
+HUNG_S = 300
+"""Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
+_LABELS = ("book", "venue")
+RECONCILED = Gauge("quorum_venue_reconciled_time_seconds", "Time of the last comparison.", _LABELS)
+DIFFERENCES = Gauge("quorum_venue_differences", "Differences that it found.", _LABELS)
+READY = Gauge("quorum_venue_ready", "1 while the executor reports no problem.", _LABELS)
+log = getLogger("quorum.executor")
+
+
+def require_safe(venue: Venue, *, cannot_withdraw: bool) -> None:
+    """Raise VenueError if the key or the account rules out trading, and log lesser findings."""
+    for subject, verdict, text in check_access(venue.access(), cannot_withdraw=cannot_withdraw):
+        if verdict == "unsafe":
+            raise VenueError(f"{subject}: {text}")
+        if verdict != "ok":
+            log.warning("%s: %s", subject, text)
+
+
+def await_book(registry: Registry, name: str, stopping: threading.Event) -> bool:
+    """Wait until a desk has started a book. Return False if `stopping` was set first."""
+    registry.load()
+    if name in registry.retired:
+        raise BookError(f"{name} has been retired; give the book a new name")
+    if not registry.started_at(name):
+        log.warning("waiting for `quorum live` or `quorum books apply` to start the book", extra={"book": name})
+    while not registry.started_at(name) and not stopping.is_set():
+        registry.refresh(POLL_S)
+    return not stopping.is_set()
+
+
+def turn(driver: Driver, orders: Orders) -> None:
+    """Make one call to the venue, then take new orders. Wait for them only if there was nothing to do."""
+    for request in orders.poll(0 if driver.work() else IDLE_S):
+        driver.submit(request)
+
+
+class Orders(Protocol):
+    """Follows a book's orders and cancels."""
+
+    def poll(self, wait_s: float) -> Sequence[Any]:
+        """Return the new requests as soon as there is one."""
+
+    def close(self) -> None:
+        """Disconnect."""
+
+
+class Kills(Protocol):
+    """Follows the kill switch on `control`, so that it works while the desk does not."""
+
+    def poll(self, book: Book, now: int) -> Iterable[Kill]:
+        """Return the new kills that the book's desk would obey. Never waits."""
+
+    def close(self) -> None:
+        """Disconnect."""
+
+
+class OwnLog(Log, Protocol):
+    """The driver's log, which no other executor of the book and venue can write."""
+
+    def new_orders(self) -> Orders:
+        """Follow the orders after those that `read` has returned."""
+
+    def report(self, report: ExecutorReported) -> None:
+        """Write a sign of life. It fails when `append` would."""
+
+
+def kill_of(command: KillSwitchPulled, book: Book, deployment: str, written_at: int, now: int) -> Kill | None:
+    """Return the kill if the command is of the last hour, and the book's desk would obey it."""
+    is_recent = now - MAX_AGE_NS <= command.occurred_at <= min(now, written_at) + MAX_CLOCK_SKEW_NS
+    is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
+    is_obeyed = is_recent and is_for_here and not Authority().refuse(book, replace(command, observed_at=now))
+    return Kill(min(command.occurred_at, now)) if is_obeyed else None
+
+
+class Executing(Part):
+    """Executes a running book's orders at one venue, within the limits of the local file `book`."""
+
+    def __init__(
+        self, event_log: EventLog, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock
+    ) -> None:
+        """`venue` must use the same `clock`. One that jumped ahead and back would hide the trades in between."""
+        self._clock = clock
+        self._event_log, self._book, self._name, self._venue, self._health = event_log, book, name, venue, health
+        self._registry = Registry(event_log)
+        self._id = secrets.token_hex(8)
+        """Tells this process's reports from those of others."""
+        self._problem = "starting"
+        self._reported_at: float | None = None
+        self._silent_s = 0
+        self._vetted: dict[str, tuple[Market, str, int]] = {}
+        """By instrument: the rules that were last checked, what ruled out entries, and when."""
+        health.starting(PART)
+        health.probe("account", self._why_not_ready)
+        health.probe("clock", clock.reason)
+        READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
+
+    def run(self, stopping: threading.Event) -> None:
+        """Execute until `stopping` is set, which the book's retirement also does. Resting orders stay at the venue.
+
+        Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
+        command does not end a working executor.
+        """
+        with closing(self._registry) as registry:
+            if not await_book(registry, self._book.name, stopping):
+                return
+            if reason := disagreement(self._book, self._name, registry):
+                raise BookError(reason)
+            Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
+            work, only = partial(super().run, stopping), (*self._event_log.errors, VenueError)
+            explain = self._event_log.why_failed
+            restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
+            stopping.set()
+
+    @abstractmethod
+    def _take_over(self) -> OwnLog:
+        """Become the only executor of the book at the venue."""
+
+    @abstractmethod
+    def _kills(self) -> Kills:
+        """Start to follow the kill switch."""
+
+    def _on_failure(self, reason: str) -> None:
+        self._problem = reason
+
+    def turns(self) -> Turns:
+        """Fence off earlier executors, rebuild the state from the log, and execute until the book is retired."""
+        self._silent_s = 0
+        book = self._book.name
+        fenced = self._take_over()
+        self._report(fenced, self._problem)
+        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
+        self._health.running(PART)
+        with closing(fenced.new_orders()) as orders, closing(self._kills()) as kills, until_stopped():
+            self._follow_settings(driver)
+            while True:
+                yield 0
+                if self._registry.refresh():
+                    self._follow_settings(driver)
+                if book in self._registry.retired:
+                    log.info("exiting: the book has been retired", extra={"book": book})
+                    return
+                self._vet_instruments(driver)
+                for kill in kills.poll(self._running_book(), self._clock()):
+                    driver.submit(kill)
+                problem = _problem_of(driver) or driver.state.entry_ban
+                if self._report_age_s() >= REPORT_S or problem != self._problem:
+                    self._report(fenced, problem, has_difference=bool(problem) and problem == _difference_of(driver))
+                    RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
+                    DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
+                turn(driver, orders)
+        self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
+
+    def _follow_settings(self, driver: Driver) -> None:
+        """Take from the running book what makes the executor more careful, and nothing else."""
+        driver.state.entry_ban = disagreement(self._book, self._name, self._registry)
+        own = self._book.accounts[self._name]
+        driver.state.account = own.tightened(self._running_book().accounts.get(self._name, own))
+
+    def _running_book(self) -> Book:
+        return next((each for each in self._registry.books if each.name == self._book.name), self._book)
+
+    def _vet_instruments(self, driver: Driver) -> None:
+        """Allow entries only in instruments that fit the venue's rules and have the book's leverage."""
+        for instrument in self._venue.instruments:
+            inst, now = driver.state.instruments[instrument.id], self._clock()
+            market, ban, at = self._vetted.get(instrument.id, (None, "", 0))
+            if inst.is_listed and (market != inst.market or (ban and now - at > RECONCILE_NS)):
+                ban = self._objection(instrument, inst.market)
+                self._vetted[instrument.id] = inst.market, ban, now
+            inst.entry_ban = ban
+
+    def _objection(self, instrument: Instrument, market: Market) -> str:
+        findings = [each for each in check_instrument(self._book, instrument, market) if each.verdict != "ok"]
+        for subject, _, text in findings:
+            log.warning("%s: %s", subject, text)
+        try:
+            self._venue.prepare(instrument)
+        except VenueError as error:
+            return f"leverage and margin mode cannot be set: {error}"
+        return next((each.text for each in findings if each.verdict == "unsafe"), "")
+
+    def _report(self, fenced: OwnLog, problem: str, *, has_difference: bool = False) -> None:
+        book, now = self._book.name, self._clock()
+        text = printable(problem)[:MAX_NOTE_CHARS]
+        fields = {"venue": self._name, "cause": self._id, "problem": text, "has_difference": has_difference}
+        fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
+        if problem != self._problem:
+            log.info(problem or "ready: book and venue agree")
+        self._problem, self._reported_at, self._silent_s = problem, time.monotonic(), 0
+
+    def _report_age_s(self) -> float:
+        return 0.0 if self._reported_at is None else time.monotonic() - self._reported_at
+
+    def _why_not_ready(self) -> str:
+        is_silent = self._report_age_s() > SILENT_NS / NS_PER_S
+        return self._problem or ("a call to the log or the venue hangs" if is_silent else "")
+
+    def _count_silence(self) -> str:
+        """End a hung process. Seconds are counted, not measured: being suspended is not hanging."""
+        self._silent_s += 1
+        if self._silent_s > HUNG_S:
+            end_process("a call to the log or the venue hangs; exiting, so that a supervisor can restart the executor")
+        return ""
+
+
+def _problem_of(driver: Driver) -> str:
+    """Return why the driver cannot trade normally, or an empty string."""
+    state = driver.state
+    if driver.failed_at > state.reconciled_at:
+        return driver.failure
+    if not state.reconciled_at:
+        return "comparing the book with the venue"
+    return _difference_of(driver)
+
+
+def _difference_of(driver: Driver) -> str:
+    """Return a lasting difference between book and venue, or an empty string."""
+    state = driver.state
+    found = (each for each in state.differences if each.halts)
+    lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
+    return next((f"{each.instrument}: {each.text}; run `quorum venue reconcile`" for each in lasting), "")

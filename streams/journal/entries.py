@@ -1,0 +1,78 @@
+"""Turns accepted inputs into journal entries: numbers them, keeps their time in order, and marks backlogs.
+
+A book's time comes from its journal. After an outage, the missed records come first, each with the time at which it was
+observed. A `BacklogFound` precedes them, because no position may be opened on old prices. Any other input that is late
+by itself, such as a slow operator's command, is no backlog.
+"""
+
+from __future__ import annotations
+
+import msgspec
+
+from quorum.schemas.base import NS_PER_S, Event, market_id
+from quorum.schemas.events.control import BacklogFound, BookChangeRequested, BookMoved, ClockTicked, clock_id
+from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.topics import JOURNAL, TOPIC_OF
+from quorum.streams.journal.intake import identity_of
+from quorum.streams.records import EntryHead
+
+TICK_NS = NS_PER_S
+"""Interval of clock entries, in ns."""
+BEHIND_NS = 5 * NS_PER_S
+"""Delay in ns above which a book is behind, and opens no positions."""
+_TOPICS = {kind.__name__: topic for kind, topic in TOPIC_OF.items()}
+
+
+class Entries:
+    """The end of the journals of some books. Whoever writes them has one."""
+
+    def __init__(self) -> None:
+        """Start with empty journals."""
+        self.seqs: dict[str, int] = {}
+        """Position of each book's last entry."""
+        self.last: dict[str, int] = {}
+        """Time of each book's last entry, in ns."""
+        self._backlog_until: dict[str, int] = {}
+        """The field `until` of each book's last `BacklogFound`."""
+
+    def recall(self, head: EntryHead) -> str:
+        """Return a written entry's identity and remember its time, because a journal's time never goes back."""
+        self.last[head.book] = max(self.last.get(head.book, 0), head.observed_at)
+        return identity_of(_TOPICS.get(head.type, JOURNAL), head.book, head.id)
+
+    def entry(self, event: Event, book: str) -> Event:
+        """Return an event as the next entry of a book's journal. Its time is never before the last entry's."""
+        seq = self.seqs[book] = self.seqs.get(book, 0) + 1
+        at = self.last[book] = max(self.last.get(book, 0), event.observed_at)
+        return msgspec.structs.replace(event, book=book, seq=seq, observed_at=at)
+
+    def clock(self, book: str, now: int) -> ClockTicked:
+        """Return the next clock event for a book."""
+        at = max(now, self.last.get(book, 0))
+        return ClockTicked(id=clock_id(book, at), key=book, occurred_at=at, observed_at=at)
+
+    def append_clock(self, book: str, now: int, entries: list[Event]) -> None:
+        """Append a clock entry. Its time is its id, so no time may repeat."""
+        self.append(self.clock(book, max(now, self.last.get(book, 0) + 1)), book, now, entries)
+
+    def append(self, event: Event, book: str, now: int, entries: list[Event]) -> None:
+        """Append an event's entry. Precede it with a `BacklogFound` if the book is behind, or if it is an old price."""
+        if type(event) is BookMoved:
+            self.seqs[book], self.last[book] = event.entries, event.last_at
+        is_old_price = now - event.observed_at > BEHIND_NS and type(event) in MARKET_EVENTS
+        if is_old_price or now - self.last.get(book, 0) > BEHIND_NS:
+            self._append_backlog(event, book, now, entries, is_old_price=is_old_price)
+        entries.append(self.entry(event, book))
+
+    def _append_backlog(self, event: Event, book: str, now: int, entries: list[Event], *, is_old_price: bool) -> None:
+        """Append a `BacklogFound`, unless the last one covers the event or the event changes settings."""
+        last, until = self.last.get(book, 0), self._backlog_until.get(book, 0)
+        at = max(last, event.observed_at)
+        is_behind = now - (max(last, until) or event.observed_at) > BEHIND_NS
+        if at < until or not (is_behind or is_old_price) or type(event) is BookChangeRequested:
+            return
+        until = self._backlog_until[book] = max(now, at + 1)
+        since = last or event.observed_at  # it must not move the book's time
+        name = market_id(book, "backlog", until)
+        found = BacklogFound(id=name, key=book, occurred_at=since, observed_at=since, until=until)
+        entries.append(self.entry(found, book))

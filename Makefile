@@ -20,11 +20,15 @@ setup: .venv/.ready ## Build .venv from the lock (rebuilds only if the lock has 
 
 # A first demo installs only the core and the web server. Other targets add the remaining extras and the tools.
 .PHONY: demo
-demo: $(or $(wildcard .venv/.ready),.venv/.core) ## Replay a small synthetic market and write its report
+demo: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Replay a small synthetic market and write its report
 	@.venv/bin/quorum demo
 
+.PHONY: live
+live: $(or $(wildcard .venv/.ready),.venv/.paper) ## Trade an invented market with headlines live, on paper, until Ctrl-C
+	@.venv/bin/quorum paper examples/live.yaml --yes
+
 .PHONY: serve
-serve: $(or $(wildcard .venv/.ready),.venv/.core) ## Explore the runs in out/, such as the demo's, in a browser
+serve: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Explore the runs in out/, such as the demo's, in a browser
 	@.venv/bin/quorum serve
 
 .PHONY: test
@@ -108,6 +112,8 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	    --output-file requirements/crosscheck.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock
+	@$(COMPILE) pyproject.toml --extra feeds --group build --constraints requirements/dev.lock \
+	    --output-file requirements/paper.lock
 	@$(COMPILE) pyproject.toml --extra local --extra models --group local-model --constraints requirements/dev.lock \
 	    --output-file requirements/local.lock
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
@@ -162,6 +168,9 @@ clean: ## Remove what the other targets have built
 
 .venv/.core: requirements/core.lock requirements/setup.sh pyproject.toml .venv/bin/python
 	@sh requirements/setup.sh .venv requirements/core.lock && touch $@
+
+.venv/.paper: requirements/paper.lock requirements/setup.sh pyproject.toml .venv/bin/python
+	@sh requirements/setup.sh .venv requirements/paper.lock && touch $@
 
 .venv-crosscheck/.ready: requirements/crosscheck.lock requirements/setup.sh pyproject.toml .venv-crosscheck/bin/python
 	@sh requirements/setup.sh .venv-crosscheck requirements/crosscheck.lock && touch $@

@@ -8,14 +8,14 @@ from quorum.api import web
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
-from quorum.api.routes import books, commands, inbox, overview, predictions, trading, whatif
+from quorum.api.routes import books, commands, events, inbox, overview, predictions, trading, whatif
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
 from quorum.api.sharing import Feed
 from quorum.api.sources import Sources
 
-ROUTES = (login, openapi, overview, books, inbox, predictions, commands, trading, whatif, web)
+ROUTES = (login, openapi, overview, books, inbox, predictions, commands, events, trading, whatif, web)
 """Each module's `router` has its own prefix, such as /api/v1, and may have its own lifespan."""
 
 
@@ -28,7 +28,7 @@ def create_app(sources: Sources, access: Access) -> FastAPI:
         generate_unique_id_function=lambda route: route.name,
     )
     app.state.sources, app.state.access, app.state.commander = sources, access, Commander(sources)
-    app.state.feed = Feed()
+    app.state.feed, app.state.sender = Feed(), events.Sender()
     for module in ROUTES:
         app.include_router(module.router)
     handle_errors(app)

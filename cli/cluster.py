@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import socket
 import time
+from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 from quorum.cli.printing import fail, say
@@ -14,6 +16,7 @@ if TYPE_CHECKING:
     from quorum.agents.desk import Desk
     from quorum.schemas.book.book import Book
     from quorum.schemas.events.control import Command
+    from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.eventlog import EventLog
     from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
@@ -36,11 +39,47 @@ def cluster() -> Kafka:
     return kafka
 
 
-def log_of(book: str) -> EventLog:  # noqa: ARG001
-    """Return the log of a live book."""
+def is_kafka_chosen() -> bool:
+    """Return whether the environment names a cluster. Commands then go there, and never to a book of `quorum paper`."""
+    return any(os.environ.get(f"QUORUM_KAFKA_{name}") for name in ("BOOTSTRAP", "NAMESPACE"))
+
+
+def log_of(book: str) -> EventLog:
+    """Return the log of a live book: its embedded one if it has one and no cluster is chosen, or else Kafka's."""
+    return live_logs(book)[0]
+
+
+def live_logs(book: str = "") -> list[EventLog]:
+    """Return the logs that may have this book, or any book. There is at least one.
+
+    Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if one runs.
+    Raises QuorumError if the only embedded books have other names.
+    """
+    embedded = [] if is_kafka_chosen() else _embedded_logs()
+    own: list[EventLog] = [each for each in embedded if book in ("", each.book)]
+    if embedded and ((book and own) or not _has_local_broker()):
+        if not own:
+            raise QuorumError(f"no book {book!r} is running; running books: {', '.join(e.book for e in embedded)}")
+        return own
     from quorum.streams.kafkalog import KafkaLog
 
-    return KafkaLog(cluster())
+    return [*own, KafkaLog(cluster())]
+
+
+def _embedded_logs() -> list[EmbeddedLog]:
+    from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.monitoring import logs
+
+    logs.configure_command()
+    return EmbeddedLog.all()
+
+
+def _has_local_broker() -> bool:
+    from quorum.streams.kafka.settings import Kafka
+
+    host, _, port = Kafka().bootstrap.rpartition(":")
+    with socket.socket() as probe:
+        return find_spec("confluent_kafka") is not None and probe.connect_ex((host, int(port))) == 0
 
 
 def loaded_registry(event_log: EventLog) -> Registry:

@@ -55,7 +55,8 @@ PANELS = {
         "models": Entry("models.commands:commands", "Test, record, train and promote the models that vote."),
     },
     "Live": {
-        "live": Entry("live.live:live", "Trade live, on paper or at a venue."),
+        "paper": Entry("live.paper:paper", "Trade one book live in one process, with its feeds and web UI."),
+        "live": Entry("live.live:live", "Trade live on Kafka, for many books and machines."),
         "status": Entry("live.status:status", "Show state, equity, positions and alerts of running books."),
         "books": Entry("live.books:commands", "Start, change, export or retire running books."),
         "control": Entry("live.control:commands", "Pause, resume or kill a book; approve what waits for you."),

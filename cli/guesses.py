@@ -14,7 +14,7 @@ _NAMES_BY_ADVICE = {
     "use `quorum new BOOK.yaml`": "init, create, config, new-config, create-userdir, books new",
     "use `quorum new FILE.py --rule NAME`": "strategy new, new-strategy",
     "use `quorum replay BOOK.yaml`": "backtesting, simulate",
-    "use `quorum replay BOOK.yaml` to backtest, or `quorum live BOOK.yaml` to trade": "run, start",
+    "use `quorum replay BOOK.yaml` to backtest, or `quorum paper BOOK.yaml` to trade": "run, start",
     "use `quorum replay RUN --set PATH=VALUE`": "whatif, what-if",
     "use `quorum sweep BOOK.yaml --vary PATH=VALUES`": "optimize, optimise, hyperopt, tune, grid",
     "use `quorum sweep MATRIX.yaml`": "experiment, experiment run, walk-forward",
@@ -54,7 +54,7 @@ _NAMES_BY_ADVICE = {
     **{f"use `quorum models {name}`": f"model {name}" for name in "register accept status promote demote".split()},
     **{f"use `quorum models train {name}`": f"train {name}" for name in "data lora quantize evaluate boost".split()},
     # Live
-    "use `quorum live BOOK.yaml`": "trade, paper, dry-run",
+    "use `quorum paper BOOK.yaml`": "trade, dry-run",
     "use `quorum status`": "books list, list, ps, positions, balance",
     "use `quorum books show BOOK --code DIR`": "books code",
     "use `quorum books apply --dry-run`": "books plan, plan",

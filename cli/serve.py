@@ -5,13 +5,19 @@ from __future__ import annotations
 import getpass
 import sys
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
 from quorum.schemas.errors import QuorumError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from quorum.api.security.access import Access
+    from quorum.streams.eventlog import EventLog
 
 DEFAULT_RUNS = Path("out")
 
@@ -40,31 +46,54 @@ def serve(
     Example: quorum serve --live --url https://quorum.example.com
     """
     from quorum.api.app import create_app
-    from quorum.api.security.access import LOOPBACK, Access, origin_of
-    from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials
     from quorum.api.server import listen, server_of
     from quorum.api.sources import Sources
-    from quorum.cli.cluster import log_of
 
     if not runs and not live and not DEFAULT_RUNS.is_dir():
         raise QuorumError("there is nothing to serve; name a run folder, add --live, or run `quorum demo` first")
-    name = f"[{host}]" if ":" in host else host
-    if name not in LOOPBACK and not url:
-        raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
-    access = Access(Credentials(), tuple(map(origin_of, url or ())), READ_ONLY if read_only else SCOPES)
-    sources = Sources(runs or ([] if live else [DEFAULT_RUNS]), log_of("") if live else None, history * 3_600)
+    access = access_of(host, url or (), read_only=read_only)
+    sources = Sources(runs or ([] if live else [DEFAULT_RUNS]), _kafka_log() if live else None, history * 3_600)
     with listen(host, port) as listener:
-        address = access.origins[0] if access.origins else f"http://{name}:{listener.getsockname()[1]}"
-        if name not in LOOPBACK:
-            tell(f"traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it")
-        user = getpass.getuser()
-        if sys.stdout.isatty():
-            link = access.credentials.link(address, user, access.scopes, signs_as=user)
-            sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
-        else:  # whoever reads the log could use the link
-            sys.stdout.write(f"Serving {address}\nTo log in, run: ")
-        say(f"quorum ops token --link --url {address}")
+        announce(access, host, listener.getsockname()[1])
         if live:
             say(f"Pages open once the last {history} h have been read from Kafka.")
         sys.stdout.flush()
         server_of(create_app(sources, access), access).run([listener])
+
+
+def _kafka_log() -> EventLog:
+    from quorum.cli.cluster import cluster
+    from quorum.streams.kafkalog import KafkaLog
+
+    return KafkaLog(cluster())
+
+
+def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> Access:
+    """Return who may use a server at these addresses. Raises QuorumError if browsers would not know where it is."""
+    from quorum.api.security.access import LOOPBACK, Access, origin_of
+    from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials
+
+    if _in_url(host) not in LOOPBACK and not urls:
+        raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
+    return Access(Credentials(), tuple(map(origin_of, urls)), READ_ONLY if read_only else SCOPES)
+
+
+def announce(access: Access, host: str, port: int) -> None:
+    """Print a link that logs in, or how to get one if the output may be logged."""
+    from quorum.api.security.access import LOOPBACK
+
+    address = access.origins[0] if access.origins else f"http://{_in_url(host)}:{port}"
+    if _in_url(host) not in LOOPBACK:
+        tell(f"traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it")
+    user = getpass.getuser()
+    if sys.stdout.isatty():
+        link = access.credentials.link(address, user, access.scopes, signs_as=user)
+        sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
+    else:  # whoever reads the log could use the link
+        sys.stdout.write(f"Serving {address}\nTo log in, run: ")
+    say(f"quorum ops token --link --url {address}")
+    sys.stdout.flush()
+
+
+def _in_url(host: str) -> str:
+    return f"[{host}]" if ":" in host else host

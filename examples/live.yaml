@@ -4,8 +4,8 @@ name: live
 currency: USDT
 cash: 100000
 instruments:
-  - {id: BTC/USDT@binance, lot_size: 0.0001, tick_size: 0.01}
-  - {id: ETH/USDT@binance, lot_size: 0.001, tick_size: 0.01}
+  - {id: BTC/USDT@testvenue, lot_size: 0.0001, tick_size: 0.01}
+  - {id: ETH/USDT@testvenue, lot_size: 0.001, tick_size: 0.01}
 mark_every_min: 1
 features: {bar_s: 2, ema_fast: 5, ema_slow: 20}
 text: {keys: [BTC, ETH], window_min: 1, max_texts: 3}

@@ -3,7 +3,7 @@
 A process starts by interpreting, without importing numba, and keeps count of its work: the time that it has spent in
 kernels, or that the rows ahead will take. From LOAD_S of work on, it loads the kernels that are cached on disk; from
 COMPILE_S on, it compiles the others. A kernel keeps no state, so it can switch between any two calls. Live trading
-always compiles, on another thread.
+compiles on another thread.
 
 `QUORUM_KERNELS=compiled` or `interpreted` overrules all of this, as does `NUMBA_DISABLE_JIT=1`.
 """
@@ -60,6 +60,10 @@ class Process:
     announces: bool = True
     """Whether the next compilation is announced on the terminal."""
     is_live: bool = False
+    spare_share: float = 0.0
+    """Share of a live process's time that may go to interpreting before it compiles."""
+    paid_until_s: float = 0.0
+    """The time by which that share has paid for all interpreting so far, by `perf_counter`."""
     compiler: threading.Lock = field(default_factory=threading.Lock)
 
 
@@ -115,11 +119,26 @@ def pays(interpreting_s: float, compiling_s: float, is_cached: Callable[[], bool
     return (interpreting_s >= compiling_s or (may_load and is_cached())) and mode() != "interpreted"
 
 
-def compile_in_background() -> None:
-    """From now on, compile each kernel on another thread when it is first called, and interpret it until then."""
+def compile_in_background(spare_share: float = 0.0) -> None:
+    """From now on, compile each kernel on another thread when it is called, and interpret it until then.
+
+    With `spare_share`, that begins only once interpreting has taken `LOAD_S` more than this share of the time. A
+    process that sees a few prices a second then never imports numba.
+    """
     if mode() == "auto":
-        load_numba()
-        process.is_live, process.announces = True, False
+        if not spare_share:
+            load_numba()
+        process.is_live, process.announces, process.spare_share = True, False, spare_share
+
+
+def _spend(interpreted_s: float) -> None:
+    """Count time spent interpreting."""
+    process.interpreted_s += interpreted_s
+    if share := process.spare_share:
+        now = perf_counter()
+        process.paid_until_s = max(process.paid_until_s, now) + interpreted_s / share
+        if (process.paid_until_s - now) * share > LOAD_S:
+            process.spare_share = 0.0
 
 
 @cache
@@ -226,7 +245,7 @@ class Kernel(Generic[P, R]):
     def _choose(self, *arguments: object, **named: object) -> R:
         work_s = max(process.interpreted_s, process.expected_s)
         if process.is_live:
-            if self._thread is None:
+            if self._thread is None and not process.spare_share:
                 self._thread = threading.Thread(target=self._compile, args=arguments, name="compiler", daemon=False)
                 self._thread.start()
         elif pays(work_s, COMPILE_S, lambda: self._is_cached):
@@ -234,7 +253,7 @@ class Kernel(Generic[P, R]):
             return self._run(*arguments, **named)
         began = thread_time()
         result = self._interpret(*arguments, **named)
-        process.interpreted_s += thread_time() - began
+        _spend(thread_time() - began)
         return result
 
     def _interpret(self, *arguments: object, **named: object) -> R:

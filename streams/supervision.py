@@ -31,10 +31,10 @@ With Python's 700, batches survive into the oldest generation. Collecting that o
 log = getLogger("quorum.worker")
 
 
-def tune_interpreter() -> None:
-    """Set up this process for short pauses. The command line calls this once."""
+def tune_interpreter(spare_share: float = 0.0) -> None:
+    """Set up this process for short pauses. The command line calls this once. See `jit.compile_in_background`."""
     gc.set_threshold(COLLECT_AFTER)
-    jit.compile_in_background()
+    jit.compile_in_background(spare_share)
 
 
 class Part(ABC):

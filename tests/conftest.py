@@ -79,6 +79,7 @@ def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Keep fixtures that outlive a test away from the user's own cache, tokens, trials and folder of trusted code."""
     os.environ["QUORUM_TRUST_DIR"] = str(tmp_path_factory.mktemp("trusted"))
     os.environ["QUORUM_TOKEN_DIR"] = str(tmp_path_factory.mktemp("tokens"))
+    os.environ["QUORUM_PAPER_DIR"] = str(tmp_path_factory.mktemp("paper"))
     os.environ["QUORUM_CACHE_DIR"] = str(tmp_path_factory.mktemp("cache"))
     os.environ["QUORUM_TRIAL_LOG"] = str(tmp_path_factory.mktemp("trials") / "session")
 

@@ -206,7 +206,9 @@ def screen(text: str) -> Screening:
         "encoded text": BLOB_WEIGHT if _has_blob(clean) else 0,
         "spelt out": SPELT_WEIGHT if _is_spelt(readings[0]) else 0,
     }
-    return Screening(sum(weights.values(), start=0), tuple([name for name, weight in weights.items() if weight]))
+    return Screening(
+        sum(int(weight) for weight in weights.values()), tuple([name for name, weight in weights.items() if weight])
+    )
 
 
 def _readings(clean: str) -> list[str]:

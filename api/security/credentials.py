@@ -18,9 +18,11 @@ import msgspec
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.schemas.errors import QuorumError
 
-Scope = Literal["read", "replay", "propose", "operate"]
+Scope = Literal["read", "replay", "propose", "operate", "publish", "execute"]
 Kind = Literal["token", "link", "session"]
 SCOPES: frozenset[Scope] = frozenset(get_args(Scope))
+PERSONAL: frozenset[Scope] = SCOPES - {"publish", "execute"}
+"""What a person in a browser may get. Only programs send prices and fills."""
 READ_ONLY: frozenset[Scope] = frozenset({"read"})
 LINK_S = 15 * 60
 SESSION_S = 7 * 86_400
@@ -85,7 +87,7 @@ class Credentials:
 
     def link(self, url: str, name: str, scopes: frozenset[Scope], signs_as: str = "") -> str:
         """Return a link that logs one browser in. Its secret is in the fragment, which no proxy or preview sees."""
-        return f"{url}/login#{self.issue('link', name, scopes, LINK_S, signs_as)}"
+        return f"{url}/login#{self.issue('link', name, scopes & PERSONAL, LINK_S, signs_as)}"
 
     def find(self, kind: Kind, secret: str) -> Credential | None:
         """Return the credential of a secret; None if it is unknown, expired, revoked or of another kind."""

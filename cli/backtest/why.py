@@ -118,9 +118,9 @@ def _place(
         places = [LakeFinder(lake)]
         archives = archives or [place_of(lake)]
     else:
-        from quorum.cli.cluster import log_of
+        from quorum.cli.cluster import live_logs
 
-        places = [log_of("")]
+        places = [*live_logs()]
     if cassette is not None:
         places.append(CassetteFinder(cassette))
     return (CombinedFinder(places) if len(places) > 1 else places[0]), archives

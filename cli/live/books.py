@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import loaded_registry, log_of, money, running_book, running_desk, send
+from quorum.cli.cluster import is_kafka_chosen, loaded_registry, log_of, money, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say
 from quorum.envelope import envelope
@@ -55,7 +55,9 @@ def apply(
     if dry_run:
         refuse_options(ctx, "--dry-run", "reason", "operator", "yes", "wait_s")
     books = [load_book(file, overrides) for file in files]
-    event_log = log_of(books[0].name)
+    event_log, *others = {each.where: each for each in (log_of(book.name) for book in books)}.values()
+    if others:
+        raise QuorumError(f"the books run in {event_log.where} and in {others[0].where}; apply them separately")
     registry = loaded_registry(event_log)
     changed = changes_of(event_log, registry, books)
     if dry_run:
@@ -172,8 +174,14 @@ def rename(
     import msgspec
 
     from quorum.schemas.book.parse import parse_book
+    from quorum.streams.embedded.log import EmbeddedLog
 
-    registry = loaded_registry(log_of(book))
+    event_log = log_of(book)
+    if isinstance(event_log, EmbeddedLog):
+        raise QuorumError(
+            f"{book} runs by `quorum paper`; retire it, and start its file with another `name` and `cash`"
+        )
+    registry = loaded_registry(event_log)
     settings = running_book(registry, book)
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
@@ -193,6 +201,7 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
     Sends nothing. Raises BookError if one of them cannot be applied.
     """
     from quorum.agents.common.changes import sharing_refusal
+    from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.ops.effects import effects
 
     names = [book.name for book in books]
@@ -204,21 +213,41 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
     for book in books:
         if book.name in registry.retired:
             raise BookError(f"{book.name} has been retired, and its name can't be reused; choose another name")
-        if refusal := sharing_refusal(book, [*registry.books, *books]):
+        if refusal := sharing_refusal(book, [*registry.books, *books, *(_embedded_books() if book.accounts else ())]):
             raise BookError(refusal)
-        before = running.get(book.name)
+        before, is_embedded = running.get(book.name), isinstance(event_log, EmbeddedLog)
+        if before is None and not is_embedded:
+            _refuse_second_copy(book, event_log)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
-            executor = (
-                "your executor" if account.kind == "own" else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
-            )
-            say(f"  {money()} at {venue}, while {executor} runs")
+            executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
+            say(f"  {money()} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends
     return changed
+
+
+def _embedded_books() -> list[Book]:
+    from quorum.streams.embedded.log import EmbeddedLog
+
+    return [book for each in EmbeddedLog.all() for book in loaded_registry(each).books]
+
+
+def _refuse_second_copy(book: Book, kafka: EventLog) -> None:
+    """Raise BookError if a book that is new on Kafka is on its way there, or could be mistaken for an embedded one."""
+    from quorum.streams.embedded.log import EmbeddedLog
+
+    embedded = EmbeddedLog.of(book.name)
+    if embedded.store.exists and embedded.store.fact("moved_to") == kafka.deployment():
+        raise BookError(f"the move of {book.name} is not finished; finish it with `quorum live BOOK.yaml --move`")
+    if embedded.has_book and not is_kafka_chosen():
+        raise BookError(
+            f"{book.name} has a log in {embedded.where}; bring it along with `quorum live BOOK.yaml --move`, or use"
+            " another name"
+        )
 
 
 def confirm_changes(books: Sequence[Book], *, yes: bool) -> None:

@@ -1,9 +1,9 @@
-"""`quorum status`: shows the state, equity, positions and lag of every book, read from Kafka."""
+"""`quorum status`: shows the state, equity, positions and lag of every book."""
 
 from __future__ import annotations
 
 import time
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -11,8 +11,10 @@ import typer
 from quorum.cli.printing import print_json
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from quorum.streams.ops.bookview import BookView
-    from quorum.streams.ops.overview import Overview
+    from quorum.streams.ops.overview import Overview, Watcher
 
 
 def status(
@@ -23,32 +25,45 @@ def status(
 ) -> None:
     """Show state, equity, positions and alerts of all books.
 
-    States: running, halted (by a breaker), paused, killed, retired, stopped (an agent failed), no worker (no sequencer
-    runs), behind (the desk lags or is not running), no venue (an executor, real or paper, is missing or cut off).
+    States: running, halted (by a breaker), paused, killed, retired, stopped (an agent failed), no worker (nothing
+    runs it), behind (the desk lags or is not running), no venue (an executor, real or paper, is missing or cut off).
     Age is the time since the last journal entry that the desk processed. Today's PnL starts at midnight UTC.
 
-    Reads Kafka at QUORUM_KAFKA_BOOTSTRAP, under QUORUM_KAFKA_NAMESPACE, and changes nothing. Updates until Ctrl-C on a
-    terminal; otherwise prints once.
+    Reads Kafka if QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, and otherwise the books of `quorum paper`
+    and of a local broker. Changes nothing. Updates until Ctrl-C on a terminal; otherwise prints once.
 
     Example: quorum status --json
     """
     from rich.live import Live
 
-    from quorum.cli.cluster import log_of
+    from quorum.cli.cluster import live_logs
     from quorum.cli.live.status_table import table_of
     from quorum.console import Console
 
     console = Console()
-    with log_of("").watcher() as watcher:
+    with ExitStack() as stack:
+        watchers = [stack.enter_context(each.watcher()) for each in live_logs()]
         if as_json:
-            print_json(document(watcher.overview, time.time_ns(), retired=retired))
+            print_json(document(_joined(watchers), time.time_ns(), retired=retired))
         elif once or not console.is_terminal:
-            console.print(table_of(watcher.overview, time.time_ns(), retired=retired))
+            console.print(table_of(_joined(watchers), time.time_ns(), retired=retired))
         else:
             with suppress(KeyboardInterrupt), Live(console=console, auto_refresh=False, screen=True) as live:
                 while True:
-                    live.update(table_of(watcher.overview, time.time_ns(), retired=retired), refresh=True)
-                    watcher.follow(every)
+                    live.update(table_of(_joined(watchers), time.time_ns(), retired=retired), refresh=True)
+                    for watcher in watchers:
+                        watcher.follow(every / len(watchers))
+
+
+def _joined(watchers: Sequence[Watcher]) -> Overview:
+    """Return the books of several logs. Of two with one name, commands reach the first."""
+    from quorum.streams.ops.overview import Overview
+
+    overview = Overview()
+    for watcher in reversed(watchers):
+        overview.books |= {view.book: view for view in watcher.overview.in_order(retired=True)}
+        overview.partial |= watcher.overview.partial
+    return overview
 
 
 def document(overview: Overview, now: int, *, retired: bool = False) -> dict[str, object]:

@@ -34,7 +34,9 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
     """Return the table of all books at time `now`, in ns, with notes below it."""
     views = overview.in_order(retired=retired)
     if not views:
-        return Text("No book is running. Start one with `quorum live`, or check QUORUM_KAFKA_NAMESPACE.")
+        return Text(
+            "No book is running. Start one with `quorum paper` or `quorum live`, or check QUORUM_KAFKA_NAMESPACE."
+        )
     table = Table(title=f"{_time(now)} UTC", title_justify="left", box=None, padding=(0, 1, 0, 0), pad_edge=False)
     instruments = [len(printable(name)) for view in views for name in view.projection.positions]
     widths = {"book": BOOK_WIDTH, "positions": max(instruments, default=0)}
@@ -130,7 +132,7 @@ def _why_no_worker(view: BookView, now: int) -> str:
     if view.journal_seq is None:
         return "no sequencer has started its journal; start `quorum live` or a sequencer"
     silent = _age(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))
-    return f"no clock entry for {silent}, so no sequencer is running"
+    return f"no clock entry for {silent}, so no sequencer is running; start `quorum paper` or `quorum live`"
 
 
 def _alert(name: str, alert: AlertRaised | ProcessingFailed) -> Text:

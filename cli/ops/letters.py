@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
+from heapq import merge
+from itertools import chain
+from operator import attrgetter
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -87,9 +90,10 @@ def escaped(payload: bytes) -> str:
 
 
 def _newest_first() -> Iterator[RecordRefused]:
-    from quorum.cli.cluster import log_of
+    from quorum.cli.cluster import live_logs
     from quorum.schemas.events.operations import RecordRefused
     from quorum.schemas.topics import DEAD_LETTERS
 
-    for block in log_of("").newest(DEAD_LETTERS):
-        yield from (letter for letter in reversed(block) if isinstance(letter, RecordRefused))
+    of_logs = (chain.from_iterable(map(reversed, each.newest(DEAD_LETTERS))) for each in live_logs())
+    merged = merge(*of_logs, key=attrgetter("observed_at"), reverse=True)
+    return (letter for letter in merged if isinstance(letter, RecordRefused))

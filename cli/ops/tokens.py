@@ -21,7 +21,7 @@ SIGN_AS = typer.Option(metavar="OPERATOR", help="Sign the holder's commands with
 def token(
     ctx: typer.Context,
     name: Annotated[str, NAME] = "",
-    scope: Annotated[list[str] | None, typer.Option(help="read, replay, propose or operate; repeatable.")] = None,
+    scope: Annotated[list[str] | None, typer.Option(help="What it may do; repeatable. See above.")] = None,
     days: Annotated[int, typer.Option(min=1, max=366, help="Days until the token expires.")] = 30,
     sign_as: Annotated[str, SIGN_AS] = "",
     link: Annotated[bool, typer.Option("--link", help="Print a link that logs one browser in.")] = False,
@@ -35,7 +35,8 @@ def token(
 
     Prints a new bearer token for NAME, and stores only its hash. Every token can read. `replay` adds what-ifs and
     analyses, `propose` orders that must pass risk, and `operate` pause, resume, kill, decline and the review of texts.
-    No token can approve a trade. Without NAME, lists tokens, unused links and browser sessions.
+    `publish` sends market data and texts, and `execute` an own executor's fills. No token can approve a trade. Without
+    NAME, lists tokens, unused links and browser sessions.
 
     A link works once, within 15 minutes, and its session lasts 7 days. Without NAME, the session's commands are yours,
     and signed with your key if you have one. A revocation closes open streams within a second.

@@ -25,7 +25,7 @@ _ONLY_FOR = {
     **dict.fromkeys(_OF_AN_ACCOUNT, ("executor",)),
     "start": ("sequencer", "bars", "sentiment"),
     "feeds": ("feed",),
-    "overrides": ("sequencer", "desk", "gateway", "executor"),
+    "overrides": ("sequencer", "desk", "gateway", "executor", "feed"),
 }
 """Parameter to the roles that use it."""
 WithComprehend = Annotated[
@@ -43,7 +43,7 @@ def worker(
         typer.Argument(help="Role to run."),
     ],
     subject: Annotated[
-        str, typer.Argument(help="Feed, routes of alerts, or a book to trust.", metavar="[FEED|ROUTES.yaml|BOOK.yaml]")
+        str, typer.Argument(help="Feed, routes of alerts, or a book.", metavar="[FEED|ROUTES.yaml|BOOK.yaml]")
     ] = "",
     name: Name = "",
     port: Port = 0,
@@ -66,7 +66,7 @@ def worker(
 
     Workers of the same role share its work; a feed has one worker. Workers read from Kafka which books to run; `quorum
     books apply BOOK.yaml` starts one. A worker runs a book's Python files only if they are trusted on its machine: pass
-    BOOK.yaml to trust the files that it names.
+    BOOK.yaml to trust the files that it names. For the role `feed`, BOOK.yaml runs the feeds that the book implies.
 
     The executor trades on paper. With --venue it trades one book's REAL MONEY instead (docs/venues.md), and exits with
     code 8 when another takes over.
@@ -83,13 +83,17 @@ def worker(
       quorum ops worker feed binance --feeds feeds.yaml
     """
     from quorum.cli.live.service import Service, feed_service
-    from quorum.storage.book.files import inspect_book
+    from quorum.storage.book.files import inspect_book, load_book
 
     check_options(ctx)
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
     if venue:
         account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
+    elif role == "feed" and _is_book(subject):
+        service = Service(name, role, port, host)
+        service.feed_books([load_book(Path(subject), overrides)], feeds)
+        service.run()
     elif feeds:
         feed_service(subject, feeds, name, port, host).run()
     elif role == "alerts":
@@ -103,6 +107,10 @@ def worker(
         elif role == "archiver":
             service.add_archiver(lake, every_s, tuple(topics or ()))
         _run(service, role, start)
+
+
+def _is_book(subject: str) -> bool:
+    return subject.endswith((".yaml", ".yml"))
 
 
 def _run(service: Service, role: str, start: Start) -> None:
@@ -126,15 +134,13 @@ def check_options(ctx: typer.Context) -> None:
         raise QuorumError("the options of an account need `quorum ops worker executor BOOK.yaml --venue NAME`")
     if role == "alerts" and not subject:
         raise QuorumError("name the file with the routes: `quorum ops worker alerts ROUTES.yaml`")
-    if role == "feed" and not (subject and given["feeds"]):
-        raise QuorumError(
-            "name one feed and the file that defines it: `quorum ops worker feed NAME --feeds feeds.yaml`"
-        )
+    if role == "feed" and not (_is_book(subject) or (subject and given["feeds"])):
+        raise QuorumError("name a BOOK.yaml, or a feed and its file: `quorum ops worker feed NAME --feeds feeds.yaml`")
     if role == "archiver" and not given["lake"]:
         raise QuorumError("the archiver needs a lake; add --lake FOLDER or --lake s3://BUCKET/PREFIX")
     for topic in given["topics"] or ():
         one_of([each.name for each in TOPICS], topic, "topic")
-    if given["overrides"] and not subject:
+    if given["overrides"] and not (_is_book(subject) if role == "feed" else subject):
         raise QuorumError("--set changes the BOOK.yaml that a worker is given; name one, or omit --set")
     if given["comprehend"] != bool(given["per_day_usd"]):
         raise QuorumError("--comprehend and --per-day-usd go together, as in --comprehend --per-day-usd 1")

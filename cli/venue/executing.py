@@ -1,4 +1,4 @@
-"""`quorum ops worker executor BOOK.yaml --venue NAME`: the only command that trades real money."""
+"""`quorum ops worker executor BOOK.yaml --venue NAME`: trades a book's real money on Kafka."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
     name = chosen(book, options.venue)
     credentials = credentials_of(book.accounts[name])
     if not options.shadow:
-        _confirm(book, options)
+        confirm_real_money(book, options)
     service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
     kafka, health, clock = service.kafka, service.health, SteadyClock()
     with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
@@ -53,7 +53,7 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
             VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)
 
 
-def _confirm(book: Book, options: AccountOptions) -> None:
+def confirm_real_money(book: Book, options: AccountOptions) -> None:
     """Raise QuorumError unless the operator has typed the book's name."""
     typed, account = options.confirm, book.accounts[options.venue]
     if not typed and sys.stdin.isatty():

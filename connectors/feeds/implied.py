@@ -25,6 +25,8 @@ from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
 
+TEST_VENUE = "testvenue"
+"""Venue of instruments whose market is invented in the process that runs their feed."""
 QUOTE_EVERY_S = 2.0
 QUOTES_PER_S = 5
 """Most quotes of all instruments together. A large book gets each instrument's less often."""
@@ -51,7 +53,7 @@ def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[
         if account and account.kind == "ib":
             feed = _ib_feed(book, account, instruments, url, sum(type(each) is IbFeed for each in feeds.values()))
         elif not account or account.kind != "metatrader":
-            feed = _exchange_feed(book, (account and account.exchange) or venue, instruments, url)
+            feed = exchange_feed(book, (account and account.exchange) or venue, instruments, url)
         if feed:
             name = venue if kind == "spot" else f"{venue}-{kind}"
             while name in feeds:
@@ -75,7 +77,7 @@ def _priced_by(feed: Kind) -> Iterator[str]:
         yield from feed.instruments
 
 
-def _exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], url: str) -> ExchangeFeed | None:
+def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], url: str) -> ExchangeFeed | None:
     """Return the feed of instruments of one kind, or None if ccxt has no such exchange."""
     from quorum.connectors.exchanges import ccxt, exchange_like  # noqa: PLC0415 - a book that is fed needs no ccxt
     from quorum.connectors.feeds.venue import make_venue, timeframe_within  # noqa: PLC0415 - it needs ccxt

@@ -92,8 +92,9 @@ class BookHost:
         topics = [TOPIC_OF[type(event)] for event in emitted]
         self.orders += topics.count(ORDERS)
         self.requests += topics.count(REQUESTS)
-        for event in emitted[:-1] if self.failure else emitted:  # the failure belongs to an entry that is not processed
-            self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
+        for event in emitted:
+            if type(event) is not ProcessingFailed:  # it belongs to an entry that has not been processed
+                self.outputs = blake2b(self.outputs + event.id.encode(), digest_size=16).digest()
         return emitted
 
     def _feed(self, entries: Sequence[Event], emitted: list[Event]) -> None:

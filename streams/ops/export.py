@@ -8,6 +8,7 @@ and a news item may have the same id, and then so do the events derived from the
 from __future__ import annotations
 
 from itertools import chain, takewhile
+from operator import attrgetter
 from pathlib import Path
 
 import msgspec
@@ -17,7 +18,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError, LogError
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.topics import PROGRESS
+from quorum.schemas.topics import BOOKS, PROGRESS
 from quorum.storage.log import DERIVED_TOPICS, FileLog
 from quorum.streams.eventlog import EventLog
 
@@ -54,7 +55,9 @@ def export(
             log.journal(entry)
     for topic in DERIVED_TOPICS:
         seen: set[tuple[int, str]] = set()
-        for event in (each for each in event_log.events(topic, name) if each.seq <= last):
+        events = (each for each in event_log.events(topic, name) if each.seq <= last)
+        # A desk may record its software for a book that has moved before that book's earlier settings are copied.
+        for event in sorted(events, key=attrgetter("seq")) if topic == BOOKS else events:
             if (event.seq, event.id) in seen:
                 doubles += 1
                 continue

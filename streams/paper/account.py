@@ -41,8 +41,11 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
+from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.progress import part_key, processed
+from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.rebuild import exchange_of
 
 Order = OrderRequested | CancelRequested | ReleaseRequested
@@ -334,6 +337,16 @@ class PaperBook:
             orders=self._answer_count,
             requests=self.exchange.working,
         )
+
+    def difference(self, cause: str, text: str, advice: str, now: int) -> DifferenceFound:
+        """Return an event that halts the book. It is no alert, since real books share that topic."""
+        fields = {"about": "order", "text": printable(text)[:MAX_NOTE_CHARS], "advice": advice}
+        return derived_event(DifferenceFound, cause, f"{self.name}/{PART}", 0, book=self.name, at=now, **fields)
+
+    def given_up(self, error: Exception, now: int) -> DifferenceFound:
+        """Return the difference for an account that has failed, and executes nothing more until a restart."""
+        text = f"paper orders are no longer executed: {error}"
+        return self.difference(f"{self.seq}/stopped", text, "Restart the executor.", now)
 
     def release(self, now: int) -> list[Answer]:
         """Return the answers observed by `now` in time order, each once."""

@@ -20,15 +20,13 @@ from confluent_kafka import Message, TopicPartition
 from msgspec.structs import astuple, replace
 
 from quorum.agents.common.snapshot import NEVER
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_event
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookRetired
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, TOPIC_OF
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, is_in_journal, restore
@@ -39,7 +37,6 @@ from quorum.streams.kafka.records import entries_of, heads_of, is_moved, read_ow
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
-from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook, snapshot_key
 from quorum.streams.supervision import Part, Turns, until_stopped
 
@@ -270,8 +267,7 @@ class PaperExecutor(Part):
         """Execute nothing more for a book whose records do not fit together. The next executor tries again."""
         self._retire(book.name)
         log.critical("book is no longer executed", extra={"book": book.name, "error": repr(error)})
-        text = printable(f"paper orders are no longer executed: {error}")[:MAX_NOTE_CHARS]
-        self._halt(book, f"{book.seq}/stopped", text, "Restart the executor.")
+        self._write(PAPER_FILLS, [book.given_up(error, self._clock())])
 
     def _recover_lost_orders(self) -> None:
         """Derive the orders that their topic has lost, or give up their book if the journal produces none."""
@@ -301,13 +297,8 @@ class PaperExecutor(Part):
         if unexpected:
             log.critical("ignored orders that no desk has sent", extra={"book": book.name, "orders": unexpected})
             text = f"{len(unexpected)} orders do not follow from the journal and are not executed"
-            self._halt(book, unexpected[0], text, f"Check who can write to {ORDERS}.")
-
-    def _halt(self, book: PaperBook, cause: str, text: str, advice: str) -> None:
-        """Report a difference. It is no alert, because this user may write to no topic that real books share."""
-        author, fields = f"{book.name}/executor", {"about": "order", "text": text, "advice": advice}
-        found = derived_event(DifferenceFound, cause, author, 0, book=book.name, at=self._clock(), **fields)
-        self._write(PAPER_FILLS, [found])
+            advice = f"Check who can write to {ORDERS}."
+            self._write(PAPER_FILLS, [book.difference(unexpected[0], text, advice, self._clock())])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
         """Return the orders that the journal leads to, from at or before the first entry not yet processed."""

@@ -128,6 +128,10 @@ class FeedHost(Part):
         self._sink = HostSink(self._send, self._meter, SteadyClock())
         health.probe(f"feed {name} is heard", self._silence)
 
+    def resume(self, since: Mapping[Stream, Newest], ids: Sequence[str]) -> None:
+        """Continue these streams from there, unless the log has events of them. `ids` count as published."""
+        self._sink.resume(since, ids)
+
     def turns(self) -> Turns:
         """Publish the feed's events. Raises LogError if the log does not accept them."""
         self._sink.resume(*newest_events(self._event_log, self._feed.streams))

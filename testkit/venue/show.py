@@ -1,4 +1,4 @@
-"""A lively market with headlines, for examples/live.yaml: the test venue as Binance, with an RSS feed.
+"""A lively market with headlines, for instruments at `@testvenue`: the test venue as Binance, with an RSS feed.
 
 Each asset goes through stories of good, bad or dull news. Most stories move the price as their tone suggests, a few
 seconds after the first headline; the others move it the opposite way. The first ones are true, so a trade comes soon.
@@ -6,26 +6,31 @@ seconds after the first headline; the others move it the opposite way. The first
 
 from __future__ import annotations
 
+import re
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from decimal import Decimal
 from email.utils import formatdate
+from itertools import cycle
 from threading import Event, Thread
-from typing import NamedTuple
+from typing import NamedTuple, cast
 from xml.sax.saxutils import escape
 
 import numpy as np
 
+from quorum.connectors.feeds.implied import TEST_VENUE, exchange_feed
 from quorum.connectors.feeds.settings import Kind, RssFeed
 from quorum.replay.synthetic.stories import asset_name, headline
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.errors import FeedError
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 
-PRICES = {"BTC/USDT": Decimal(50_000), "ETH/USDT": Decimal(3_000)}
-FIRST_TONES = {"BTC/USDT": 1, "ETH/USDT": -1}
+PRICES = {"BTC": Decimal(50_000), "ETH": Decimal(3_000)}
+OTHER_PRICE = Decimal(100)
 NEWS_PATH = "/news.rss"
 STEP_S, HEADLINE_S, DELAY_S = 0.5, 3.0, 4.0
 STORY_S = (25.0, 50.0)
@@ -34,13 +39,6 @@ DRIFT_PER_S = 0.000_15
 VOLATILITY_PCT = 6.0
 LISTED = 20
 """Number of headlines in the feed."""
-
-
-class Show(NamedTuple):
-    """Where the market plays: `url` and `feeds` are the arguments of `implied_feeds`."""
-
-    url: str
-    feeds: Mapping[str, Kind]
 
 
 class _Story(NamedTuple):
@@ -53,10 +51,11 @@ class _Story(NamedTuple):
 class Stage:
     """Prices and headlines that follow from a seed, and move on at each `step`."""
 
-    def __init__(self, seed: int = 0, clock: Callable[[], int] = time.time_ns) -> None:
+    def __init__(self, prices: Mapping[str, Decimal], seed: int = 0, clock: Callable[[], int] = time.time_ns) -> None:
+        """`prices` has the first price of each symbol."""
         self.venue = Simulation(
             "binance",
-            PRICES,
+            prices,
             {},
             {},
             fee_bps=Decimal(2),
@@ -68,7 +67,7 @@ class Stage:
         self.venue.invent_past()
         self._rng, self._items = np.random.default_rng(seed), deque[str](maxlen=LISTED)
         self._played_s = self._headline_at_s = 0.0
-        self._stories = {symbol: self._story(tone, is_true=True) for symbol, tone in FIRST_TONES.items()}
+        self._stories = {symbol: self._story(tone, is_true=True) for symbol, tone in zip(prices, cycle((1, -1)))}
         self.step()
 
     def _story(self, tone: int, *, is_true: bool) -> _Story:
@@ -104,16 +103,29 @@ class Stage:
             channel = f"<channel><title>synthetic-wire</title>{''.join(self._items)}</channel>"
         return Response(200, f'<rss version="2.0">{channel}</rss>'.encode())
 
-    def show_at(self, url: str) -> Show:
-        """Return how a book follows this stage when it is served at `url`."""
+    def feeds_at(self, url: str, book: Book, instruments: Sequence[Instrument]) -> dict[str, Kind]:
+        """Return the feeds of a book's instruments and their headlines, if this stage is served at `url`."""
         keys: dict[str, tuple[str, ...]] = {each.base: (asset_name(each.base),) for each in self.venue.markets.values()}
-        return Show(url, {"headlines": RssFeed(url=url + NEWS_PATH, keys=keys, poll_s=1.0)})
+        prices = cast("Kind", exchange_feed(book, "binance", instruments, url))
+        return {TEST_VENUE: prices, f"{TEST_VENUE}-news": RssFeed(url=url + NEWS_PATH, keys=keys, poll_s=1.0)}
 
 
 @contextmanager
-def playing_market(seed: int = 0) -> Iterator[Show]:
-    """Play the market on a free local port, in threads, until the block ends."""
-    stage, is_over = Stage(seed), Event()
+def playing_market(
+    book: Book, instruments: Sequence[Instrument], last_prices: Mapping[str, float], seed: int = 0
+) -> Iterator[dict[str, Kind]]:
+    """Play a market on a free local port, in threads, until the block ends. Yield the feeds that follow it.
+
+    It continues from `last_prices`, by instrument. Raises FeedError for an instrument that is no spot pair.
+    """
+    prices = {}
+    for instrument in instruments:
+        symbol = instrument.id.partition("@")[0]
+        if instrument.kind != "spot" or not re.fullmatch(r"[A-Z0-9]+/[A-Z0-9]+", symbol):
+            raise FeedError(f"{instrument.id}: the test venue plays only spot pairs, such as BTC/USDT@{TEST_VENUE}")
+        first = last_prices.get(instrument.id) or PRICES.get(symbol.partition("/")[0], OTHER_PRICE)
+        prices[symbol] = Decimal(str(first))
+    stage, is_over = Stage(prices, seed), Event()
 
     def play() -> None:
         while not is_over.wait(STEP_S):
@@ -122,6 +134,6 @@ def playing_market(seed: int = 0) -> Iterator[Show]:
     with serve(stage.answer) as url:
         Thread(target=play, name="show", daemon=True).start()
         try:
-            yield stage.show_at(url)
+            yield stage.feeds_at(url, book, instruments)
         finally:
             is_over.set()

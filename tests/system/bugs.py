@@ -34,7 +34,7 @@ BUGS = {
     "new-transactional-id": Bug(
         "sequencer",
         "streams.journal.writer",
-        'transactional_id(self._partition, number)',
+        "transactional_id(self._partition, number)",
         'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
     ),
     "forgets-ids-at-restart": Bug(

@@ -1,0 +1,144 @@
+"""Events in and out, for programs without a Kafka client: market data, texts and fills in, and orders out."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Annotated
+
+import msgspec
+from fastapi import APIRouter, HTTPException, Query, Request
+
+from quorum.api.routes.books import Seq
+from quorum.api.security.credentials import Credential, Scope
+from quorum.api.wire import BookId, Caller, Json, Served, held, returns
+from quorum.schemas.base import NS_PER_MS, Event, venue_of
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import UNREADABLE, decode
+from quorum.schemas.errors import LogError, QuorumError, RefusedError
+from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
+from quorum.schemas.events.operations import RecordRefused
+from quorum.schemas.topics import FILLS, TOPIC_OF
+from quorum.streams.journal.intake import PUBLIC, Intake
+from quorum.streams.records import Record
+
+if TYPE_CHECKING:
+    from quorum.streams.eventlog import EventLog, Publisher
+
+router = APIRouter(prefix="/api/v1", tags=["events"])
+Order = OrderRequested | CancelRequested | ReleaseRequested
+ORDER_TYPES: tuple[type[Order], ...] = OrderRequested, CancelRequested, ReleaseRequested
+PAGE = 500
+_EVENTS = {"type": "array", "items": {"$ref": "#/components/schemas/Event"}}
+
+
+class Stored(msgspec.Struct, frozen=True):
+    """The events are in the log. One whose id was sent before counts once."""
+
+    count: int
+
+
+class Orders(msgspec.Struct, frozen=True):
+    """Events of the topic `orders`, oldest first. Ask again with `after` = `last_seq`."""
+
+    events: list[Order]
+    last_seq: int
+
+
+class Sender:
+    """Stores the events of one request after the other, in a thread of its own."""
+
+    def __init__(self) -> None:
+        self._thread, self._publisher = ThreadPoolExecutor(1, "events"), list["Publisher"]()
+
+    async def send(self, event_log: EventLog, events: Sequence[Event]) -> None:
+        """Return once the events are stored. Raises LogError."""
+        await asyncio.wrap_future(self._thread.submit(self._publish, event_log, events))
+
+    def _publish(self, event_log: EventLog, events: Sequence[Event]) -> None:
+        publisher = self._publisher.pop() if self._publisher else event_log.publisher()
+        try:
+            publisher.publish(events)
+        except (BufferError, *event_log.errors) as error:  # type: ignore[misc]
+            raise LogError(f"{error or 'too many events are waiting'}; send the same events again") from None
+        self._publisher.append(publisher)  # one that has failed is of no further use
+
+
+_sending = returns(Stored)
+_sending["openapi_extra"]["requestBody"] = {"required": True, "content": {"application/json": {"schema": _EVENTS}}}
+
+
+@router.post("/events", **_sending)
+async def send_events(
+    request: Request, sources: Served, caller: Caller, sender: Annotated[Sender, held("sender")]
+) -> Json:
+    """Send a JSON array of events, in the format of docs/events.md, to the live books that read them.
+
+    Market data and texts need the scope `publish`. An executor's answers need `execute`, and an account of kind `own`.
+    If one event is refused, none is stored. After any other failure, send the same events again.
+    """
+    if caller.scopes.isdisjoint({"publish", "execute"}):
+        raise _lacks(caller, "publish")
+    books = [timeline.book_at(timeline.last_seq) for timeline in sources.live().values()]
+    if sources.event_log is None or not books:
+        raise QuorumError("no live book runs here, and finished runs take no events")
+    try:
+        values = msgspec.json.decode(await request.body(), type=list[msgspec.Raw])
+    except UNREADABLE:
+        raise QuorumError("the body must be a JSON array of events") from None
+    intake, events = Intake(books), []
+    for number, value in enumerate(values):
+        try:
+            events.append(_accepted(bytes(value), intake, books, caller))
+        except QuorumError as error:
+            raise QuorumError(f"event {number} is refused, so none was stored: {error}") from None
+    await sender.send(sources.event_log, events)
+    return Json(Stored(len(events)))
+
+
+def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Credential) -> Event:
+    """Return the event if the caller may send it and a journal would take it. Raises QuorumError."""
+    event, now = decode(value), time.time_ns()
+    kind, topic = type(event).__name__, TOPIC_OF[type(event)]
+    if topic != FILLS and topic not in PUBLIC:
+        raise RefusedError(kind, "type", "is neither market data, a text nor an executor's answer", event.id)
+    if (scope := "execute" if topic == FILLS else "publish") not in caller.scopes:
+        raise _lacks(caller, scope)
+    accepted = intake.accept(Record(topic, 0, 0, now // NS_PER_MS, value, event), now)
+    if isinstance(accepted, RecordRefused):
+        raise QuorumError(accepted.reason)
+    readers = [book for book in books if book.name in accepted[1]]
+    if not readers:
+        raise RefusedError(kind, "key", "is read by no book", event.id)
+    if topic == FILLS and getattr(readers[0].accounts.get(venue_of(event.key)), "kind", "") != "own":
+        raise RefusedError(kind, "key", "is not traded in an account of kind own", event.id)
+    return event
+
+
+def _lacks(caller: Credential, scope: Scope | str) -> HTTPException:
+    return HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}, which {caller.holder} does not have")
+
+
+@router.get("/books/{book}/topics/orders", **returns(Orders))
+async def follow_orders(
+    book: BookId,
+    sources: Served,
+    after: Seq = None,
+    wait_s: Annotated[float, Query(ge=0, le=60, description="Maximum seconds to wait for the first event.")] = 0,
+) -> Json:
+    """Return the orders and cancels that followed from journal entries after `after`, by default from the first.
+
+    A page never splits an entry, so following `last_seq` gives every event exactly once, also across restarts.
+    """
+    timeline, start = await sources.open(book), after or 0
+    if sources.find(book).kind == "live":
+        await sources.until(lambda: timeline.after(start, 1, ORDER_TYPES), wait_s)
+    if sources.problem:
+        raise LogError(sources.problem)
+    page = timeline.after(start, PAGE, ORDER_TYPES)
+    last = page[-1].seq if len(page) == PAGE else max(start, timeline.last_seq)
+    events = timeline.between(start + 1, page[-1].seq, Event) if page else []
+    return Json(Orders([each for each in events if isinstance(each, Order)], last))

@@ -1,0 +1,1 @@
+"""One live book in one process, with its log in a SQLite file instead of on Kafka."""

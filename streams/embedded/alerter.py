@@ -1,0 +1,46 @@
+"""The role `alerts` on an embedded log."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Generator, Sequence
+from itertools import chain
+
+from quorum.schemas.topics import JOURNAL
+from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting
+from quorum.streams.alerts.courier import Dispatch
+from quorum.streams.alerts.outbox import Change, Outbox
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.store import Cursor
+
+
+class Alerter(Alerting):
+    """Finds and delivers alerts, from the state in the file."""
+
+    def __init__(self, event_log: EmbeddedLog, dispatch: Dispatch) -> None:
+        super().__init__(event_log, dispatch)
+        self._store = event_log.store
+
+    def _open_outbox(self) -> Outbox:
+        return Outbox(self._dispatch.routes, self._record, self._event_log.events(NOTICES, ""))
+
+    def _record(self, changes: Sequence[Change]) -> None:
+        events = [(NOTICES, change) for change in changes if not isinstance(change, str)]
+        self._store.append(
+            events, time.time_ns(), deleted=[f"{NOTICES}/{key}" for key in changes if isinstance(key, str)]
+        )
+
+    def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
+        store, now = self._store, time.time_ns()
+        after = dict.fromkeys(READ, 0) | {JOURNAL: store.position_before(JOURNAL)}
+        after |= {topic: store.position_before(topic, now - back_ns) for topic, back_ns in LOOK_BACK_NS.items()}
+        cursor = Cursor(store, after | outbox.offsets)
+        while True:
+            for row in chain.from_iterable(cursor.catch_up()):
+                if row.topic == JOURNAL:
+                    self._conditions.on_journal(row.value, row.written_at)
+                else:
+                    self._on_event(row.topic, store.event(row), outbox)
+            self._offsets = {topic: cursor.after[topic] for topic in SCANNED}
+            yield True
+            time.sleep(POLL_S)

@@ -1,0 +1,76 @@
+"""The executor of a real account on an embedded log. The folder's lock makes it the only one, and a seal fences it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from itertools import chain
+
+from quorum.agents.executor.messages import Kill
+from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.operations import ExecutorReported
+from quorum.schemas.topics import CONTROL, EXECUTORS, FILLS, ORDERS, PROGRESS
+from quorum.streams.embedded.log import EmbeddedLog, EmbeddedTail
+from quorum.streams.embedded.store import Cursor, Store
+from quorum.streams.executor.executing import Executing, kill_of
+from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.monitoring import metrics
+from quorum.streams.monitoring.health import Health
+
+
+class VenueExecutor(Executing):
+    """Executes the book's orders at one venue."""
+
+    def __init__(
+        self, event_log: EmbeddedLog, book: Book, name: str, venue: Venue, health: Health, clock: SteadyClock
+    ) -> None:
+        super().__init__(event_log, book, name, venue, health, clock)
+        self._store = event_log.store
+
+    def _take_over(self) -> DriverLog:
+        return DriverLog(self._store, self._clock)
+
+    def _kills(self) -> Kills:
+        return Kills(self._store, self._event_log.deployment())
+
+
+class DriverLog:
+    """The driver's log: a placement is on the disk before it is sent."""
+
+    def __init__(self, store: Store, clock: Callable[[], int]) -> None:
+        self._store, self._clock = store, clock
+        self._cursor = Cursor(store, {ORDERS: 0, FILLS: 0})
+
+    def read(self) -> list[Event]:
+        rows = sorted(chain.from_iterable(self._cursor.catch_up()), key=lambda row: row.topic == FILLS)
+        return list(map(self._store.event, rows))
+
+    def new_orders(self) -> EmbeddedTail:
+        return EmbeddedTail(self._store, {ORDERS: self._cursor.after[ORDERS]})
+
+    def append(self, events: Sequence[Event]) -> None:
+        self._store.append([(FILLS, event) for event in events], self._clock())
+        metrics.executed(events)
+
+    def report(self, report: ExecutorReported) -> None:
+        self._store.append([(EXECUTORS, report)], self._clock())
+
+
+class Kills:
+    """Follows the kills that the desk has not processed: it may have stopped."""
+
+    def __init__(self, store: Store, deployment: str) -> None:
+        progress = store.last(PROGRESS)  # it is written in the turn that processes a command
+        start = min(progress.position if progress else 0, store.fact("inputs_read"))
+        self._store, self._deployment, self._cursor = store, deployment, Cursor(store, {CONTROL: start})
+
+    def poll(self, book: Book, now: int) -> Iterator[Kill]:
+        for row in self._cursor.read():
+            command = self._store.event(row)
+            if isinstance(command, KillSwitchPulled):
+                yield from filter(None, [kill_of(command, book, self._deployment, row.written_at, now)])
+
+    def close(self) -> None:
+        """Nothing is open."""

@@ -1,0 +1,64 @@
+"""The gateway on an embedded log. The folder's lock makes it the only one that spends the book's budget."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from itertools import chain
+
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import LogError
+from quorum.schemas.events.verdicts import ModelCallStarted, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.models.accounts import HISTORY_NS, ModelCall
+from quorum.streams.models.answering import Answering, askable
+from quorum.streams.supervision import Part, Turns, until_stopped
+
+
+class Gateway(Part):
+    """Answers the book's questions that are still open. The desk ends the others at their deadlines."""
+
+    def __init__(self, event_log: EmbeddedLog, clock: Callable[[], int], books: Sequence[Book]) -> None:
+        """`books` has the book, if it asks models."""
+        self._log, self._clock, self._books = event_log, clock, askable(books)
+        self._since = clock() - HISTORY_NS
+
+    def turns(self) -> Turns:
+        """Answer. Raises LogError if the file fails."""
+        with closing(self.open()) as answering, closing(self._log.tail(REQUESTS, since=self._since)) as requests:
+            with until_stopped():
+                while True:
+                    yield 0
+                    self.answer(answering, requests.poll(answering.wait_s))
+            answering.drain()
+
+    def open(self) -> Answering:
+        """Return the models, with the last day's spending and answers."""
+        answering = Answering(self._books, self._log.publisher(self._clock).publish, self._clock)
+        calls = [call for call in self._recent(CALLS) if isinstance(call, ModelCall)]
+        for account in answering.accounts.values():
+            for call in calls:
+                account.budget.apply(call)
+            account.log = self
+        verdicts = [each for each in self._recent(VERDICTS) if isinstance(each, VerdictGiven | VerdictFailed)]
+        answering.remember([call for call in calls if isinstance(call, ModelCallStarted)], verdicts)
+        return answering
+
+    def answer(self, answering: Answering, requests: Sequence[Event]) -> None:
+        """Ask the new requests, and store the verdicts that are ready."""
+        for request in (each for each in requests if self._books and isinstance(each, VerdictRequested)):
+            if request.deadline_at > self._clock() and not answering.is_answered(request.id):
+                answering.ask(request)
+        answering.step()
+        for account in answering.accounts.values():
+            account.update_metrics()
+
+    def append(self, event: ModelCall) -> None:
+        """Store a call's start, or raise LogError. If its end is lost, the call counts at its worst-case cost."""
+        with suppress(*(() if isinstance(event, ModelCallStarted) else (LogError,))):
+            self._log.store.append([(CALLS, event)], self._clock())
+
+    def _recent(self, topic: str) -> Iterator[Event]:
+        return chain.from_iterable(self._log.tail(topic, since=self._since).catch_up())

@@ -1,0 +1,278 @@
+"""Sequencer, desk and paper executor of one book, as three steps of one turn.
+
+    inputs ─▶ Intake, Entries ─▶ BookHost ─▶ PaperBook ─▶ one commit
+
+The steps are those of the roles on Kafka. A turn's entries and all that follows from them are committed together, and
+nobody sees them before. So the log has every order exactly once, and never without its cause. If a commit fails, the
+state in memory is dropped and built again from the log, as after a crash.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Sequence
+from itertools import chain, islice
+from logging import getLogger
+from operator import attrgetter
+from typing import cast
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.connectors.files.trust import is_trusted
+from quorum.replay.software import Software, this_software
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
+from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TOPIC_OF
+from quorum.streams.desk.bookhost import BookHost
+from quorum.streams.embedded.inbox import Inbox
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.store import INPUTS, PAGE, POLL_S, Cursor, Row
+from quorum.streams.journal.clock import JournalClock
+from quorum.streams.journal.entries import TICK_NS, Entries
+from quorum.streams.journal.intake import REMEMBERED_IDS, Intake, alert_about
+from quorum.streams.monitoring import metrics
+from quorum.streams.paper.account import Answer, Offsets, Order, PaperBook
+from quorum.streams.records import Record, read_head, refusal
+from quorum.streams.supervision import Part, Turns, until_stopped
+
+SNAPSHOT_EVERY_NS = 60 * NS_PER_S
+Written = list[tuple[str, Event]]
+"""Events to store, each with its topic."""
+log = getLogger("quorum.desk")
+
+
+class Trading:
+    """A book's desk and its paper account, as far as the log has stored their output."""
+
+    def __init__(self, event_log: EmbeddedLog, now: int) -> None:
+        """Restore both from their snapshots, and repeat the journal since. This writes nothing."""
+        self._log, store = event_log, event_log.store
+        self.desk, self.account, self.position = self._restore()
+        self._has_account = True
+        self._differences: list[Event] = []
+        produced = chain.from_iterable(store.pages({PAPER_FILLS: self.position}))
+        self.account.mark_produced([each for each in map(store.event, produced) if isinstance(each, Answer)])
+        if progress := store.last(PROGRESS):
+            self._repeat(cast("JournalProcessed", store.event(progress)), now)
+
+    def _restore(self) -> tuple[BookHost, PaperBook, int]:
+        """Return both, and the position in the log after which their journal continues."""
+        store, name = self._log.store, self._log.book
+        desk, account = BookHost(name), PaperBook(name, is_live=True)
+        saved, saved_account = store.last(SNAPSHOTS), store.last(ACCOUNTS)
+        if saved and saved_account:
+            state, account_state = (cast("StateSaved", store.event(row)) for row in (saved, saved_account))
+            if state.seq == account_state.seq and desk.restore(state) and account.restore(account_state):
+                return desk, account, saved.position
+            log.warning("snapshots cannot be used, so the whole journal is repeated", extra={"book": name})
+        desk = BookHost(name)
+        for change in (each for each in self._log.events(BOOKS, name) if isinstance(each, SoftwareChanged)):
+            if (software := Software(change.version, change.code_sha256)) != this_software():
+                desk.software = software
+        return desk, PaperBook(name, is_live=True), 0
+
+    def _repeat(self, published: JournalProcessed, now: int) -> None:
+        """Repeat the entries whose output is stored, and stop the book if they lead to another."""
+        store, desk = self._log.store, self.desk
+        for rows in store.pages({JOURNAL: self.position}):
+            decided = [(row, entry) for row in rows if (entry := store.event(row)).seq <= published.seq]
+            self.decide([entry for _, entry in decided], {entry.seq: row.written_at for row, entry in decided}.get)
+            self.position = decided[-1][0].position if decided else self.position
+            if len(decided) < len(rows) or desk.failure:
+                break
+        if desk.untrusted:
+            desk.await_trust(desk.untrusted, published.seq + 1, now)
+        elif desk.processed().id != published.id:
+            desk.stop(desk.takeover_error(published), now)
+
+    def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
+        """Return what follows from entries, and hand the orders to the account at the time of their entry's commit."""
+        emitted = self.desk.feed(entries)
+        self.progress = self.desk.processed()
+        if self._has_account:
+            try:
+                self._execute([entry for entry in entries if entry.seq <= self.desk.seq], emitted, sent_at)
+            except Exception as error:  # noqa: BLE001 - the desk must go on, to halt the book
+                log.critical("book is no longer executed", extra={"book": self.desk.name, "error": repr(error)})
+                self._has_account, self._differences = False, [self.account.given_up(error, self.desk.now)]
+        return emitted
+
+    def _execute(
+        self, entries: Sequence[Event], emitted: Sequence[Event], sent_at: Callable[[int], int | None]
+    ) -> None:
+        account = self.account
+        for entry in entries:
+            account.add_entry(0, entry)
+        for event in emitted:
+            if (topic := TOPIC_OF[type(event)]) == ORDERS:
+                account.add_order(0, cast("Order", event), sent_at(event.seq) or 0)
+            elif topic == BOOKS:
+                account.add_decision(0, event)
+        account.update_progress(self.progress)
+        account.advance()
+
+    def answers(self, now: int) -> Sequence[Event]:
+        """Return the account's answers that are due, or once the difference that halts the book if it has failed."""
+        differences, self._differences = self._differences, []
+        return self.account.release(max(now, self.account.now)) if self._has_account else differences
+
+    @property
+    def due(self) -> int:
+        """When the account has its next answer, in ns."""
+        return self.account.due if self._has_account else NEVER
+
+    @property
+    def can_be_saved(self) -> bool:
+        """Whether both are intact. A stopped book keeps its last snapshots."""
+        return self.desk.running.desk is not None and self._has_account and not self.desk.failure
+
+
+class Host(Part):
+    """Runs the book of a log whose folder this process owns."""
+
+    def __init__(
+        self, event_log: EmbeddedLog, clock: Callable[[], int] = time.time_ns, latest: Callable[[], int] | None = None
+    ) -> None:
+        """`clock` returns the time in ns, and `latest` the latest time that senders may legitimately use."""
+        self._log, self._store, self._name = event_log, event_log.store, event_log.book
+        self._steady, self._latest = clock, latest or clock
+        self.inbox = event_log.inbox = event_log.inbox or Inbox()
+        self._sequenced, self._decided = metrics.SequencerMeter(0), metrics.DeskMeter(0)
+
+    def turns(self) -> Turns:
+        """Decide until the book is retired. Raises LogError if the file fails, ReplacedError if it is sealed."""
+        self.recover()
+        self._store.watch(self._inputs, is_watching=True)
+        try:
+            with until_stopped():
+                while not self.trading.desk.running.is_retired:
+                    yield 0
+                    due = min(self._next_tick, self.trading.due)
+                    self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, POLL_S))
+                    self.inbox.wake.clear()
+                    self.turn()
+                    if (code := self.trading.desk.untrusted) and is_trusted(code):
+                        self._resume_trading()
+            self.turn(is_last=True)
+        finally:
+            self._inputs.close()
+
+    # Recovery
+
+    def recover(self) -> None:
+        """Continue from the log. Afterwards, `turn` may be called."""
+        store = self._store
+        self._entries, self._intake = Entries(), Intake(())
+        self._intake.deployment = self._log.deployment()
+        self._settings: Book | None = None
+        newest = islice(chain.from_iterable(map(reversed, store.newest(JOURNAL))), REMEMBERED_IDS)
+        identities = []
+        for head in (read_head(row.value) for row in newest):
+            self._entries.seqs.setdefault(head.book, head.seq)
+            identities.append(self._entries.recall(head))
+        self._intake.remember(identities)
+        self._clock = JournalClock(self._steady, self._entries.last.get(self._name, 0))
+        self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
+        self._inputs.wake = self.inbox.wake
+        self._next_tick, self._next_snapshot = 0, self._clock() + SNAPSHOT_EVERY_NS
+        self._sequenced.resume(self._entries.seqs)
+        self._resume_trading()
+
+    def _resume_trading(self) -> None:
+        """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
+        store, now = self._store, self._clock()
+        self.trading = trading = Trading(self._log, now)
+        desk = trading.desk
+        self._decided.caught_up([desk])
+        if desk.failure:
+            log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": desk.failure.error})
+            store.append(_with_topics([desk.failure]), now)
+        elif desk.seq and desk.software != this_software():
+            log.warning("another software version has taken over", extra={"book": desk.name, "seq": desk.seq})
+            store.append(_with_topics(desk.switch_software()) + self._snapshots(), now)
+        for rows in () if desk.failure else store.pages({JOURNAL: trading.position}):
+            store.append(self._decide(list(map(store.event, rows)), now), now)
+        self._follow_settings()
+
+    # One turn
+
+    def turn(self, *, is_last: bool = False) -> None:
+        """Journal the inputs that wait, add a clock entry if one is due, decide, and commit. The last turn saves."""
+        stored, queued = self._inputs.read(), self.inbox.oldest(PAGE)
+        records, now = [*queued, *map(_record_of, stored)], self._clock()
+        entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
+        if max(len(stored), len(queued)) == PAGE:
+            self.inbox.wake.set()  # clock entries wait until no older inputs are left
+        elif now >= self._next_tick:
+            self._next_tick = now - now % TICK_NS + TICK_NS
+            if self._settings:
+                self._entries.append_clock(self._name, now, entries)
+        written: Written = [(JOURNAL, entry) for entry in entries]
+        for letter in letters:
+            written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
+        written += self._decide(entries, now)
+        answers = self.trading.answers(now)
+        written += [(PAPER_FILLS, answer) for answer in answers]
+        if is_last or now >= self._next_snapshot:
+            written += self._snapshots()
+        if written or stored:
+            self._store.append(written, now, inputs_read=stored[-1].position if stored else 0)
+        self.inbox.remove(len(queued))
+        self._follow_settings()
+        self._sequenced.processed(record.topic for record in records)
+        self._sequenced.wrote(self._entries.seqs, letters)
+        self._decided.sent(self._steady())
+        metrics.executed(answers)
+
+    def _sequence(self, records: Iterable[Record], now: int) -> tuple[list[Event], list[RecordRefused]]:
+        """Return the entries of the records that concern the book, and the dead letters of those that are refused."""
+        entries: list[Event] = []
+        letters: list[RecordRefused] = []
+        latest = NEVER if self._clock.is_ahead else self._latest()
+        for record in records:
+            accepted = self._intake.accept(record, now, latest)
+            if isinstance(accepted, RecordRefused):
+                letters.append(accepted)
+            elif self._name in accepted[1]:
+                self._entries.append(accepted[0], self._name, now, entries)
+            elif accepted[1]:
+                letters.append(refusal(record, accepted[0].id, f"only the book {self._name} runs here", now))
+            else:
+                self._sequenced.unread(record.topic)
+        return entries, letters
+
+    def _decide(self, entries: Sequence[Event], now: int) -> Written:
+        """Return what follows from entries, with the desk's progress."""
+        desk = self.trading.desk
+        if not entries or self.trading.desk.failure:
+            return []
+        first = [] if desk.seq else [desk.software_event(entries[0].observed_at)]
+        emitted = self.trading.decide(entries, lambda _: now)
+        self._decided.processed(desk.name, desk.seq, desk.now, emitted)
+        if failure := desk.failure:
+            log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
+        return _with_topics([*first, *emitted, self.trading.progress])
+
+    def _snapshots(self) -> Written:
+        """Return the states of account and desk, if they reflect all entries before their own positions."""
+        trading, self._next_snapshot = self.trading, self._clock() + SNAPSHOT_EVERY_NS
+        if not trading.can_be_saved or trading.desk.seq != self._entries.seqs.get(self._name):
+            return []
+        return _with_topics([trading.account.saved(Offsets()), trading.desk.saved()])
+
+    def _follow_settings(self) -> None:
+        """Accept the inputs that the book's present settings read."""
+        running = self.trading.desk.running
+        settings = running.desk.book if running.desk else None
+        if settings is None or settings is not self._settings:
+            self._settings, self._intake.running = settings, [settings] if settings else []
+            self._intake.set_books(self._intake.running, self._entries.seqs)
+
+
+def _record_of(row: Row) -> Record:
+    return Record(row.topic, 0, row.position, row.written_at // NS_PER_MS, row.value)
+
+
+def _with_topics(events: Iterable[Event]) -> Written:
+    return [(TOPIC_OF[type(event)], event) for event in events]

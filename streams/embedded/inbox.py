@@ -1,0 +1,65 @@
+"""Market data and texts on their way from this process's feeds to its journal.
+
+They are stored only there, so a price costs one commit. A crash loses what has waited here, as it would lose what is in
+a socket's buffer, and the feeds continue from the newest entries.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from itertools import islice
+
+from quorum.schemas.base import NS_PER_MS
+from quorum.streams.records import Record
+
+MAX_WAITING = 50_000
+
+
+class Inbox:
+    """Any thread may put records in. The host takes them out once they are committed, so a failure loses none."""
+
+    def __init__(self) -> None:
+        self.wake = threading.Event()
+        """Set when a record arrives."""
+        self._records = deque[Record]()
+        self._changed = threading.Condition()
+        self._is_closed = False
+        self._first = time.time_ns()
+        """Offset of the oldest record. Offsets name dead letters, so those of two processes must differ."""
+
+    def put(self, topic: str, value: bytes, now: int) -> int:
+        """Add a record, and return its offset. Raises BufferError if too many are waiting."""
+        with self._changed:
+            if len(self._records) >= MAX_WAITING:
+                raise BufferError
+            offset = self._first + len(self._records)
+            self._records.append(Record(topic, 0, offset, now // NS_PER_MS, value))
+        self.wake.set()
+        return offset
+
+    def oldest(self, count: int) -> list[Record]:
+        """Return up to `count` records, which stay here."""
+        with self._changed:
+            return list(islice(self._records, count))
+
+    def remove(self, count: int) -> None:
+        """Drop the oldest records."""
+        with self._changed:
+            for _ in range(count):
+                self._records.popleft()
+            self._first += count
+            self._changed.notify_all()
+
+    def close(self) -> None:
+        """Let nobody wait any longer, because no host will take the records."""
+        with self._changed:
+            self._is_closed = True
+            self._changed.notify_all()
+
+    def wait_past(self, offset: int, wait_s: float) -> bool:
+        """Wait until a record has been removed, and return whether it has."""
+        with self._changed:
+            self._changed.wait_for(lambda: self._first > offset or self._is_closed, wait_s)
+            return self._first > offset

@@ -1,0 +1,254 @@
+"""The event log of one book in a SQLite file, as commands, feeds and viewers use it."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, islice, takewhile
+from pathlib import Path
+from typing import TYPE_CHECKING, Self
+
+from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import LogError
+from quorum.schemas.events.operations import RecordRefused, StateSaved
+from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, ORDERS, REQUESTS, SNAPSHOTS, TOPIC_OF
+from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.embedded.inbox import Inbox
+from quorum.streams.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
+from quorum.streams.eventlog import E, EventLog
+from quorum.streams.journal.intake import PUBLIC
+from quorum.streams.ops.following import MAX_NOTICES, READ, Follower
+from quorum.streams.ops.outcome import Outcome
+from quorum.streams.ops.overview import Watcher
+from quorum.streams.records import read_head
+
+if TYPE_CHECKING:
+    from quorum.connectors.feeds.protocol import Stream
+    from quorum.reports.explain.finding import Marks, Span
+    from quorum.schemas.events.control import Command
+    from quorum.schemas.events.placements import DifferenceFound
+    from quorum.streams.desk.bookhost import BookHost
+
+CONFIRM_S = 10.0
+SUBMIT_POLL_S = 0.01
+FOLLOW_S = 0.25
+"""Interval at which a follower reads new prices. A decision wakes it at once."""
+MAX_RECENT = 20_000
+"""Number of recent events that `newest_of` yields of all streams together."""
+MIN_WINDOW, MAX_WINDOW = 2_000, 500_000
+"""Bounds of the journal entries that a follower loads."""
+MAX_SKEW_NS = NS_PER_MIN
+
+
+class EmbeddedLog(EventLog):
+    """The log of the book that its folder is named after."""
+
+    def __init__(self, folder: Path) -> None:
+        self.store, self.book, self.where = Store(folder), folder.name, str(folder)
+        self.inbox: Inbox | None = None
+        """Set by the process that decides. Elsewhere, market data and texts wait on their topics like other inputs."""
+
+    @classmethod
+    def of(cls, book: str) -> Self:
+        """Return the log of a book in the user's folder. It need not exist."""
+        return cls(books_folder() / book)
+
+    @classmethod
+    def all(cls) -> list[Self]:
+        """Return the logs in the user's folder whose books are there."""
+        return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.has_book]
+
+    @property
+    def has_book(self) -> bool:
+        """Whether the book has been started here, and has not moved away."""
+        return self.store.exists and not self.store.fact("moved_to")
+
+    def deployment(self) -> str:
+        return f"embedded/{self.store.fact('id')}"
+
+    def publisher(self, clock: Callable[[], int] = time.time_ns) -> EmbeddedPublisher:
+        return EmbeddedPublisher(self, clock)
+
+    def submit(self, command: Command, until: float) -> Outcome:
+        store = self.store
+        position = store.append([(CONTROL, command)], time.time_ns())
+        while store.fact("inputs_read") < position:
+            if time.monotonic() >= until:
+                return Outcome()
+            time.sleep(SUBMIT_POLL_S)
+        for letter in map(store.event, chain.from_iterable(store.pages({DEAD_LETTERS: position}))):
+            if isinstance(letter, RecordRefused) and letter.position == f"{CONTROL}/0/{position}":
+                return Outcome(refused=letter.reason)
+        heads = (read_head(row.value) for row in self._backwards(CONTROL, by_stream=True))
+        return Outcome(seq=next(head.seq for head in heads if head.id == command.id))
+
+    def events(self, topic: str, book: str) -> Iterator[Event]:
+        return chain.from_iterable(self._events_in(rows, book) for rows in self.store.pages({topic: 0}))
+
+    def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
+        return (self._events_in(rows, book) for rows in self.store.newest(topic))
+
+    def newest_of(self, streams: Sequence[Stream]) -> Iterator[Event]:
+        for stream in streams:
+            rows = self._backwards(stream_of(*stream) or "", by_stream=True)
+            yield from map(self.store.event, islice(rows, min(PAGE, 1 + MAX_RECENT // len(streams))))
+
+    def journal(self, book: str, host: BookHost | None = None) -> Iterator[list[Event]]:
+        row = self.store.last(SNAPSHOTS) if host else None
+        saved = self.store.event(row) if row else None
+        start = row.position if host and row and isinstance(saved, StateSaved) and host.restore(saved) else 0
+        return (self._events_in(rows, book) for rows in self.store.pages({JOURNAL: start}))
+
+    def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
+        topic, since = TOPIC_OF[types[0]], span.lo - MAX_SKEW_NS if span else 0
+        for row in takewhile(
+            lambda row: row.written_at >= since, self._backwards(JOURNAL if topic in PUBLIC else topic)
+        ):
+            if any(mark in row.value for mark in marks) and isinstance(event := self.store.event(row), types):
+                yield event
+
+    def tail(self, topic: str, book: str = "", since: int = 0) -> EmbeddedTail:
+        return EmbeddedTail(self.store, {topic: self.store.position_before(topic, since) if since else 0})
+
+    def watcher(self, newest: Mapping[str, int] | None = None) -> EmbeddedWatcher:
+        return EmbeddedWatcher(self.store, newest)
+
+    def follower(self, history_s: float) -> EmbeddedFollower:
+        return EmbeddedFollower(self.store, history_s)
+
+    def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
+        answers = list(self.events(FILLS, book))  # first, so that none answers an order that is not read
+        return [*self.events(ORDERS, book), *answers], []
+
+    def _backwards(self, name: str, *, by_stream: bool = False) -> Iterator[Row]:
+        return chain.from_iterable(map(reversed, self.store.newest(name, by_stream=by_stream)))
+
+    def _events_in(self, rows: Iterable[Row], book: str) -> list[Event]:
+        return list(map(self.store.event, rows)) if book in ("", self.book) else []
+
+
+class EmbeddedPublisher:
+    """Hands market data and texts to the inbox if there is one, and stores all other events at the next `poll`."""
+
+    def __init__(self, log: EmbeddedLog, clock: Callable[[], int]) -> None:
+        self._log, self._clock = log, clock
+        self._unstored: list[tuple[str, Event]] = []
+        self._last_offset = 0
+
+    def send(self, event: Event) -> None:
+        topic, inbox = TOPIC_OF[type(event)], self._log.inbox
+        if inbox and topic in PUBLIC:
+            self._last_offset = inbox.put(topic, encode(event), self._clock())
+        else:
+            self._unstored.append((topic, event))
+
+    def poll(self, wait_s: float = 0.0) -> None:
+        self._flush(wait_s)
+
+    def confirm(self) -> None:
+        if not self._flush(CONFIRM_S):
+            raise LogError(f"{self._log.where}: events were not journaled within {CONFIRM_S:g} s; see the book's log")
+
+    def publish(self, events: Iterable[Event]) -> None:
+        for event in events:
+            self.send(event)
+        self.confirm()
+
+    def _flush(self, wait_s: float) -> bool:
+        events, self._unstored = self._unstored, []
+        if events:
+            self._log.store.append(events, self._clock())
+        return self._log.inbox is None or self._log.inbox.wait_past(self._last_offset, wait_s)
+
+
+class EmbeddedTail:
+    """Follows topics from their positions."""
+
+    def __init__(self, store: Store, after: Mapping[str, int]) -> None:
+        self._store, self._cursor = store, Cursor(store, after)
+
+    def catch_up(self) -> Iterator[list[Event]]:
+        return (list(map(self._store.event, rows)) for rows in self._cursor.catch_up())
+
+    def poll(self, wait_s: float) -> list[Event]:
+        return list(map(self._store.event, self._cursor.poll(wait_s)))
+
+    def close(self) -> None:
+        self._cursor.close()
+
+
+class EmbeddedWatcher(Watcher):
+    """Reads its topics from their start, so the overview is never partial."""
+
+    def __init__(self, store: Store, newest: Mapping[str, int] | None) -> None:
+        super().__init__(newest)
+        self._store, self._cursor = store, Cursor(store, dict.fromkeys(self._newest, 0))
+
+    def __enter__(self) -> Self:
+        self._read()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._store.close()
+
+    def follow(self, seconds: float) -> None:
+        time.sleep(seconds)
+        self._read()
+
+    def _read(self) -> None:
+        last = self._store.last(JOURNAL)  # before the progress, which is written with it
+        for row in chain.from_iterable(self._cursor.catch_up()):
+            self.overview.apply(self._store.event(row))
+        if last:
+            head = read_head(last.value)
+            self.overview.at_end_of_journal({head.book: head.seq}, last.written_at)
+
+
+class EmbeddedFollower(Follower):
+    """Follows the one book of a file."""
+
+    def __init__(self, store: Store, history_s: float) -> None:
+        super().__init__(history_s)
+        self._store, self._cursor = store, Cursor(store, {}, DERIVED_TOPICS)
+        self._is_behind = False
+
+    def close(self) -> None:
+        self._cursor.close()
+
+    def poll(self) -> list[Row]:
+        self._store.watch(self._cursor, is_watching=True)
+        self._cursor.wake.wait(0 if self._is_behind else FOLLOW_S)
+        self._cursor.wake.clear()
+        rows = self._cursor.read()
+        self._is_behind = len(rows) == PAGE
+        return rows
+
+    def _load(self) -> None:
+        store, cursor = self._store, self._cursor
+        start = store.position_before(JOURNAL, time.time_ns() - self._history_ns, least=MIN_WINDOW, most=MAX_WINDOW)
+        if start:
+            skipped = read_head(store.page({JOURNAL: start - 1})[0].value)
+            self._skipped[skipped.book] = self._journaled[skipped.book] = skipped.seq
+            for stream in (CONTROL, FILLS):
+                inputs = chain.from_iterable(store.newest(stream, by_stream=True))
+                self._pending[skipped.book] += (store.event(row) for row in inputs if row.position <= start)
+        letters = store.position_before(DEAD_LETTERS, 0, most=MAX_NOTICES)
+        cursor.after = {topic: 0 for topic in READ if topic != JOURNAL} | {DEAD_LETTERS: letters, REQUESTS: start}
+        for rows in cursor.catch_up():
+            self._sort(rows)
+        cursor.after[JOURNAL] = start
+        for rows in cursor.catch_up():
+            self.apply(rows)
+
+    def _sort(self, records: Sequence[Row]) -> None:
+        entries, written_at = [], 0
+        for row in records:
+            if row.topic == JOURNAL:
+                entries.append(self._store.event(row))
+                written_at = row.written_at
+            else:
+                self._on_output(self._store.event(row))
+        if entries:
+            self._on_entries(entries)
+            self.overview.at_end_of_journal({entries[-1].book: entries[-1].seq}, written_at)

@@ -1,0 +1,78 @@
+"""The process of a book with an embedded log. The host starts first and stops last, because all other parts need it."""
+
+from __future__ import annotations
+
+import sys
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from functools import partial
+from operator import attrgetter
+
+from quorum.schemas.codec import prepare_decoding
+from quorum.schemas.errors import ReplacedError
+from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.embedded.host import Host
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.journal.registry import FollowingPart, Registry
+from quorum.streams.models.predicting import Predictors
+from quorum.streams.monitoring.health import Health
+from quorum.streams.shutdown import END_S
+from quorum.streams.supervision import Part, Threads, restart_on_failure, supervise, why_failed
+
+HOST = "desk"
+SWITCH_S = 0.0005
+"""Longest time for which another thread keeps the interpreter from the host, which gives it up at each statement."""
+
+
+class Worker:
+    """Runs the book of a log whose folder this process owns."""
+
+    def __init__(self, event_log: EmbeddedLog, registry: Registry, health: Health, clock: SteadyClock) -> None:
+        self._log, self._registry, self._health, self._clock = event_log, registry, health, clock
+        self._host = Host(event_log, clock, clock.latest)
+        self._replaced: ReplacedError | None = None
+        health.probe("clock", clock.reason)
+
+    @contextmanager
+    def deciding(self, stopping: threading.Event) -> Iterator[None]:
+        """Run the host during the block. It sets `stopping` if the book retires or moves away.
+
+        Raises ReplacedError in the latter case.
+        """
+        prepare_decoding()
+        sys.setswitchinterval(SWITCH_S)
+        with Threads(END_S) as threads:
+            threads.start(HOST, partial(self._decide, stopping))
+            yield
+        if self._replaced:
+            raise self._replaced
+
+    def _decide(self, stopping: threading.Event, stop: threading.Event) -> None:
+        def work() -> None:
+            self._health.running(HOST)
+            try:
+                self._host.run(stop)
+            except ReplacedError as error:
+                self._replaced = error
+
+        self._health.starting(HOST)
+        restart_on_failure(why_failed, self._health, HOST, work, stop)
+        self._host.inbox.close()
+        stopping.set()
+
+    def run(self, extra_parts: Mapping[str, Callable[[], Part]], stopping: threading.Event) -> None:
+        """Run the gateway and further parts until `stopping` is set. Call this while `deciding`."""
+        registry, clock = self._registry, self._clock
+        registry.load()
+        parts: dict[str, Callable[[], Part]] = {
+            "registry": lambda: registry,
+            "gateway": lambda: FollowingPart(registry, attrgetter("asked"), partial(Gateway, self._log, clock)),
+            "predictors": lambda: Predictors(self._log, registry, lambda _: True, clock),
+            **extra_parts,
+        }
+        with Threads(END_S) as threads:
+            for name, make in parts.items():
+                threads.start(name, partial(supervise, why_failed, self._health, name, make))
+            stopping.wait()

@@ -1,0 +1,129 @@
+"""Runs the feeds that books need, in one process: those of a file, and those that their instruments imply.
+
+A book that lacks bars first gets the venue's history, and its feed continues where that ends. When a book changes, so
+do its feeds. If the new ones cannot be used, the old ones go on, because open positions need their prices.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
+from logging import getLogger
+
+from quorum.connectors.feeds.implied import implied_feeds, unfed
+from quorum.connectors.feeds.protocol import Newest, Stream
+from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import FeedError
+from quorum.schemas.events.control import BookChangeRequested, BookMoved
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import JOURNAL, PROGRESS
+from quorum.streams.eventlog import EventLog
+from quorum.streams.journal.registry import Registry
+from quorum.streams.monitoring.health import Health
+from quorum.streams.ops.history import check_feeds, history_ends, venue_histories
+from quorum.streams.ops.warmup import WarmUp
+from quorum.streams.processing.feeding import FeedHost, newest_events
+from quorum.streams.shutdown import END_S
+from quorum.streams.supervision import Part, Threads, Turns, supervise
+
+PART = "feeds"
+POLL_S = 0.1
+log = getLogger("quorum.feed")
+
+
+class FeedPlan:
+    """Which feeds some books get."""
+
+    def __init__(self, given: Mapping[str, Kind], url: str = "") -> None:
+        """`given` are the feeds of a file. `url` replaces the addresses of the venues."""
+        self._given, self._url = given, url
+
+    def feeds(self, books: Sequence[Book]) -> dict[str, Kind]:
+        """Return the feeds by name. Of books that share an instrument, the one with the shortest bars chooses them."""
+        feeds = dict(self._given)
+        for book in sorted(books, key=lambda book: book.features.bar_s):
+            feeds = implied_feeds(book, feeds, self._url)
+        return feeds
+
+    def check(self, books: Sequence[Book]) -> list[str]:
+        """Return the instruments that get no prices. Raises FeedError or UnreachableError if a feed cannot start."""
+        feeds = self.feeds(books)
+        for name, settings in feeds.items():
+            open_feed(name, settings)
+        for book in books:
+            check_feeds(book, feeds)
+        return [instrument for book in books for instrument in unfed(book, feeds)]
+
+
+class BookFeeds(Part):
+    """The feeds of the running books that have these names."""
+
+    def __init__(
+        self,
+        event_log: EventLog,
+        registry: Registry,
+        names: Collection[str],
+        plan: FeedPlan,
+        health: Health,
+        operator: str,
+        moved_from: EventLog | None = None,
+    ) -> None:
+        """`moved_from` is the log that a book has just left. Streams without events here continue from there."""
+        self._log, self._registry, self._names, self._plan = event_log, registry, names, plan
+        self._health, self._operator, self._moved_from = health, operator, moved_from
+
+    def turns(self) -> Turns:
+        """Start and end the feeds' threads as the books change."""
+        known: list[Book] = []
+        running: dict[str, Kind] = {}
+        with Threads(END_S) as threads:
+            while True:
+                yield POLL_S
+                books = [book for book in self._registry.books if book.name in self._names]
+                if books == known or not all(map(self._is_read, books)):
+                    continue
+                try:
+                    feeds, ends = self._plan.feeds(books) if books else {}, dict[Stream, Newest]()
+                    for book in books:
+                        yield from self._warm_up(book, feeds, ends)
+                except FeedError as error:
+                    log.error("feeds cannot start", extra={"error": str(error)})  # noqa: TRY400 - one sentence
+                    yield self._health.restarting(PART, str(error))
+                    continue
+                self._health.running(PART)
+                threads.stop(*(name for name, settings in running.items() if feeds.get(name) != settings))
+                for name in feeds.keys() - threads.running.keys():
+                    make = partial(self._host, name, feeds[name], ends)
+                    threads.start(name, partial(supervise, self._log.why_failed, self._health, f"feed {name}", make))
+                known, running = books, feeds
+
+    def _is_read(self, book: Book) -> bool:
+        """Return whether the sequencer reads a book's market data, which its first clock entry shows."""
+        newest = next(filter(None, self._log.newest(JOURNAL, book.name)), None)
+        return newest is not None and not isinstance(newest[-1], BookChangeRequested | BookMoved)
+
+    def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
+        """Check the feeds, give the book its history if it lacks bars, and note in `ends` where that ends."""
+        exchanges = (each for each in feeds.values() if isinstance(each, ExchangeFeed) and "bars" in each.tell)
+        keys = {key for each in exchanges for key in each.key_by_symbol.values()}
+        streams: list[Stream] = [(BarClosed, each.id) for each in book.instruments if each.id in keys]
+        logs = filter(None, (self._log, self._moved_from))
+        fed = {stream for each in logs for stream in newest_events(each, streams)[0]}
+        progress = next(filter(None, self._log.newest(PROGRESS, book.name)), [None])[-1]
+        if fed.issuperset(streams) and not (isinstance(progress, JournalProcessed) and progress.bars_needed):
+            check_feeds(book, feeds)
+            return
+        histories = venue_histories(book, feeds, time.time_ns(), self._operator)
+        yield from WarmUp(self._log, lambda: histories).turns()
+        ends |= history_ends(histories)
+
+    def _host(self, name: str, settings: Kind, ends: Mapping[Stream, Newest]) -> FeedHost:
+        feed = open_feed(name, settings)
+        host = FeedHost(self._log, name, feed, self._health, stale_s=settings.stale_s)
+        host.resume(ends, ())
+        if self._moved_from:
+            host.resume(*newest_events(self._moved_from, feed.streams))
+        return host

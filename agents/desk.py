@@ -48,7 +48,7 @@ from quorum.schemas.topics import TOPIC_OF
 MAX_DEPTH = 100
 """Longest chain of answers to answers. A longer one means that agents answer each other in a loop."""
 MAX_CAUSES = 1024
-"""Number of market events and texts with answers whose ids are remembered."""
+"""How many ids `_keep_ids_apart` remembers: those of the latest market events and texts that an agent answered."""
 
 _SHARED = frozenset((*MARKET_EVENTS, NewsPublished, TweetPosted))
 """Inputs whose ids are chosen by feeds."""
@@ -163,9 +163,9 @@ class Desk:
         return _call(self._routes.get(type(event), ()), event)
 
     def follow(self, entry: Event, answers: Sequence[Event], before: Iterable[Event] = ()) -> list[Event]:
-        """Finish a journal entry that has these answers, and return all events that follow from it.
+        """Dispatch the answers to a journal entry, run the pipeline's `LAST` steps, and return every event emitted.
 
-        `before` are earlier ones that have been dispatched already.
+        `before` are events of the same entry that have been dispatched already. They come first in the result.
         """
         emitted = [*before]
         if answers:
@@ -290,22 +290,37 @@ class Desk:
         Strategy and breakers are both called before any answer is dispatched, so risk already knows of a breaker that
         trips here. Positions that are still wanted after that are managed last.
         """
-        strategy, risk, managed = self.strategy, self.risk, self.strategy.state.exits
+        strategy = self.strategy
+        # Update prices, indicators, the rule and the rolling windows. Each says whether the row needs an answer.
         self.market.note_rows(frame, row, row + 1)
         if self.voting.measured:
             self.voting.excursions.queue(frame, row, row + 1)
         bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.state.cash_float, row)
-        has_answer = False
+        by_rule = False
         if strategy.ahead and not strategy.state.rule.has_failed:
-            has_answer = rule.next_row(strategy, frame, row) == row
+            by_rule = rule.next_row(strategy, frame, row) == row
             strategy.ahead.advance(row + 1)
-        trips = self._has_windows and rolling.advance(risk, frame, row, row + 1)
-        if not (bits or has_answer or trips or self._has_market_handlers or self._reaches(frame, row)):
+        trips = self._has_windows and rolling.advance(self.risk, frame, row, row + 1)
+        if not (bits or by_rule or trips or self._has_market_handlers or self._reaches(frame, row)):
             return []
-        event, k, agent = frame.event(row, self.book.name, seq), frame.instrument.item(row), strategy.name
+        event, k = frame.event(row, self.book.name, seq), frame.instrument.item(row)
         self._keep_ids_apart(event)
+        emitted: list[Event] = []
+        if answers := self._call_strategy_and_breakers(event, k, bits, equity, by_rule=by_rule, trips=trips):
+            self._dispatch(answers, emitted)
+        moves = self._call_exits(event, frame, row, by_rule=by_rule) if strategy.state.exits.positions else ()
+        return self.follow(event, moves, emitted)
+
+    def _call_strategy_and_breakers(
+        self, event: Event, k: int, bits: int, equity: float, *, by_rule: bool, trips: bool
+    ) -> list[Event]:
+        """Return the answers to a row of the `k`-th instrument. `bits` and `equity` come from `apply_one_row`.
+
+        `by_rule` says that the book's own rule answers the row, and `trips` that it breaks a rolling window's limit.
+        """
+        strategy, risk, agent = self.strategy, self.risk, self.strategy.name
         try:
-            answers = rule.answer(strategy, event) if has_answer else []
+            answers = rule.answer(strategy, event) if by_rule else []
             if bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
                 answers += gap.on_bar(strategy, k, event)
             agent = risk.name
@@ -315,12 +330,13 @@ class Desk:
                 answers += rolling.on_row(risk, event)
         except Exception as error:
             raise _stopped(agent, event, error) from error
-        emitted: list[Event] = []
-        self._dispatch(answers + self.handle(event) if self._has_market_handlers else answers, emitted)
-        answers = []
-        if managed.positions and ((has_price := self._reaches(frame, row)) or has_answer):
-            answers = _call([(partial(exits.answer, has_price=has_price), strategy)], event)
-        return self.follow(event, answers, emitted)
+        return answers + self.handle(event) if self._has_market_handlers else answers
+
+    def _call_exits(self, event: Event, frame: Frame, row: int, *, by_rule: bool) -> list[Event]:
+        """Return what the exits propose, if the row's price or the rule's answer concerns them."""
+        if (has_price := self._reaches(frame, row)) or by_rule:
+            return _call([(partial(exits.answer, has_price=has_price), self.strategy)], event)
+        return []
 
     def _reaches(self, frame: Frame, row: int) -> bool:
         """Return whether a row's price calls for something to be done with an open position."""

@@ -109,7 +109,7 @@ ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
-    (exits, stops): lambda book: book.exits.ways, (waits,): lambda book: len(book.instruments) > 1,
+    (exits, stops): lambda book: book.exits.in_use, (waits,): lambda book: len(book.instruments) > 1,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),

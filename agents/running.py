@@ -159,7 +159,7 @@ def bars_needed_by(desk: Desk, now: int) -> int:
     return (
         0
         if desk.strategy.state.rule.has_failed
-        else int(bars_until_warm(ahead.graph, *ahead.settled(), now // NS_PER_S).max())
+        else int(bars_until_warm(ahead.graph, *ahead.rewind(), now // NS_PER_S).max())
     )
 
 

@@ -20,7 +20,7 @@ def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: f
 
 
 @inlined
-def is_whole(k: int, now: int, seen: Ints, exposures: Floats) -> bool:
+def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats) -> bool:
     """Return whether every instrument held, other than the `k`-th, has a price observed at `now`.
 
     Until then, equity mixes new prices with old ones, and a loss may not be real. Bars of one time come in the

@@ -17,7 +17,8 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
     answers: list[Event] = []
     for k in sorted(view.changed):
         position = view.strategy.exits.positions.get(view.instruments[k])
-        if position and (kind := position.stop_kind) and "stop" not in position.pauses and view.is_kept(position):
+        kind = position.stop_kind if position else None
+        if position and kind and "stop" not in position.pauses and view.is_staying_open(position):
             tick = orders.book.instruments[position.index].tick_size
             price = level_on_tick(multiply(position.stop, position.side), tick, -position.side) or ZERO
             for entry_id in position.entries:

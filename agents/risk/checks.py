@@ -303,7 +303,7 @@ def _elsewhere(entry: Entry) -> str | None:
     """Return the breaker of the first other listing that is in the way; empty if it is only held; else None."""
     view = entry.view
     for k in () if entry.is_trial else view.listings[entry.index]:
-        if k != entry.index and ((rule := view.open_breaker(k, *HALTS)) or view.most(k)):
+        if k != entry.index and ((rule := view.open_breaker(k, *HALTS)) or view.largest_quantity(k)):
             return rule
     return None
 
@@ -476,7 +476,7 @@ def max_quantity(entry: Entry, name: str) -> Iterator[Bound]:
 
 
 def _units(view: View, k: int, key: str) -> Decimal:
-    return view.most(k) if _is_named(view, k, [key]) else ZERO
+    return view.largest_quantity(k) if _is_named(view, k, [key]) else ZERO
 
 
 def _is_named(view: View, k: int, names: Container[str]) -> bool:
@@ -645,7 +645,7 @@ def _fee(view: View, k: int) -> Decimal:
 
 def _unfilled(view: View, k: int) -> Decimal:
     """Return the notional that an instrument's entries in flight may add."""
-    return multiply(subtract(view.most(k), magnitude(view.portfolio.quantity(k))), view.unit(k))
+    return multiply(subtract(view.largest_quantity(k), magnitude(view.portfolio.quantity(k))), view.unit(k))
 
 
 def _fees_in_flight(view: View, k: int) -> Decimal:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.common.indicators import ema_side, step
 from quorum.agents.common.kernels import in_place, inlined
-from quorum.agents.common.limits import equity_with, is_later, is_limited, is_whole, losses
+from quorum.agents.common.limits import are_all_priced, equity_with, is_later, is_limited, losses
 from quorum.agents.common.records import (
     DAY_START,
     FLASH_MOVE,
@@ -48,7 +48,7 @@ def weigh(
     """
     equity, is_judged = 0.0, False
     if is_limited(terms.limits):
-        if is_whole(k, now, seen, exposures):
+        if are_all_priced(k, now, seen, exposures):
             equity, is_judged = equity_with(k, row.price, prices, exposures, cash), True
         elif is_later(now, seen, last[1]):
             equity, is_judged = equity_with(k, last[0], prices, exposures, cash), True

@@ -71,7 +71,7 @@ class BreakersState(Timed, kw_only=True):
     streaks: dict[str, int] = {}
     """By breaker, the number of losing trades or failed votes in a row."""
     samples: dict[str, list[float]] = {}
-    """By breaker, the latest values that it has measured, oldest first."""
+    """The latest values that a breaker has measured, oldest first, by `BREAKER` or `BREAKER INSTRUMENT`."""
     is_new_day: bool = False
     """Whether a new day has begun since the daily loss breaker tripped, so that a loss on that day trips it again."""
 

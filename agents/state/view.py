@@ -167,13 +167,13 @@ class View:
                 quantity = add(quantity, order.left)
         return quantity
 
-    def most(self, index: int) -> Decimal:
+    def largest_quantity(self, index: int) -> Decimal:
         """Return the largest position, on either side, that holdings and working orders may lead to."""
         return max(self.open_on(index, 1), self.open_on(index, -1))
 
     def largest_notional(self, index: int) -> Decimal:
-        """Return the notional of `most` at the last price."""
-        return multiply(self.most(index), self.unit(index))
+        """Return the notional of `largest_quantity` at the last price."""
+        return multiply(self.largest_quantity(index), self.unit(index))
 
     def at_stake(self, index: int, side: int) -> Decimal:
         """Return the part of `open_on` that no working exit closes.
@@ -196,7 +196,7 @@ class View:
         hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
         return multiply(subtract(self.open_on(index, side), hedge), self.unit(index))
 
-    def is_kept(self, position: Managed) -> bool:
+    def is_staying_open(self, position: Managed) -> bool:
         """Return whether the book holds a position and is not leaving it."""
         k, side = position.index, position.side
         return self.orders.sides[k] == side and self.portfolio.quantity(k) * side > ZERO

@@ -39,6 +39,7 @@ from quorum.agents.state.view import View
 from quorum.agents.strategy.ahead import Ahead
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted, RuleFailed, TradeProposed
 from quorum.schemas.events.decisions import Target as TargetName
@@ -81,6 +82,9 @@ class Strategy(Agent[StrategyState]):
         """Number of bars that must close before an entry. Until then, the book's ATR would give a useless stop."""
         self.wake = np.full((n, 2), (NEVER, 0), np.int64)
         """For the scan, by instrument: the number of closed bars at which to decide, and the EMA cross's side."""
+        self.exits_in_use = book.exits.in_use
+        self.exits_plan_ahead = all(EXITS[setting].plans_ahead for setting in self.exits_in_use)
+        """Whether the scan may skip the prices that reach none of a position's moves."""
         self.shortable = [any(book.instruments[k].shortable for k in listings) for listings in view.listings]
 
     # Targets
@@ -201,7 +205,7 @@ class Strategy(Agent[StrategyState]):
     def snapshot(self) -> bytes:
         """Encode the state. Processors differ in the sign of a NaN, and compilers in that of a zero."""
         if self.ahead:
-            parts = _parts(self.ahead.graph, *self.ahead.settled())
+            parts = _parts(self.ahead.graph, *self.ahead.rewind())
             self.state.rule.series = {key: np.where(np.isnan(part), nan, part + 0.0) for key, part in parts.items()}
         return super().snapshot()
 

@@ -38,7 +38,7 @@ class Ahead:
         self._lo = self._at = self._hi = 0
         self._keep(np.empty((0, b.WIDTH)), _NOTHING)
 
-    def settled(self) -> tuple[Floats, Floats]:
+    def rewind(self) -> tuple[Floats, Floats]:
         """Drop the work ahead, and return the arguments of `restart` as of the desk's row."""
         state = self._after
         if self._frame is not None and self._at < self._hi:
@@ -86,7 +86,7 @@ class Ahead:
     def _run(self, frame: Frame, lo: int) -> None:
         if self._hi - self._lo == self._span and self._at == self._hi:
             self._span = min(2 * self._span, MOST_ROWS)
-        values, forming = self.settled()
+        values, forming = self.rewind()
         self._frame, self._lo, self._at, self._hi = frame, lo, lo, min(lo + self._span, len(frame))
         values, forming = self._after = values.copy(), forming.copy()
         bars = self._closed(frame, lo, self._hi, forming)

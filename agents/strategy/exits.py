@@ -1,4 +1,4 @@
-"""Manages open positions, whether or not the book is paused: makes the moves of `WAYS` when they are due.
+"""Manages open positions, whether or not the book is paused: makes the moves of `EXITS` when they are due.
 
 It states where the stop should be, and the orders agent moves it there. It states how large the position should be, and
 `close_gap` proposes the difference. All entries of a position share one stop and one take-profit.
@@ -18,19 +18,19 @@ from quorum.agents.common.records import ATR, BARS, SEEN_AT
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.strategy import Managed
-from quorum.agents.strategy import *  # noqa: F403 # loads the files that `WAYS` names: they are the package's `__all__`
+from quorum.agents.strategy import *  # noqa: F403 # loads the files that `EXITS` names: they are the package's `__all__`
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
 from quorum.agents.strategy.gap import Size, close_gap
-from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, Open, Reduce, Tighten, resize
+from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, OpenPosition, Reduce, Tighten, resize
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.book.exits import WAYS
+from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
-_FUNCTIONS = {setting: attrgetter(way.function)(package) for setting, way in WAYS.items()}
+_FUNCTIONS = {setting: attrgetter(row.function)(package) for setting, row in EXITS.items()}
 _PRECEDENCE = {Add: 0, Reduce: 1, Close: 2}
 """Of several trades that are due, the highest is made; of equal ones, the last."""
 REFUSED_S = 60
@@ -50,67 +50,67 @@ def answer(strategy: Strategy, event: Event, *, has_price: bool = False) -> list
         ):
             position = positions[key]
             is_priced = has_price and key == event.key and event.occurred_at >= position.opened_at
-            if (is_priced or _follows_rule(strategy)) and strategy.view.is_kept(position):
+            if (is_priced or _follows_rule(strategy)) and strategy.view.is_staying_open(position):
                 if is_priced and not position.atr:
                     position.atr = _measured_atr(strategy, position.index)
-                now = _open(strategy, position)
-                answers += _make_moves(strategy, event, now, float(now.price) if is_priced else -inf)
-                answers += _settle(strategy, event, position)
+                held = _describe(strategy, event, position)
+                answers += _make_moves(strategy, event, held, float(held.price) if is_priced else -inf)
+                answers += _plan_next_move(strategy, event, position)
     return answers
 
 
-def _moves(strategy: Strategy, now: Open) -> list[Move]:
+def _moves(strategy: Strategy, held: OpenPosition) -> list[Move]:
     """Return the moves that pauses, working orders and `max_adds` allow."""
-    pauses, orders = now.position.pauses, strategy.view.orders.under_way(now.position.index)
+    pauses, orders = held.position.pauses, strategy.view.orders.under_way(held.position.index)
     allowed = {
         Tighten: True,
-        Add: not orders and now.position.may_add and now.position.adds < now.settings.max_adds,
+        Add: not orders and held.position.may_add and held.position.adds < held.settings.max_adds,
         Reduce: "part" not in pauses and all(order.role == "entry" for order in orders),
         Close: "close" not in pauses,
     }
-    ways = (way(now, value) for setting, way in _FUNCTIONS.items() if (value := getattr(now.settings, setting)))
-    return [move for moves in ways for move in moves if allowed[type(move)]]
+    exits = strategy.exits_in_use.items()
+    return [move for setting, value in exits for move in _FUNCTIONS[setting](held, value) if allowed[type(move)]]
 
 
-def _make_moves(strategy: Strategy, cause: Event, now: Open, price: float) -> Iterable[Event]:
+def _make_moves(strategy: Strategy, cause: Event, held: OpenPosition, price: float) -> Iterable[Event]:
     """Choose the tightest stop, and then make at most one trade. Levels are compared as floats, as a scan does."""
-    position, k = now.position, now.position.index
-    for move in _moves(strategy, now):
+    position, k = held.position, held.position.index
+    for move in _moves(strategy, held):
         if isinstance(move, Tighten) and price >= float(move.at) and move.stop > position.stop:
             position.stop, position.stop_kind = move.stop, move.kind
-    trades = [move for move in _moves(strategy, now) if not isinstance(move, Tighten) and price >= float(move.at)]
+    trades = [move for move in _moves(strategy, held) if not isinstance(move, Tighten) and price >= float(move.at)]
     if not trades:
-        return _warn_of_max_adds(strategy, cause, now)
+        return _warn_of_max_adds(strategy, cause, held)
     if isinstance(trade := max(reversed(trades), key=lambda move: _PRECEDENCE[type(move)]), Close):
         return _close(strategy, cause, position, trade)
     if isinstance(trade, Reduce):
-        return _reduce(strategy, cause, now, trade)
+        return _reduce(strategy, cause, held, trade)
     is_fresh = strategy.index_of.get(cause.key) == k or strategy.view.market.seen.item(k, SEEN_AT) >= cause.observed_at
-    return _add(strategy, cause, now, trade) if is_fresh else ()  # an old price waits for the next
+    return _add(strategy, cause, held, trade) if is_fresh else ()  # an old price waits for the next
 
 
-def _warn_of_max_adds(strategy: Strategy, cause: Event, now: Open) -> Iterable[Event]:
-    state, settings = strategy.state.exits, strategy.book.exits
-    if now.position.adds < settings.max_adds or state.has_warned or strategy.view.orders.under_way(now.position.index):
+def _warn_of_max_adds(strategy: Strategy, cause: Event, held: OpenPosition) -> Iterable[Event]:
+    state, position = strategy.state.exits, held.position
+    if position.adds < held.settings.max_adds or state.has_warned or strategy.view.orders.under_way(position.index):
         return ()
-    state.has_warned = resize(now) > ZERO
+    state.has_warned = resize(held) > ZERO
     return (strategy.emit(AlertRaised, cause, severity="info", text=NO_MORE_ADDS),) if state.has_warned else ()
 
 
-def _reduce(strategy: Strategy, cause: Event, now: Open, move: Reduce) -> Iterable[Event]:
+def _reduce(strategy: Strategy, cause: Event, held: OpenPosition, move: Reduce) -> Iterable[Event]:
     for name, value in move.notes.items():
-        setattr(now.position, name, value)
+        setattr(held.position, name, value)
     if not move.quantity:
-        key = now.instrument.id
+        key = held.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
         return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
-    now.position.is_reducing = True
-    return _hold(strategy, cause, now.position, now.quantity - move.quantity, move.reason, exit_kind=move.kind)
+    held.position.is_reducing = True
+    return _hold(strategy, cause, held.position, held.quantity - move.quantity, move.reason, exit_kind=move.kind)
 
 
-def _add(strategy: Strategy, cause: Event, now: Open, move: Add) -> Iterable[Event]:
-    position, target = now.position, now.position.target_price
-    position.added_at = now.price
+def _add(strategy: Strategy, cause: Event, held: OpenPosition, move: Add) -> Iterable[Event]:
+    position, target = held.position, held.position.target_price
+    position.added_at = held.price
     if move.at == ANY_PRICE:
         position.pauses["add"] = cause.observed_at + RETRY_S * NS_PER_S
     terms = {
@@ -120,8 +120,8 @@ def _add(strategy: Strategy, cause: Event, now: Open, move: Add) -> Iterable[Eve
         "limit_price": None,
     }
     if position.stop != ANY_PRICE:
-        terms |= {"stop_price": float(abs(now.on_tick(position.stop))), "stop_distance": None}
-    quantity = now.quantity + now.in_proportion(move.fraction)  # sized by risk alone, a near stop would make it huge
+        terms |= {"stop_price": float(abs(held.on_tick(position.stop))), "stop_distance": None}
+    quantity = held.quantity + held.in_proportion(move.fraction)  # sized by risk alone, a near stop would make it huge
     reason = f"add {position.adds + 1} of at most {strategy.book.exits.max_adds}: {move.reason}"
     return _hold(strategy, cause, position, quantity, reason, **terms)
 
@@ -152,10 +152,11 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     with localcontext(CONTEXT):
         for position in [each for each in state.positions.values() if each.due <= now]:
             position.pauses = {what: until for what, until in position.pauses.items() if until > now}
-            possible = _moves(strategy, _open(strategy, position)) if strategy.view.is_kept(position) else []
+            is_open = strategy.view.is_staying_open(position)
+            possible = _moves(strategy, _describe(strategy, event, position)) if is_open else []
             if closes := [move for move in possible if isinstance(move, Close) and move.when <= now]:
                 answers += _close(strategy, event, position, closes[-1])
-            answers += _settle(strategy, event, position)
+            answers += _plan_next_move(strategy, event, position)
     _reset_due(strategy, event)
     return answers
 
@@ -164,7 +165,7 @@ def on_book_changed(strategy: Strategy, event: BookChanged) -> Iterator[Event]:
     """Apply the new settings. A position opened without `exits` is left alone: its first fill is unknown."""
     for key, k in strategy.index_of.items():
         if key in strategy.state.exits.positions:
-            yield from _settle(strategy, event, strategy.state.exits.positions[key])
+            yield from _plan_next_move(strategy, event, strategy.state.exits.positions[key])
         elif strategy.view.portfolio.quantity(k):
             text = f"{key}: `exits` applies from the next position on; the open one keeps its stop and target"
             yield strategy.emit(AlertRaised, event, key, severity="warning", text=text)
@@ -289,7 +290,7 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     if position is None:
         return ()
     if strategy.view.portfolio.quantity(position.index) * position.side > ZERO:
-        return _settle(strategy, event, position)
+        return _plan_next_move(strategy, event, position)
     del strategy.state.exits.positions[event.key]
     strategy.state.exits.levels[position.index] = NO_LEVEL
     if position.due < NEVER:
@@ -297,16 +298,17 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     return ()
 
 
-def _settle(strategy: Strategy, cause: Event, position: Managed) -> list[Event]:
-    """Close what has filled too late, and set the next price and time to act on."""
+def _plan_next_move(strategy: Strategy, cause: Event, position: Managed) -> list[Event]:
+    """Close any leftover, and set the price and the time at which the exits are next called."""
     answers, k = [*_close_leftover(strategy, cause, position)], position.index
     strategy.view.changed.add(k)
     strategy.state.exits.levels[k], times = NO_LEVEL, [*position.pauses.values()]
-    if not answers and strategy.view.is_kept(position):
+    if not answers and strategy.view.is_staying_open(position):
         with localcontext(CONTEXT):
-            possible = _moves(strategy, _open(strategy, position))
-        level = min((float(move.at) for move in possible), default=inf)
-        strategy.state.exits.levels[k] = position.side, level if position.atr else -inf  # any row may measure the ATR
+            possible = _moves(strategy, _describe(strategy, cause, position))
+        can_skip_prices = strategy.exits_plan_ahead and position.atr  # any price may complete the ATR
+        level = min((float(move.at) for move in possible), default=inf) if can_skip_prices else -inf
+        strategy.state.exits.levels[k] = position.side, level
         times += [move.when for move in possible if isinstance(move, Close)]
     if position.due != (due := min(times, default=NEVER)):
         position.due = due
@@ -315,8 +317,8 @@ def _settle(strategy: Strategy, cause: Event, position: Managed) -> list[Event]:
 
 
 def _close_leftover(strategy: Strategy, cause: Event, position: Managed) -> Iterable[Event]:
-    """Close what an add has filled too late. An exit that fails is proposed again after a bar."""
-    if not position.is_leftover or "leftover" in position.pauses or not strategy.view.is_kept(position):
+    """Close a position if an add was filled after it had been stopped out or closed. Retry a failure after a bar."""
+    if not position.is_leftover or "leftover" in position.pauses or not strategy.view.is_staying_open(position):
         return ()
     position.pauses["leftover"] = cause.observed_at + strategy.book.features.bar_s * NS_PER_S
     return _hold(strategy, cause, position, ZERO, "an add has filled after its position was stopped or closed")
@@ -331,15 +333,15 @@ def _price(strategy: Strategy, position: Managed) -> float:
     return strategy.view.price(position.index) or abs(float(position.first_price))
 
 
-def _open(strategy: Strategy, position: Managed) -> Open:
+def _describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPosition:
     k, side = position.index, position.side
     instrument, held, lead = strategy.book.instruments[k], strategy.view.portfolio.positions[k], strategy.listings[k][0]
     fee = side * exact(strategy.book.venue.at(instrument.id).taker_bps) / Decimal(10_000)
     break_even = held.cost / abs(held.quantity) / instrument.multiplier * (1 + fee) / (1 - fee)
     wanted = strategy.wanted(lead) if _follows_rule(strategy) and not strategy.view.is_manual(lead) else None
     followed = wanted if wanted and wanted.position * side > 0.0 else None
-    price = side * exact(_price(strategy, position))
-    return Open(position, instrument, abs(held.quantity), price, break_even, followed, strategy.book.exits)
+    price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at
+    return OpenPosition(position, instrument, abs(held.quantity), price, break_even, followed, settings, now)
 
 
 def _follows_rule(strategy: Strategy) -> bool:

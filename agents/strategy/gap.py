@@ -3,7 +3,8 @@
 `close_gap` is the one way from a target to a proposal: for an entry, an exit, a reversal, a resize, a roll, or to obey
 a constraint.
 
-- A lasting target is a range of sides, so prices alone never open a gap. A size counts once, when it is stated.
+- A lasting target is a range of sides, so prices alone never open a gap.
+- A quantity is not a lasting target: it leads to one proposal when a caller passes a `Size`, and is not remembered.
 - After a stop or a take-profit, the side is locked until there is a new signal.
 - The strictest constraint counts, and none holds back a reduction.
 - Once a proposal is approved or awaits confirmation, a second run proposes nothing.

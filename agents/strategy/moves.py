@@ -3,8 +3,9 @@
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
 
-A way to exit is a function of the position and of its setting's value. It yields moves and changes nothing. The
-setting's row in `schemas.book.exits` names it, and it is called only if the book turns that setting on.
+An exit is a function of the position and of its setting's value. It yields moves and changes nothing. The setting's
+`ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called at every price of an open position,
+unless the row says that it `plans_ahead`.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ UNMEASURED_STEP = Decimal("0.001")
 """Least move of a stop while there is no ATR, as a share of the first price."""
 
 
-class Open(NamedTuple):
+class OpenPosition(NamedTuple):
     """A position as it is now."""
 
     position: Managed
@@ -40,6 +41,8 @@ class Open(NamedTuple):
     wanted: Wanted | None
     """What the rule wants, if it is followed and is on the position's side."""
     settings: ExitSettings
+    now: int
+    """Time of the event that is being answered, in ns."""
 
     def atrs(self, count: float) -> Decimal:
         """Return a distance in whole ticks, at least one."""
@@ -106,7 +109,8 @@ class Close(NamedTuple):
     """
 
     reason: str
-    at: Decimal = NO_PRICE
+    at: Decimal
+    """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
     when: int = NEVER
     kind: ExitKind = "early_exit"
 
@@ -114,75 +118,75 @@ class Close(NamedTuple):
 Move = Tighten | Reduce | Add | Close
 
 
-def trail_by_atr(now: Open, atrs: float) -> Iterator[Move]:
+def trail_by_atr(held: OpenPosition, atrs: float) -> Iterator[Move]:
     """Let the stop follow the price at a distance in ATRs."""
-    if now.position.atr:
-        distance = now.atrs(atrs)
-        yield _trail(now, now.position.stop + now.step() + distance, now.price - distance)
+    if held.position.atr:
+        distance = held.atrs(atrs)
+        yield _trail(held, held.position.stop + held.step() + distance, held.price - distance)
 
 
-def trail_by_percent(now: Open, percent: float) -> Iterator[Move]:
+def trail_by_percent(held: OpenPosition, percent: float) -> Iterator[Move]:
     """Let the stop follow the price at a distance in percent."""
-    factor = 1 - now.position.side * exact(percent) / 100
-    yield _trail(now, (now.position.stop + now.step()) / factor, now.price * factor)
+    factor = 1 - held.position.side * exact(percent) / 100
+    yield _trail(held, (held.position.stop + held.step()) / factor, held.price * factor)
 
 
-def _trail(now: Open, at: Decimal, stop: Decimal) -> Tighten:
-    gain = now.settings.trail_after_atr
-    return Tighten(max(now.after_gain(gain), at) if gain else at, "trailing_stop", now.on_tick(stop))
+def _trail(held: OpenPosition, at: Decimal, stop: Decimal) -> Tighten:
+    gain = held.settings.trail_after_atr
+    return Tighten(max(held.after_gain(gain), at) if gain else at, "trailing_stop", held.on_tick(stop))
 
 
-def break_even_stop(now: Open, gain: float) -> Iterator[Move]:
+def break_even_stop(held: OpenPosition, gain: float) -> Iterator[Move]:
     """Move the stop to where the trade loses nothing."""
-    if (stop := now.on_tick(now.break_even)) > now.position.stop:
-        yield Tighten(max(now.after_gain(gain), stop + now.step()), "break_even_stop", stop)
+    if (stop := held.on_tick(held.break_even)) > held.position.stop:
+        yield Tighten(max(held.after_gain(gain), stop + held.step()), "break_even_stop", stop)
 
 
-def time_limit(now: Open, minutes: int) -> Iterator[Move]:
+def time_limit(held: OpenPosition, minutes: int) -> Iterator[Move]:
     """Close a position whose time is up."""
     reason = f"the position has been open for {minutes} minutes"
-    yield Close(reason, when=now.position.opened_at + minutes * NS_PER_MIN, kind="time_exit")
+    yield Close(reason, at=NO_PRICE, when=held.position.opened_at + minutes * NS_PER_MIN, kind="time_exit")
 
 
-def take_profits(now: Open, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
+def take_profits(held: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
     """Close parts at certain gains. A part includes the earlier ones that the price has jumped over."""
-    position, percent = now.position, ZERO
+    position, percent = held.position, ZERO
 
     def take(atrs: float, quantity: Decimal) -> Reduce:
         notes = {"taken_atr": atrs, "untaken": ZERO, "may_add": False}
         reason = f"the position has gained {atrs:g} ATRs"
-        return Reduce(now.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
+        return Reduce(held.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
 
-    if position.untaken and (quantity := now.part(position.untaken)):
+    if position.untaken and (quantity := held.part(position.untaken)):
         yield take(position.taken_atr, quantity)
     for level in levels:
         if level.at_atr > position.taken_atr:
             percent += exact(level.close_pct)
-            yield take(level.at_atr, now.part(position.untaken + position.largest * percent / 100))
+            yield take(level.at_atr, held.part(position.untaken + position.largest * percent / 100))
 
 
-def add_on_gain(now: Open, gain: float) -> Iterator[Move]:
+def add_on_gain(held: OpenPosition, gain: float) -> Iterator[Move]:
     """Add after each further gain."""
-    at = now.position.added_at + now.atrs(gain) if now.position.atr else NO_PRICE
-    yield Add(at, exact(now.settings.add_pct) / 100, "the price has moved in its favor")
+    at = held.position.added_at + held.atrs(gain) if held.position.atr else NO_PRICE
+    yield Add(at, exact(held.settings.add_pct) / 100, "the price has moved in its favor")
 
 
-def follow_rule(now: Open, _: object) -> Iterator[Move]:
+def follow_rule(held: OpenPosition, _: object) -> Iterator[Move]:
     """Move the stop to where the rule wants it. Add when the rule wants more, and close a part when it wants less."""
-    position, before, change = now.position, now.position.fraction, resize(now)
-    if now.wanted and now.wanted.stop:
-        stop = now.on_tick(position.side * exact(now.wanted.stop))
-        if stop >= position.stop + now.step():
+    position, before, change = held.position, held.position.fraction, resize(held)
+    if held.wanted and held.wanted.stop:
+        stop = held.on_tick(position.side * exact(held.wanted.stop))
+        if stop >= position.stop + held.step():
             yield Tighten(ANY_PRICE, "rule_stop", stop)
     if change > ZERO and "add" not in position.pauses:
         yield Add(ANY_PRICE, change, f"the rule wants {before + change:.0%} of a full position")
-    elif change < ZERO and (quantity := now.part(now.quantity * -change / before)):
+    elif change < ZERO and (quantity := held.part(held.quantity * -change / before)):
         after = float(before + change)
         reason = f"the rule wants {after:.0%} of a full position, down from {before:.0%}"
         yield Reduce(ANY_PRICE, "scale_out", quantity, reason, {"fraction": exact(after)})
 
 
-def resize(now: Open) -> Decimal:
+def resize(held: OpenPosition) -> Decimal:
     """Return the fraction of a full entry by which the rule wants the position changed; 0 if that is too little."""
-    change = round(abs(exact(now.wanted.position)) - now.position.fraction, 12) if now.wanted else ZERO
-    return change if abs(change) * 100 >= exact(now.settings.min_resize_pct) else ZERO
+    change = round(abs(exact(held.wanted.position)) - held.position.fraction, 12) if held.wanted else ZERO
+    return change if abs(change) * 100 >= exact(held.settings.min_resize_pct) else ZERO

@@ -118,7 +118,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 def _end(strategy: Strategy, cause: Event, k: int, why: str) -> PositionWanted:
     ahead = _ahead(strategy)
-    values, forming = ahead.settled()
+    values, forming = ahead.rewind()
     values[k, ahead.graph.offsets[-2] :] = wanted = Wanted(position=0.0, locked=strategy.state.rule.sides[k] or 0.0)
     ahead.restart(values, forming)
     return _turn(strategy, cause, k, wanted, why)
@@ -127,7 +127,7 @@ def _end(strategy: Strategy, cause: Event, k: int, why: str) -> PositionWanted:
 def on_news_vetted(strategy: Strategy, event: NewsVetted) -> Iterable[Event]:
     """Let the rule see the text from the next bar on."""
     if (ahead := _ahead(strategy)).graph.reads_texts:
-        ahead.settled()
+        ahead.rewind()
     return ()
 
 
@@ -140,7 +140,7 @@ def on_history_given(strategy: Strategy, event: HistoryGiven) -> Iterable[Event]
         return (strategy.refusal(event, text),)
     ahead = _ahead(strategy)
     try:
-        adopt(ahead.graph, tuple(strategy.index_of), event.series, ahead.settled(), event.observed_at // NS_PER_S)
+        adopt(ahead.graph, tuple(strategy.index_of), event.series, ahead.rewind(), event.observed_at // NS_PER_S)
     except (ValueError, msgspec.DecodeError):
         text = f"the history was computed for other settings, so {strategy.file} warms up on live bars"
         return (strategy.refusal(event, text),)

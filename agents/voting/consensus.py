@@ -90,7 +90,7 @@ def on_model_stage_changed(voting: Voting, event: ModelStageChanged) -> Iterable
     struck = [(key, each) for key, each in voting.state.consensus.open.items() if model in each.votes]
     for _, question in struck:
         question.votes[model] = _no_vote(question, model, DEMOTED)
-    return [result for key, question in struck for result in _settle(voting, event, key, question)]
+    return [result for key, question in struck for result in _conclude(voting, event, key, question)]
 
 
 def on_answer(voting: Voting, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
@@ -99,7 +99,7 @@ def on_answer(voting: Voting, event: VerdictGiven | VerdictFailed) -> Iterable[E
         voting.state.consensus.screening[event.question] = event
         return ()
     question = voting.state.consensus.open.get(event.question)
-    return _settle(voting, event, event.question, question) if question and _count(voting, event, question) else ()
+    return _conclude(voting, event, event.question, question) if question and _count(voting, event, question) else ()
 
 
 def _count(voting: Voting, event: VerdictGiven | VerdictFailed, question: OpenQuestion) -> bool:
@@ -128,10 +128,10 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     if now < voting.state.consensus.due:
         return ()
     over = [(key, question) for key, question in voting.state.consensus.open.items() if now >= question.deadline_at]
-    return [result for key, question in over for result in _settle(voting, event, key, question, time_is_up=True)]
+    return [result for key, question in over for result in _conclude(voting, event, key, question, time_is_up=True)]
 
 
-def _settle(
+def _conclude(
     voting: Voting, cause: Event, question_id: str, question: OpenQuestion, *, time_is_up: bool = False
 ) -> Sequence[Event]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""

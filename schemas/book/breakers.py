@@ -28,6 +28,7 @@ class Row(NamedTuple):
     name: Breaker
     unit: str
     scope: Literal["book", "instrument"]
+    """Whether it measures and blocks the whole book, or each instrument on its own."""
     module: str = ""
     """The file in `agents/risk/breakers/` whose `HANDLERS` run while the breaker is on, if it needs any."""
     action: BreakerAction = "stop"
@@ -87,7 +88,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
 
     def uses(self, breakers: Iterable[Breaker]) -> bool:
         """Return whether any of these breakers is on."""
-        return any(map(self.limit, breakers))
+        return any(self.limit(breaker) is not None for breaker in breakers)
 
     def action(self, breaker: Breaker) -> BreakerAction:
         """Return what a breaker does while it is open."""

@@ -7,6 +7,7 @@ from math import fsum
 
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.risk import is_lower_bound
@@ -62,7 +63,7 @@ def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     exits, strategy = book.exits, book.strategy
     gains = [level.at_atr for level in exits.take_profits]
-    if any(way.needs_stop for way in exits.ways) and not strategy.stop_atr:
+    if any(EXITS[setting].needs_stop for setting in exits.in_use) and not strategy.stop_atr:
         yield "exits", "a managed position needs a stop from its first fill on; set strategy.stop_atr"
     if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):
         yield "exits.trail_after_atr", "no stop trails; set trail_atr or trail_pct"

@@ -1,4 +1,4 @@
-"""How a book manages its open positions. The section `exits` is also the table of the ways to do so."""
+"""How a book manages its open positions. The section `exits` is also the table of exits."""
 
 from __future__ import annotations
 
@@ -10,13 +10,16 @@ Part = Annotated[float, within(0.001, 99)]
 """In percent."""
 
 
-class Way(NamedTuple):
-    """A way to manage a position, which a book turns on with the setting that has this row."""
+class ExitRow(NamedTuple):
+    """An exit: a function that moves the stop of a position, adds to it or closes it. Its setting has this row."""
 
     function: str
     """`file.function` in `agents/strategy/`. It takes the open position and the setting's value, and yields moves."""
     needs_stop: bool = False
     """Whether a book that uses it must set `strategy.stop_atr`."""
+    plans_ahead: bool = False
+    """Whether it yields each move in advance, with the price or time at which it is due, whatever the price and time
+    are now. It is then not called at the prices in between, which makes a replay far faster."""
 
 
 class TakeProfit(Section, frozen=True, kw_only=True):
@@ -34,37 +37,44 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     Gains count from a position's first fill, and the ATR is the one at that fill.
     """
 
-    trail_atr: Annotated[AverageRanges | None, Way("moves.trail_by_atr", needs_stop=True)] = None
+    trail_atr: Annotated[AverageRanges | None, ExitRow("moves.trail_by_atr", needs_stop=True, plans_ahead=True)] = None
     """Distance at which a trailing stop follows the price, in ATRs."""
-    trail_pct: Annotated[Part | None, Way("moves.trail_by_percent", needs_stop=True)] = None
+    trail_pct: Annotated[Part | None, ExitRow("moves.trail_by_percent", needs_stop=True, plans_ahead=True)] = None
     """Distance at which a trailing stop follows the price, in percent of the price. If `trail_atr` is set too, the
     nearer stop counts."""
     trail_after_atr: AverageRanges | None = None
     """Gain from which the trailing stop follows the price, in ATRs; with null, it follows at once."""
-    break_even_atr: Annotated[AverageRanges | None, Way("moves.break_even_stop", needs_stop=True)] = None
+    break_even_atr: Annotated[
+        AverageRanges | None, ExitRow("moves.break_even_stop", needs_stop=True, plans_ahead=True)
+    ] = None
     """Gain at which the stop moves to the average entry price plus fees, in ATRs."""
     min_step_atr: AverageRanges = 0.25
     """Smallest move of a trailing stop or a rule's stop, in ATRs."""
-    max_hold_min: Annotated[Minutes | None, Way("moves.time_limit")] = None
+    max_hold_min: Annotated[Minutes | None, ExitRow("moves.time_limit", plans_ahead=True)] = None
     """Time after which a position is closed, in minutes. A roll into the next future starts it again."""
-    take_profits: Annotated[tuple[TakeProfit, ...], Way("moves.take_profits", needs_stop=True)] = ()
+    take_profits: Annotated[
+        tuple[TakeProfit, ...], ExitRow("moves.take_profits", needs_stop=True, plans_ahead=True)
+    ] = ()
     """Gains at which parts of a position are closed, as in `[{at_atr: 2, close_pct: 50}]`."""
-    add_every_atr: Annotated[AverageRanges | None, Way("moves.add_on_gain", needs_stop=True)] = None
+    add_every_atr: Annotated[AverageRanges | None, ExitRow("moves.add_on_gain", needs_stop=True, plans_ahead=True)] = (
+        None
+    )
     """Add to a position each time it has gained this much, in ATRs."""
     add_pct: Annotated[float, within(0.001, 100)] = 50.0
     """Size of each addition by `add_every_atr`, in percent of a full entry."""
     max_adds: Annotated[int, within(0, 50)] = 3
     """Maximum number of additions to a position, including those by the rule. Each has its own stop order."""
-    follow_rule: Annotated[bool, Way("moves.follow_rule")] = False
+    follow_rule: Annotated[bool, ExitRow("moves.follow_rule", plans_ahead=True)] = False
     """Apply the changes that the book's own rule makes to the stop and the size of an open position."""
     min_resize_pct: Part = 10.0
     """Smallest change of the rule's size that is traded, in percent of a full entry."""
 
     @property
-    def ways(self) -> list[Way]:
-        """The ways that are on. A book without any does not manage its positions."""
-        return [way for setting, way in WAYS.items() if getattr(self, setting)]
+    def in_use(self) -> dict[str, object]:
+        """The values of the exits that are on, by setting. Null, false and an empty list are off; zero is a value."""
+        values = {setting: getattr(self, setting) for setting in EXITS}
+        return {setting: value for setting, value in values.items() if value is not False and value not in (None, ())}
 
 
-WAYS = rows_of(ExitSettings, Way)
-"""Every way to manage a position, by its setting."""
+EXITS = rows_of(ExitSettings, ExitRow)
+"""Every exit, by its setting. A book that uses none does not manage its positions."""

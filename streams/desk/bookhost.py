@@ -215,7 +215,7 @@ class BookHost:
         desk = self.running.desk
         if desk is None or (ahead := desk.strategy.ahead) is None:
             return 0 if desk is None else bars_needed_by(desk, self.now)
-        if desk.strategy.state.rule.has_failed or is_warm(ahead.graph, ahead.settled()[0]):
+        if desk.strategy.state.rule.has_failed or is_warm(ahead.graph, ahead.rewind()[0]):
             return 0
         seen = int(desk.market.state.rows[:, BARS].min())
         then, needed = self._estimate or (seen, 0)

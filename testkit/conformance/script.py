@@ -176,7 +176,7 @@ def _stop_while_filling(player: Player) -> None:
     player.reach(entry, -1)
 
 
-@_scenario("moved stop", lambda player: bool(player.seen.book.exits.ways))
+@_scenario("moved stop", lambda player: bool(player.seen.book.exits.in_use))
 def _moved_stop(player: Player) -> None:
     """Tighten a stop, cancel the old one once the new one is accepted, close half, and move the market to the stop."""
     entry = player.enter(times=2, stop_price=player.at(FAR))

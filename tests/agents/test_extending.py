@@ -1,4 +1,4 @@
-"""The examples of CONTRIBUTING.md work in a copy of the source: a breaker and a way to exit, one file and row each."""
+"""The examples of CONTRIBUTING.md work in a copy of the source: a breaker and an exit, one file and row each."""
 
 from __future__ import annotations
 
@@ -14,11 +14,12 @@ from textwrap import indent
 import pytest
 
 from deploy.reference import documents
+from quorum.agents.frame import Frame
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from tests.agents.answers import filled, proposal
-from tests.agents.builders import BTC, make_book
+from tests.agents.builders import BTC, ETH, bar, make_book
 from tests.agents.scenarios.test_breaker_table import Stage
 from tests.agents.scenarios.test_exits import Position
 from tests.agents.scene import all_of, only
@@ -28,7 +29,7 @@ EXAMPLE = re.compile(r"```python\n# (\S+\.py)(?:, in (\w+))?\n(.*?)```", re.DOTA
 
 
 @pytest.mark.slow
-def test_a_breaker_and_a_way_to_exit_take_one_file_and_one_row_each(tmp_path: Path) -> None:
+def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) -> None:
     shutil.copytree(ROOT / "quorum", tmp_path / "quorum", ignore=shutil.ignore_patterns("static", "*.nb?"))
     examples = EXAMPLE.findall((ROOT / "CONTRIBUTING.md").read_text("utf-8"))
     assert [(ROOT / name).exists() for name, _, _ in examples] == [False, True, False, True]
@@ -38,23 +39,41 @@ def test_a_breaker_and_a_way_to_exit_take_one_file_and_one_row_each(tmp_path: Pa
             head = re.compile(rf'class {section}\(.*?""".*?"""\n', re.DOTALL)
             text = head.sub(rf"\g<0>{indent(code, '    ')}", path.read_text("utf-8"))
         path.write_text(text if section else code, "utf-8")
-    script = "from tests.agents.test_extending import *; use_the_breaker(); use_the_exit(); read_the_reference()"
+    script = "from tests.agents.test_extending import *; use_the_breaker(); use_the_exits(); read_the_reference()"
     environment = os.environ | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}", "QUORUM_KERNELS": "interpreted"}
     subprocess.run([sys.executable, "-c", script], cwd=tmp_path, env=environment, check=True)
 
 
 def use_the_breaker() -> None:
-    for settings, fee, trips in (({}, "11", 0), ({"max_fee": 10}, "10", 0), ({"max_fee": 10}, "11", 1)):
+    for settings, fee, trips in (({}, "11", 0), ({"max_fees": 10}, "10", 0), ({"max_fees": 10}, "11", 1)):
         stage = Stage(**settings)
         assert len(all_of(BreakerTripped, stage.send(filled(stage.order(2), 100, fee=fee)))) == trips
     assert [(trip.rule, trip.key, trip.value, trip.limit) for trip in stage.trips()] == [("fee", BTC, 11, 10)]
     assert only(TradeRejected, stage.send(proposal(3, "short", 100.0))).reason == "breaker"
-    for wrong in ({"max_fee": -1}, {"actions": {"fee": "close"}}):
-        with pytest.raises(BookError, match="max_fee"):
+    stage = Stage(max_fees=10)
+    btc, eth = stage.order(2), stage.order(2, key=ETH)
+    stage.send(*(filled(order, 100, "1", fee="4", number=n) for n, order in enumerate((btc, btc, eth))))
+    assert stage.trips() == [], "each instrument has its own samples"
+    stage.change(max_fees=11)
+    stage.send(filled(btc, 100, "1", fee="4", number=3))
+    assert [(trip.key, trip.value) for trip in stage.trips()] == [(BTC, 12)]
+    for wrong in ({"max_fees": -1}, {"actions": {"fee": "close"}}):
+        with pytest.raises(BookError, match="max_fees"):
             make_book(breakers=wrong)
 
 
-def use_the_exit() -> None:
+def use_the_exits() -> None:
+    for minutes, action, prices in (
+        (3, "BUY", [99, 99, 99]),
+        (2, "BUY", [99, 101, 100, 99.5]),
+        (2, "SELL", [101, 99, 101]),
+        (0, "BUY", [101, 99]),
+    ):
+        position = Position({"close_loser_min": minutes}, action)
+        assert [position.trade_at(price) for price in prices] == [[]] * (len(prices) - 1) + [["early exit 100"]]
+    for exits, skipped in (({"close_loser_min": 1}, 0), ({"close_at_atr": 2}, 2)):
+        desk = Position(exits).desk
+        assert desk.scan(Frame.of_events([bar(5, 99.0), bar(6, 99.0)], desk.view.instruments), 0, 2) == skipped
     position = Position({"close_at_atr": 2})
     assert [position.trade_at(price) for price in (103.9, 104, 100)] == [[], ["early exit 100"], []]
     assert Position({"close_at_atr": 1, "add_every_atr": 1}).trade_at(102) == ["early exit 100"]
@@ -69,7 +88,7 @@ def read_the_reference() -> None:
     sections = settings_in(json.loads(pages["book.schema.json"]))
     breakers, exits = settings_in(sections["breakers"]), settings_in(sections["exits"])
     assert "fee" in breakers["actions"]["propertyNames"]["enum"]
-    for setting in (breakers["max_fee"], exits["close_at_atr"]):
+    for setting in (breakers["max_fees"], exits["close_at_atr"]):
         assert setting["minimum"] > 0
         assert setting["description"] in pages["settings.md"]
-    assert "| `fee` | `max_fee` | instrument | stop | cooldown |" in pages["settings.md"]
+    assert "| `fee` | `max_fees` | instrument | stop | cooldown |" in pages["settings.md"]

@@ -7,14 +7,8 @@ from typing import get_args, get_type_hints
 
 from quorum.agents import pipeline
 from quorum.agents.desk import Desk
-from quorum.schemas.base import Event
+from quorum.schemas.topics import TOPIC_OF
 from tests.agents.builders import make_book
-
-
-def kinds_below(kind: type[Event]) -> dict[str, type[Event]]:
-    """Return an event type and all of the product's that derive from it, by name. Other tests define their own."""
-    below = [each for each in kind.__subclasses__() if each.__module__.startswith("quorum.")]
-    return {kind.__name__: kind} | {name: sub for each in below for name, sub in kinds_below(each).items()}
 
 
 def test_the_described_flow_names_the_owners_in_the_desks_order() -> None:
@@ -23,7 +17,8 @@ def test_the_described_flow_names_the_owners_in_the_desks_order() -> None:
 
 
 def test_every_row_names_an_event_that_its_handlers_take() -> None:
-    kinds = kinds_below(Event)
+    kinds = {kind.__name__: kind for kind in TOPIC_OF}
+    assert not pipeline.HANDLERS.keys() - kinds.keys(), "no event has this name, so the desk would never use its row"
     for name, handlers in pipeline.HANDLERS.items():
         assert len(set(handlers)) == len(handlers), name
         for handler in handlers:

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 18_800,
+    "agents": 18_830,
     "api": 4_280,
     "benchmarks": 12_200,
     "cli": 7_690,

@@ -116,7 +116,7 @@ def test_history_warms_a_rule_like_the_market_does_but_causes_no_trade(tmp_path:
     assert host.running.desk is not None
     assert host.running.desk.strategy.ahead is not None
     assert watching.strategy.ahead is not None
-    assert host.running.desk.strategy.ahead.settled()[0].tolist() == watching.strategy.ahead.settled()[0].tolist()
+    assert host.running.desk.strategy.ahead.rewind()[0].tolist() == watching.strategy.ahead.rewind()[0].tolist()
 
     other = BookHost("book", book_with("sma(3).every('15m').of('BTC') - sma(7)", **settings))
     assert "for other settings" in only(AlertRaised, feed(other, *given)).text

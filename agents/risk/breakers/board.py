@@ -11,7 +11,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint, Effect
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
-from quorum.schemas.book.breakers import EFFECTS, measured
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import Breaker, BreakerAction, BreakerReset, BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
@@ -26,9 +26,19 @@ def find(risk: Risk, breaker: Breaker, instrument: str = "") -> Constraint | Non
     return trip if trip and trip.effect == EFFECT_OF[risk.book.breakers.action(breaker)] else None
 
 
-def sample(risk: Risk, breaker: Breaker, value: float, count: int) -> list[float]:
-    """Remember a value for a breaker, and return the latest `count`, oldest first. They are dropped on a resume."""
-    latest = risk.state.breakers.samples.setdefault(breaker, [])
+def _scope(risk: Risk, cause: Event, breaker: Breaker, instrument: str) -> str:
+    """Return what a breaker's row says it applies to: the book (""), or an instrument, by default that of `cause`."""
+    if BREAKERS[breaker].scope == "book":
+        return ""
+    if (key := instrument or cause.key) not in risk.index_of:
+        raise ValueError(f"the {breaker} breaker applies to an instrument, and {key!r} is none; pass `instrument`")
+    return key
+
+
+def sample(risk: Risk, cause: Event, breaker: Breaker, value: float, count: int, instrument: str = "") -> list[float]:
+    """Remember a value, and return the latest `count` in the breaker's scope, oldest first. A resume drops them."""
+    instrument = _scope(risk, cause, breaker, instrument)
+    latest = risk.state.breakers.samples.setdefault(f"{breaker} {instrument}" if instrument else breaker, [])
     latest.append(value)
     del latest[:-count]
     return latest
@@ -42,6 +52,7 @@ def breach(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument:
     limit = risk.book.breakers.limit(breaker)
     if limit is None or value <= limit:
         return []
+    instrument = _scope(risk, cause, breaker, instrument)
     if opened := find(risk, breaker, instrument):
         opened.again = cause.observed_at, float(value)
         return []
@@ -50,7 +61,7 @@ def breach(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument:
 
 def trip(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument: str = "") -> list[Event]:
     """Open or extend a breaker that has a limit, and raise an alert if it was closed."""
-    action = risk.book.breakers.action(breaker)
+    action, instrument = risk.book.breakers.action(breaker), _scope(risk, cause, breaker, instrument)
     is_new, before = not find(risk, breaker, instrument), risk.state.constraint(breaker, instrument)
     resets = [_reset(risk, cause, before, "operator")] if is_new and before else []  # the book has changed its action
     opened = Constraint("breaker", breaker, EFFECT_OF[action], instrument, _until(risk, breaker, cause.observed_at))
@@ -83,7 +94,7 @@ def _until(risk: Risk, breaker: Breaker, breached_at: int) -> int:
 def _open(risk: Risk, cause: Event, opened: Constraint, value: float = 0.0) -> BreakerTripped:
     """Record and announce an open breaker."""
     risk.impose(opened)
-    settle(risk)
+    update_deadlines(risk)
     breaker = opened.reason
     return risk.emit(
         BreakerTripped,
@@ -111,7 +122,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     state, now = risk.state.breakers, event.observed_at
     if state.midnight == NEVER:
         state.midnight = midnight_after(now)
-        settle(risk)
+        update_deadlines(risk)
     if now < state.due:
         return ()
     if now >= state.midnight:
@@ -119,7 +130,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
         state.marks[DAY_START] = risk.view.float_equity()
     over = [each for each in risk.state.set_by("breaker") if each.until <= now]
     answers = [_extend(risk, event, each) or _expire(risk, event, each) for each in over]
-    settle(risk)
+    update_deadlines(risk)
     return answers
 
 
@@ -132,7 +143,7 @@ def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
     if again and (until := _until(risk, breaker, again[0])) > now:
         return _open(risk, event, replace(opened, until=until, again=None), again[1])
     if opened.effect == "flat" and any(
-        view.most(k) and opened in view.constraints_on(k) for k in risk.index_of.values()
+        view.largest_quantity(k) and opened in view.constraints_on(k) for k in risk.index_of.values()
     ):
         until = now + risk.book.breakers.cooldown_min * NS_PER_MIN
         return replace(
@@ -153,7 +164,7 @@ def _expire(risk: Risk, event: ClockTicked, opened: Constraint) -> Event:
 def begin_day(risk: Risk, now: int) -> None:
     """Set the midnight after `now` as the next one. A scan has already recorded the equity at the last midnight."""
     risk.state.breakers.midnight, risk.state.breakers.is_new_day = midnight_after(now), True
-    settle(risk)
+    update_deadlines(risk)
 
 
 def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
@@ -163,11 +174,11 @@ def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
     ]
     risk.state.breakers.marks[:] = risk.view.float_equity()
     risk.state.breakers.samples.clear()
-    settle(risk)
+    update_deadlines(risk)
     return resets
 
 
-def settle(risk: Risk) -> None:
+def update_deadlines(risk: Risk) -> None:
     """Recompute `due`, `open_until` and `day_at` from the open breakers, for the clock and the scan."""
     state, book = risk.state.breakers, risk.book
     state.due = min((each.until for each in risk.state.set_by("breaker")), default=NEVER)

@@ -59,7 +59,7 @@ def on_difference_found(risk: Risk, event: DifferenceFound) -> list[Event]:
     if event.halts:
         return _halt(risk, event, "invariant", f"{text} Nothing is opened until an operator resumes the book.")
     k = risk.index_of.get(event.key)
-    is_at_risk = event.about != "balance" and k is not None and risk.view.most(k)
+    is_at_risk = event.about != "balance" and k is not None and risk.view.largest_quantity(k)
     return [risk.emit(AlertRaised, event, event.key, severity="critical" if is_at_risk else "warning", text=text)]
 
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 
 import numpy as np
 
-from quorum.agents.common.limits import is_later, is_whole
+from quorum.agents.common.limits import are_all_priced, is_later
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.losses import check_losses
@@ -29,7 +29,7 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
 def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
     """Check equity, unless the prices of this moment are still arriving. The last of them checks it then."""
     now, seen = event.observed_at, risk.view.market.seen
-    if not (is_later(now, seen, 0) or is_whole(-1, now, seen, risk.view.portfolio.exposures)):
+    if not (is_later(now, seen, 0) or are_all_priced(-1, now, seen, risk.view.portfolio.exposures)):
         return ()
     equity = _equity(risk)
     return [*check_losses(risk, event, equity), *check_rolling_loss(risk, event, equity)]

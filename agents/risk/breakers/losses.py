@@ -13,7 +13,7 @@ from quorum.agents.common.money import ZERO, subtract
 from quorum.agents.common.records import DAILY_LOSS, DAY_START, DRAWDOWN, FLASH_MOVE, HIGHEST, RETURN
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers.board import settle, trip
+from quorum.agents.risk.breakers.board import trip, update_deadlines
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -27,14 +27,14 @@ def adapt(risk: Risk, before: Book) -> None:
     """
     state, paid = risk.state.breakers, float(subtract(risk.book.cash, before.cash))
     equity = risk.view.float_equity()
-    state.samples = {breaker: values for breaker, values in state.samples.items() if risk.book.breakers.limit(breaker)}
+    state.samples = {key: values for key, values in state.samples.items() if risk.book.breakers.uses(key.split()[:1])}
     if paid and equity > 0.0:
         state.marks *= (equity + paid) / equity
     if before.breakers.max_drawdown_pct is None:
         state.marks[HIGHEST] = equity + paid
     if before.breakers.max_daily_loss_pct is None:
         state.marks[DAY_START], state.midnight = equity + paid, NEVER
-    settle(risk)
+    update_deadlines(risk)
 
 
 def on_row(risk: Risk, k: int, event: Event, bits: int, equity: float) -> Iterator[Event]:
@@ -44,7 +44,7 @@ def on_row(risk: Risk, k: int, event: Event, bits: int, equity: float) -> Iterat
     """
     yield from _trip_losses(risk, event, bits, equity)
     if bits & FLASH_MOVE:
-        yield from trip(risk, event, "flash_move", 100.0 * abs(risk.view.market.rows.item(k, RETURN)), event.key)
+        yield from trip(risk, event, "flash_move", 100.0 * abs(risk.view.market.rows.item(k, RETURN)))
 
 
 def check_losses(risk: Risk, cause: Event, equity: float) -> Iterator[Event]:

@@ -48,7 +48,7 @@ def _count(risk: Risk, event: Event, breaker: Breaker, *, is_bad: bool) -> Itera
     if risk.book.breakers.limit(breaker) is None:
         return ()
     window = risk.book.breakers.rate_window
-    failed = sample(risk, breaker, float(is_bad), window).count(1.0)
+    failed = sample(risk, event, breaker, float(is_bad), window).count(1.0)
     rate = 100 * failed / window  # of a full window, or the first failure would be 100 %
     return breach(risk, event, breaker, rate) if is_bad else ()
 

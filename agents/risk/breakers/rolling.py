@@ -15,7 +15,6 @@ from quorum.agents.frame import Frame
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach, find
 from quorum.agents.risk.breakers.windows import (
-    LOSS,
     LOSS_SLOT_NS,
     MAX_ROWS_AHEAD,
     MIN_ROWS_AHEAD,
@@ -103,8 +102,7 @@ def on_row(risk: Risk, event: Event) -> list[Event]:
     """Trip the breakers whose limits `event`, the row that was just applied, has broken."""
     answers: list[Event] = []
     for k, column in np.argwhere(risk.search.found.at).tolist():
-        value, instrument = risk.search.found.values.item(k, column), "" if column == LOSS else event.key
-        answers += breach(risk, event, ROLLING[column], value, instrument)
+        answers += breach(risk, event, ROLLING[column], risk.search.found.values.item(k, column))
     return answers
 
 

@@ -13,7 +13,7 @@ import numpy as np
 from numpy import full
 
 from quorum.agents.common.kernels import Specialized, inlined, kernel
-from quorum.agents.common.limits import equity_with, fall_pct, is_later, is_whole
+from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -143,11 +143,11 @@ def measure(
             bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
-        whole = max_loss < inf and is_whole(k, now, seen, exposures)
+        whole = max_loss < inf and are_all_priced(k, now, seen, exposures)
         if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
             equity = equity_with(k, price if whole else prices[k], prices, exposures, cash)
             priced_at = now if whole else latest(seen)
-            if not whole and is_whole(-1, priced_at, seen, exposures):
+            if not whole and are_all_priced(-1, priced_at, seen, exposures):
                 last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since
             else:
                 slot = priced_at // LOSS_SLOT_NS

@@ -46,7 +46,7 @@ def test_indicators_continue_from_the_rows_before_the_start(tmp_path: Path, code
         own = (
             predictor.features.advance(frame)[-1, -1]
             if predictor
-            else desk.strategy.ahead and desk.strategy.ahead.settled()
+            else desk.strategy.ahead and desk.strategy.ahead.rewind()
         )
         states.append((desk.market.state.rows, own))
     np.testing.assert_equal(states[0], states[1])

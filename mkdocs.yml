@@ -45,6 +45,7 @@ nav:
           - prompts.md
           - training.md
       - Live:
+          - paper.md
           - live.md
           - control.md
           - venues.md

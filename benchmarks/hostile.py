@@ -61,7 +61,7 @@ def counted(events: Sequence[Event]) -> Iterator[str]:
             sign = (event.quantity > 0) - (event.quantity < 0)
             if held.get(event.instrument, 0) * sign < 0:
                 yield "reversals"
-            held[event.instrument] = sign
+            held[event.instrument] = sign or held.get(event.instrument, 0)  # a reversal passes through flat
 
 
 def described(event: Event) -> str:

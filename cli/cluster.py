@@ -55,23 +55,24 @@ def live_logs(book: str = "") -> list[EventLog]:
     Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if one runs.
     Raises QuorumError if the only embedded books have other names.
     """
-    embedded = [] if is_kafka_chosen() else _embedded_logs()
-    own: list[EventLog] = [each for each in embedded if book in ("", each.book)]
-    if embedded and ((book and own) or not _has_local_broker()):
-        if not own:
-            raise QuorumError(f"no book {book!r} is running; running books: {', '.join(e.book for e in embedded)}")
+    own: list[EventLog] = [*_embedded_logs(book)]
+    if own and (book or not _has_local_broker()):
         return own
+    if book and (others := _embedded_logs("")) and not _has_local_broker():
+        raise QuorumError(f"no book {book!r} is running; running books: {', '.join(each.book for each in others)}")
     from quorum.streams.kafkalog import KafkaLog
 
     return [*own, KafkaLog(cluster())]
 
 
-def _embedded_logs() -> list[EmbeddedLog]:
+def _embedded_logs(book: str) -> list[EmbeddedLog]:
+    if is_kafka_chosen():
+        return []
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.monitoring import logs
 
     logs.configure_command()
-    return EmbeddedLog.all()
+    return [each for each in [EmbeddedLog.of(book)] if each.has_book] if book else EmbeddedLog.all()
 
 
 def _has_local_broker() -> bool:

@@ -79,7 +79,7 @@ def _folders_of_the_session(tmp_path_factory: pytest.TempPathFactory) -> None:
     """Keep fixtures that outlive a test away from the user's own cache, tokens, trials and folder of trusted code."""
     os.environ["QUORUM_TRUST_DIR"] = str(tmp_path_factory.mktemp("trusted"))
     os.environ["QUORUM_TOKEN_DIR"] = str(tmp_path_factory.mktemp("tokens"))
-    os.environ["QUORUM_PAPER_DIR"] = str(tmp_path_factory.mktemp("paper"))
+    os.environ["QUORUM_PAPER_DIR"] = str(tmp_path_factory.mktemp("paper") / "session")
     os.environ["QUORUM_CACHE_DIR"] = str(tmp_path_factory.mktemp("cache"))
     os.environ["QUORUM_TRIAL_LOG"] = str(tmp_path_factory.mktemp("trials") / "session")
 
@@ -89,6 +89,7 @@ def _state_of_the_test() -> Iterator[None]:
     """Start each test with no code trusted and no trial logged."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("QUORUM_TRUST_DIR", str(Path(os.environ["QUORUM_TRUST_DIR"]) / secrets.token_hex(8)))
+        patch.setenv("QUORUM_PAPER_DIR", str(Path(os.environ["QUORUM_PAPER_DIR"]).with_name(secrets.token_hex(8))))
         patch.setenv("QUORUM_TRIAL_LOG", str(Path(os.environ["QUORUM_TRIAL_LOG"]).with_name(secrets.token_hex(8))))
         yield
 

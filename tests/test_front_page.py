@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import sys
 import urllib.request
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -23,8 +24,8 @@ pytestmark = pytest.mark.slow
 
 BLOCK = re.compile(r"(?:`([^`\n]+)`:\n\n)?```(\w+)\n(.*?)```", re.DOTALL)
 """A fenced block with its language, and the file name that precedes it, if any."""
-SET_UP = ("make demo", "make test", ". .venv/bin/activate")
-"""The fixture has run the first, this suite is the second, and every shell runs the third."""
+SET_UP = ("make demo", "make live", "make test", ". .venv/bin/activate")
+"""The fixture has run the first, the last test runs the second, this suite is the third, and shells run the fourth."""
 
 
 @pytest.fixture(scope="module")
@@ -100,6 +101,17 @@ def test_the_readme(clone: Path) -> None:
             assert answers(port)
         finally:
             server_process.terminate()
+
+
+def test_make_live_trades(clone: Path) -> None:
+    """It comes last, because it installs the extra `feeds`."""
+    with shell(clone, "make live") as process:
+        assert process.stdout is not None
+        printed = list(takewhile(lambda line: " Bought " not in line and " Sold " not in line, process.stdout))
+        is_running = process.poll() is None
+        process.terminate()  # make passes it on
+        process.communicate()
+    assert is_running, "".join(printed)
 
 
 def answers(port: int) -> bool:

@@ -7,19 +7,18 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
+from itertools import islice
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from fastapi import APIRouter, HTTPException, Query, Request
 
-from quorum.api.routes.books import Seq
-from quorum.api.security.credentials import Credential, Scope
+from quorum.api.security.credentials import Credential
 from quorum.api.wire import BookId, Caller, Json, Served, held, returns
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import LogError, QuorumError, RefusedError
-from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import FILLS, TOPIC_OF
 from quorum.streams.journal.intake import PUBLIC, Intake
@@ -29,8 +28,6 @@ if TYPE_CHECKING:
     from quorum.streams.eventlog import EventLog, Publisher
 
 router = APIRouter(prefix="/api/v1", tags=["events"])
-Order = OrderRequested | CancelRequested | ReleaseRequested
-ORDER_TYPES: tuple[type[Order], ...] = OrderRequested, CancelRequested, ReleaseRequested
 PAGE = 500
 _EVENTS = {"type": "array", "items": {"$ref": "#/components/schemas/Event"}}
 
@@ -42,10 +39,10 @@ class Stored(msgspec.Struct, frozen=True):
 
 
 class Orders(msgspec.Struct, frozen=True):
-    """Events of the topic `orders`, oldest first. Ask again with `after` = `last_seq`."""
+    """Events of the topic `orders`, oldest first."""
 
-    events: list[Order]
-    last_seq: int
+    events: list[Event]
+    next_offset: int
 
 
 class Sender:
@@ -118,7 +115,7 @@ def _accepted(value: bytes, intake: Intake, books: Sequence[Book], caller: Crede
     return event
 
 
-def _lacks(caller: Credential, scope: Scope | str) -> HTTPException:
+def _lacks(caller: Credential, scope: str) -> HTTPException:
     return HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}, which {caller.holder} does not have")
 
 
@@ -126,19 +123,21 @@ def _lacks(caller: Credential, scope: Scope | str) -> HTTPException:
 async def follow_orders(
     book: BookId,
     sources: Served,
-    after: Seq = None,
+    offset: Annotated[int, Query(ge=0, le=2**53, description="Number of events that you already have.")] = 0,
     wait_s: Annotated[float, Query(ge=0, le=60, description="Maximum seconds to wait for the first event.")] = 0,
 ) -> Json:
-    """Return the orders and cancels that followed from journal entries after `after`, by default from the first.
+    """Return a live book's next orders and cancels, in the order in which they were decided.
 
-    A page never splits an entry, so following `last_seq` gives every event exactly once, also across restarts.
+    Asking with each answer's `next_offset` gives every event exactly once, also across restarts and a move to Kafka.
     """
-    timeline, start = await sources.open(book), after or 0
-    if sources.find(book).kind == "live":
-        await sources.until(lambda: timeline.after(start, 1, ORDER_TYPES), wait_s)
+    source = sources.find(book)
+    if source.kind != "live" or sources.follower is None:
+        raise QuorumError(f"{book} is a finished run; /api/v1/books/{book}/events?group=orders lists its orders")
+    orders = sources.follower.orders[source.name]
+    await sources.until(lambda: len(orders) > offset, wait_s)
     if sources.problem:
         raise LogError(sources.problem)
-    page = timeline.after(start, PAGE, ORDER_TYPES)
-    last = page[-1].seq if len(page) == PAGE else max(start, timeline.last_seq)
-    events = timeline.between(start + 1, page[-1].seq, Event) if page else []
-    return Json(Orders([each for each in events if isinstance(each, Order)], last))
+    if offset > len(orders):
+        raise QuorumError(f"{book} has only {len(orders):,} such events; is this the log that you followed before?")
+    events = list(islice(orders.values(), offset, offset + PAGE))
+    return Json(Orders(events, offset + len(events)))

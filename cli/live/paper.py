@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
 SPARE_SHARE = 0.05
 """Share of the time that kernels may take before they are compiled: about 500 prices a second."""
+STOPPED = "its positions stay open, and the same command continues it"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""
 
@@ -41,7 +42,10 @@ def paper(
     ] = None,
     metrics_port: Annotated[int, typer.Option(min=0, max=65_535, help="Port for /metrics and /healthz; 0: off.")] = 0,
     url: Annotated[
-        str, typer.Option("--venue-url", help="Address of a test venue, in place of the real ones.", metavar="URL")
+        str,
+        typer.Option(
+            "--venue-url", help="Address of a test venue, for prices and orders. It gets the keys.", metavar="URL"
+        ),
     ] = "",
     confirm: Confirm = "",
     cannot_withdraw: CannotWithdraw = False,
@@ -100,6 +104,8 @@ def paper(
                 announce()
                 with terminal:
                     worker.run(process.parts, stopping)
+        process.registry.load()
+        say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
 
 
 def _require_extra() -> None:

@@ -113,7 +113,7 @@ class Process:
         given = load_feeds(file) if file else {}
         self.hide(secret for settings in given.values() for secret in secrets_of(settings))
         plan, names = FeedPlan(given | self._play_market(books, given, past), url), {book.name for book in books}
-        if unfed := plan.check(books):
+        if unfed := plan.check(books, self.registry.books):
             tell(f"no feed has prices of {', '.join(unfed)}; name one with --feeds, or send them (docs/paper.md)")
         self.parts[PART] = lambda: BookFeeds(
             self.event_log, self.registry, names, plan, self.health, getuser(), moved_from

@@ -77,7 +77,8 @@ class Exchange:
         If the feed publishes such bars, the newest is left to it. Raises FeedError for an unknown symbol, and
         UnreachableError if a request fails.
         """
-        settings, bar_ns, venue = self._settings, bar_s * NS_PER_S, make_venue(self._settings)
+        settings, bar_ns = self._settings, bar_s * NS_PER_S
+        venue = make_venue(settings, _PREPARED.get(msgspec.json.encode(settings)))
         symbols = {key: symbol for symbol, key in self._keys.items()}
         own = {symbols[each.id]: each for each in instruments if each.id in symbols}
         continues = "bars" in settings.tell and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s

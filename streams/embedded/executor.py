@@ -9,6 +9,7 @@ from quorum.agents.executor.messages import Kill
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.topics import CONTROL, EXECUTORS, FILLS, ORDERS, PROGRESS
@@ -59,11 +60,11 @@ class DriverLog:
 
 
 class Kills:
-    """Follows the kills that the desk has not processed: it may have stopped."""
+    """Follows the kills that the desk may not have processed. A repeated one closes only what was decided before it."""
 
     def __init__(self, store: Store, deployment: str) -> None:
-        progress = store.last(PROGRESS)  # it is written in the turn that processes a command
-        start = min(progress.position if progress else 0, store.fact("inputs_read"))
+        progress = store.last(PROGRESS)
+        start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS) if progress else 0
         self._store, self._deployment, self._cursor = store, deployment, Cursor(store, {CONTROL: start})
 
     def poll(self, book: Book, now: int) -> Iterator[Kill]:

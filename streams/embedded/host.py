@@ -256,9 +256,10 @@ class Host(Part):
 
     def _snapshots(self) -> Written:
         """Return the states of account and desk, if they reflect all entries before their own positions."""
-        trading, self._next_snapshot = self.trading, self._clock() + SNAPSHOT_EVERY_NS
+        trading, self._next_snapshot = self.trading, 0
         if not trading.can_be_saved or trading.desk.seq != self._entries.seqs.get(self._name):
             return []
+        self._next_snapshot = self._clock() + SNAPSHOT_EVERY_NS
         return _with_topics([trading.account.saved(Offsets()), trading.desk.saved()])
 
     def _follow_settings(self) -> None:

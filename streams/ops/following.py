@@ -32,7 +32,9 @@ from quorum.schemas.topics import (
     DEAD_LETTERS,
     EXECUTORS,
     JOURNAL,
+    ORDERS,
     PROGRESS,
+    TOPIC_OF,
 )
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.ops.overview import Overview
@@ -61,6 +63,8 @@ class Follower(ABC):
         """Shows how far each desk is behind its journal."""
         self.alerts: deque[AlertRaised | ProcessingFailed] = deque(maxlen=MAX_NOTICES)
         self.dead_letters: deque[RecordRefused] = deque(maxlen=MAX_NOTICES)
+        self.orders: dict[str, dict[str, Event]] = defaultdict(dict)
+        """Each book's events on `orders` by id, in the order of the topic."""
         self.unreadable: dict[str, str] = {}
         """Books whose settings or records this version cannot use, with the reason."""
         self._pending: dict[str, list[Event]] = defaultdict(list)
@@ -148,7 +152,9 @@ class Follower(ABC):
             self.alerts.append(event)
         if not event.book or not event.seq:
             return
-        if isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired):
+        if TOPIC_OF[type(event)] == ORDERS:
+            self.orders[event.book].setdefault(event.id, event)
+        elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired):
             self.overview.apply(event)
         self._processed[event.book] = max(self._processed[event.book], event.seq)
         events = self._pending[event.book]

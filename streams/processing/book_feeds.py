@@ -15,7 +15,7 @@ from quorum.connectors.feeds.implied import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import FeedError
+from quorum.schemas.errors import FeedError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import JournalProcessed
@@ -48,12 +48,15 @@ class FeedPlan:
             feeds = implied_feeds(book, feeds, self._url)
         return feeds
 
-    def check(self, books: Sequence[Book]) -> list[str]:
-        """Return the instruments that get no prices. Raises FeedError or UnreachableError if a feed cannot start."""
+    def check(self, books: Sequence[Book], running: Collection[Book]) -> list[str]:
+        """Return the instruments that get no prices. Raises FeedError or UnreachableError if a feed cannot start.
+
+        No venue is asked for a book that is `running`: it must continue through an outage or a delisting.
+        """
         feeds = self.feeds(books)
         for name, settings in feeds.items():
             open_feed(name, settings)
-        for book in books:
+        for book in (book for book in books if book not in running):
             check_feeds(book, feeds)
         return [instrument for book in books for instrument in unfed(book, feeds)]
 
@@ -106,7 +109,7 @@ class BookFeeds(Part):
         return newest is not None and not isinstance(newest[-1], BookChangeRequested | BookMoved)
 
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
-        """Check the feeds, give the book its history if it lacks bars, and note in `ends` where that ends."""
+        """Give the book its history if it lacks bars, and note in `ends` where that ends. Raises UnreachableError."""
         exchanges = (each for each in feeds.values() if isinstance(each, ExchangeFeed) and "bars" in each.tell)
         keys = {key for each in exchanges for key in each.key_by_symbol.values()}
         streams: list[Stream] = [(BarClosed, each.id) for each in book.instruments if each.id in keys]
@@ -114,9 +117,14 @@ class BookFeeds(Part):
         fed = {stream for each in logs for stream in newest_events(each, streams)[0]}
         progress = next(filter(None, self._log.newest(PROGRESS, book.name)), [None])[-1]
         if fed.issuperset(streams) and not (isinstance(progress, JournalProcessed) and progress.bars_needed):
-            check_feeds(book, feeds)
             return
-        histories = venue_histories(book, feeds, time.time_ns(), self._operator)
+        try:
+            histories = venue_histories(book, feeds, time.time_ns(), self._operator)
+        except UnreachableError:
+            raise
+        except FeedError as error:  # asking again would not help, and the other instruments need their prices
+            log.error("the book warms up on live bars", extra={"book": book.name, "error": str(error)})  # noqa: TRY400
+            return
         yield from WarmUp(self._log, lambda: histories).turns()
         ends |= history_ends(histories)
 

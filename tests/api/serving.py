@@ -19,6 +19,7 @@ from quorum.api.security.credentials import SCOPES, Credentials, Scope
 from quorum.api.security.guard import PROOF
 from quorum.api.server import listen, server_of
 from quorum.api.sources import Sources
+from quorum.streams.eventlog import EventLog
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafkalog import KafkaLog
 from tests.patience import PATIENCE_S, wait_for
@@ -70,10 +71,12 @@ class Server:
 
 
 @contextmanager
-def serving(*runs: Path, kafka: Kafka | None = None, **rules: Any) -> Iterator[Server]:
+def serving(
+    *runs: Path, kafka: Kafka | None = None, event_log: EventLog | None = None, **rules: Any
+) -> Iterator[Server]:
     """Serve runs and live books on a free port. `rules` are fields of `Access`; by default nothing is timed."""
     with TemporaryDirectory() as tokens, listen("127.0.0.1", 0) as listener:
-        sources = Sources(runs, KafkaLog(kafka) if kafka else None, 86_400)
+        sources = Sources(runs, KafkaLog(kafka) if kafka else event_log, 86_400)
         access = Access(Credentials(Path(tokens)), **(UNTIMED | rules))
         app = create_app(sources, access)
         server = server_of(app, access)

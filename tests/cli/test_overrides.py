@@ -111,7 +111,7 @@ def test_applying_another_limit_needs_a_reason(
 
 def test_a_change_at_start_up_records_its_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.streams.ops.changes.request_changes", request := Mock())
-    _apply(Mock(), Mock(books=[], retired=[]), [load_book(BOOK)], yes=True)
+    _apply(Mock(registry=Mock(books=[], retired=[])), [load_book(BOOK)], yes=True)
     assert "changed at start-up" in request.call_args.args[3]
 
 

@@ -1,0 +1,252 @@
+"""The host of an embedded log decides exactly once, whatever happens to its process or its file."""
+
+from __future__ import annotations
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.replay.software import Software
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import LogError, ReplacedError
+from quorum.schemas.events.control import BacklogFound, BookPaused, BookRetirementRequested, KillSwitchPulled
+from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.operations import AlertRaised, ProcessingFailed, RecordRefused
+from quorum.schemas.topics import JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
+from quorum.streams.desk import bookhost
+from quorum.streams.embedded import host
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.store import FILE, AlreadyRunningError, Store
+from quorum.streams.paper.account import PaperBook
+from tests.embedded.rig import BOOK, Rig, running
+
+
+@pytest.fixture
+def rig() -> Iterator[Rig]:
+    with running() as started:
+        yield started
+
+
+def sql(rig: Rig, statement: str, *values: object) -> None:
+    with closing(sqlite3.connect(rig.log.store.folder / FILE)) as connection, connection:
+        connection.execute(statement, values)
+
+
+@contextmanager
+def full_disk(rig: Rig) -> Iterator[None]:
+    """Let SQLite itself fail every insertion."""
+    sql(rig, "CREATE TRIGGER full BEFORE INSERT ON events BEGIN SELECT zeroblob(2e9); END")
+    yield
+    sql(rig, "DROP TRIGGER full")
+
+
+def trades_of(rig: Rig) -> list[tuple[Any, ...]]:
+    orders = [(each.side, each.quantity, each.role) for each in rig.events(OrderRequested)]
+    return [*orders, *((each.side, each.quantity, each.price) for each in rig.events(OrderFilled, PAPER_FILLS))]
+
+
+@pytest.mark.parametrize("snapshot_every_s", [7, 1_000])
+def test_a_crash_after_every_turn_changes_no_trade(
+    snapshot_every_s: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    with running(replace(BOOK, name="calm")) as calm:
+        calm.trade(30)
+    monkeypatch.setattr(host, "SNAPSHOT_EVERY_NS", snapshot_every_s * NS_PER_S)
+    with running() as rig:
+        for second in range(30):
+            rig.tick()
+            for turn in range(3):
+                rig.host.turn(is_last=turn == 0 and second % snapshot_every_s == 3)
+                rig.now += NS_PER_S // 100
+                rig.restart()
+            rig.now -= rig.now % NS_PER_S - NS_PER_S // 20
+        assert len(rig.events(OrderFilled, PAPER_FILLS)) >= 3
+        assert trades_of(rig) == trades_of(calm)
+        rig.audit(tmp_path / "run")
+
+
+def test_a_failed_commit_shows_nothing_and_loses_no_input(rig: Rig, tmp_path: Path) -> None:
+    with running(replace(BOOK, name="calm")) as calm:
+        calm.trade(30)
+    for _ in range(30):
+        rig.tick()
+        before = rig.log.store.last(JOURNAL), rig.log.store.last(ORDERS)
+        with full_disk(rig), pytest.raises(LogError, match="free space"):
+            rig.host.turn()
+        assert (rig.log.store.last(JOURNAL), rig.log.store.last(ORDERS)) == before
+        assert rig.log.store.failure
+        rig.host.recover()
+        rig.settle()
+    assert len(rig.entries(TradeTicked)) == 30
+    assert trades_of(rig) == trades_of(calm)
+    assert not rig.log.store.failure
+    rig.audit(tmp_path / "run")
+
+
+def test_prices_that_waited_through_an_outage_open_no_position(rig: Rig) -> None:
+    for _ in range(40):
+        rig.tick()
+    rig.now += 10 * NS_PER_S
+    rig.host.recover()
+    rig.settle()
+    assert len(rig.entries(TradeTicked)) == 40
+    assert rig.entries(BacklogFound)
+    assert not rig.events(OrderRequested)
+    rig.trade(15)
+    assert rig.position
+
+
+def test_a_stop_rests_across_a_crash(rig: Rig) -> None:
+    rig.open_position()
+    (stop,) = (each for each in rig.events(OrderRequested) if each.role == "stop")
+    rig.restart()
+    rig.trade(1, 900 if rig.position > 0 else 1_100)
+    assert [each.quantity for each in rig.events(OrderFilled, PAPER_FILLS) if each.order == stop.id] == [stop.quantity]
+
+
+def test_a_command_that_is_sent_while_no_process_runs_takes_effect_once(rig: Rig) -> None:
+    rig.open_position()
+    kill = rig.command(KillSwitchPulled)
+    for _ in range(2):
+        rig.restart()
+        rig.trade(2)
+    assert [each.id for each in rig.entries(KillSwitchPulled)] == [kill.id]
+    assert not rig.position
+    assert not rig.events(RecordRefused)
+
+
+def test_an_input_that_comes_again_after_a_crash_is_a_dead_letter(rig: Rig) -> None:
+    trade = rig.tick()
+    rig.settle()
+    rig.restart()
+    rig.send(trade)
+    rig.settle()
+    assert len(rig.entries(TradeTicked)) == 1
+    assert [each.key for each in rig.events(RecordRefused)] == [trade.id]
+
+
+def test_no_second_book_starts_in_the_file(rig: Rig) -> None:
+    rig.apply(replace(BOOK, name="other"))
+    rig.trade(1)
+    assert {each.book for each in rig.entries(Event)} == {BOOK.name}
+    assert len(rig.events(RecordRefused)) == 1
+
+
+def test_new_settings_keep_the_position_and_choose_the_prices(rig: Rig, tmp_path: Path) -> None:
+    rig.open_position()
+    held, eth = rig.position, replace(BOOK.instruments[0], id="ETH/USD@test")
+    rig.send(early := TradeTicked(**rig.stamp(), key=eth.id, price=10.0, size=1.0))
+    rig.host.turn()
+    rig.apply(replace(BOOK, instruments=(*BOOK.instruments, eth)))
+    rig.send(later := replace(early, id="later"))
+    rig.host.turn()
+    rig.restart()
+    desk = rig.host.trading.desk.running.desk
+    assert desk is not None
+    assert desk.view.portfolio.positions[0].quantity == held
+    assert [each.id for each in rig.entries(TradeTicked) if each.key == eth.id] == [later.id]
+    rig.audit(tmp_path / "run")
+
+
+def test_a_damaged_snapshot_costs_only_time(rig: Rig) -> None:
+    rig.open_position()
+    rig.host.turn(is_last=True)
+    expected, row = rig.host.trading.desk.processed(), rig.log.store.last(SNAPSHOTS)
+    assert row is not None
+    damaged = encode(replace(rig.log.store.event(row), state=b"rot"))
+    sql(rig, "UPDATE events SET value = ? WHERE position = ?", damaged, row.position)
+    rig.restart()
+    assert rig.host.trading.desk.processed() == expected
+    assert not rig.host.trading.answers(rig.now + NS_PER_S)
+
+
+def test_a_journal_that_leads_to_other_orders_stops_the_book(rig: Rig) -> None:
+    rig.trade(30)
+    orders = rig.events(OrderRequested)
+    sql(rig, "UPDATE events SET value = CAST(replace(value, '1000.', '2000.') AS BLOB) WHERE topic = ?", JOURNAL)
+    rig.restart()
+    rig.trade(30)
+    assert [each.agent for each in rig.events(ProcessingFailed)] == ["software"]
+    assert rig.events(OrderRequested) == orders
+
+
+def test_a_book_continues_from_the_failed_entry_once_the_fault_is_gone(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    rig.open_position()
+    with monkeypatch.context() as patch:
+        patch.setattr(rig.host.trading.desk.running.desk, "apply", lambda _: 1 / 0, raising=False)
+        rig.command(KillSwitchPulled)
+        rig.trade(3)
+    assert len(rig.events(ProcessingFailed)) == 1
+    assert rig.position
+    rig.restart()
+    rig.trade(2)
+    assert not rig.position
+    ids = [each.id for each in rig.events(Event, ORDERS)]
+    assert len(ids) == len(set(ids))
+    rig.audit(tmp_path / "run")
+
+
+def test_a_failure_of_the_paper_account_halts_the_book(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(PaperBook, "advance", lambda _: 1 / 0)
+    rig.trade(30)
+    assert rig.events(BreakerTripped)
+    assert not rig.events(OrderRequested)
+
+
+def test_another_version_records_that_it_takes_over_once(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    rig.open_position()
+    rig.host.turn(is_last=True)
+    for module in (host, bookhost):
+        monkeypatch.setattr(module, "this_software", lambda: Software("9.9.9", "f" * 64))
+    for _ in range(2):
+        rig.restart()
+        rig.trade(1)
+    assert [each.version for each in rig.events(SoftwareChanged)][1:] == ["9.9.9"]
+
+
+def test_the_file_keeps_only_the_newest_progress_and_snapshot(rig: Rig) -> None:
+    rig.trade(130)
+    assert [len(rig.events(Event, topic)) for topic in (PROGRESS, SNAPSHOTS)] == [1, 1]
+
+
+def test_the_host_ends_when_its_book_retires(rig: Rig) -> None:
+    rig.command(BookRetirementRequested)
+    rig.host.inbox.wake.set()
+    assert list(rig.host.turns()) == [0]
+
+
+def test_a_second_owner_is_refused(rig: Rig) -> None:
+    with pytest.raises(AlreadyRunningError), Store(rig.log.store.folder).owned():
+        pass
+
+
+def test_a_file_is_sealed_only_with_all_inputs_journaled_and_then_fences_every_writer(rig: Rig) -> None:
+    store = rig.log.store
+    rig.command(BookPaused)
+    assert not store.seal("there", rig.now)
+    rig.host.turn()
+    assert store.seal("there", rig.now)
+    assert store.seal("elsewhere", rig.now)
+    assert (store.fact("moved_to"), rig.log.has_book, EmbeddedLog.all()) == ("there", False, [])
+    rig.tick()
+    for write in (rig.host.turn, lambda: rig.command(KillSwitchPulled)):
+        with pytest.raises(ReplacedError):
+            write()
+    assert [each.text for each in rig.events(AlertRaised)][-1].startswith("paused")
+
+
+def test_a_file_that_is_no_log_is_one_sentence(tmp_path: Path) -> None:
+    (tmp_path / FILE).write_bytes(b"not a database" * 100)
+    with pytest.raises(LogError, match="backup"):
+        Store(tmp_path).fact("id")

@@ -1,0 +1,142 @@
+"""`quorum paper` as a process, against the test venue."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.market import QuoteTicked
+from quorum.schemas.topics import JOURNAL
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.store import books_folder
+from quorum.testkit.venue.server import serve
+from quorum.testkit.venue.simulation import Simulation
+from tests.cli.commands import EXAMPLES, quorum
+from tests.patience import PATIENCE_S, wait_for
+
+pytestmark = pytest.mark.slow
+WITHOUT_KAFKA = """
+import sys
+sys.modules.update(dict.fromkeys(["confluent_kafka", "faust", "aiokafka", *sys.argv.pop(1).split()]))
+from quorum.cli.__main__ import main
+main()
+"""
+
+
+def arguments(*given: str | Path, lacking: str = "") -> list[str]:
+    return [sys.executable, "-c", WITHOUT_KAFKA, lacking, "paper", *map(str, given), "--port", "0"]
+
+
+def failure(*given: str | Path, lacking: str = "") -> tuple[int, str]:
+    ended = subprocess.run(arguments(*given, lacking=lacking), capture_output=True, text=True, check=False)
+    assert ended.stderr.count("\n") == 1, ended.stderr
+    return ended.returncode, ended.stderr
+
+
+@contextmanager
+def paper(*given: str | Path) -> Iterator[subprocess.Popen[bytes]]:
+    with subprocess.Popen(arguments(*given), stdin=subprocess.DEVNULL) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def entries(book: str, kind: type[Event]) -> list[Any]:
+    event_log = EmbeddedLog.of(book)
+    with closing(event_log.store) as store:
+        return [each for each in event_log.events(JOURNAL, book) if isinstance(each, kind)] if store.exists else []
+
+
+def await_entries(process: subprocess.Popen[bytes], book: str, kind: type[Event], count: int = 1) -> None:
+    wait_for(lambda: len(entries(book, kind)) >= count or process.poll() is not None)
+    assert process.poll() is None
+
+
+@pytest.fixture
+def venue() -> Iterator[tuple[Simulation, str]]:
+    settings: dict[str, Any] = {"fee_bps": Decimal(0), "fee_in": "quote", "volatility_pct": 0, "seed": 1}
+    simulation = Simulation("binance", {}, {"USDT": Decimal(100_000)}, {}, **settings)
+    simulation.invent_past()
+    with serve(simulation.answer) as url:
+        yield simulation, url
+
+
+def book_file(folder: Path, instrument: str) -> Path:
+    instruments = [{"id": instrument, "lot_size": 0.0001, "tick_size": 0.01}]
+    settings = {"name": "btc", "currency": "USDT", "instruments": instruments, "strategy": {"mode": "advisory"}}
+    (folder / "btc.yaml").write_text(yaml.safe_dump(settings))
+    return folder / "btc.yaml"
+
+
+def test_the_example_trades_survives_a_kill_and_is_audited(tmp_path: Path) -> None:
+    example = EXAMPLES / "live.yaml"
+    with paper(example) as process:
+        await_entries(process, "live", OrderFilled)
+        assert failure(example)[0] == 2
+    with paper(example) as process:
+        await_entries(process, "live", QuoteTicked, len(entries("live", QuoteTicked)) + 1)
+        assert quorum("control", "kill", "live", "--yes", "--wait", "300").code == 0
+        process.send_signal(signal.SIGINT)
+        assert process.wait(PATIENCE_S) == 0
+    assert len(entries("live", HistoryGiven)) == 2
+    assert quorum("books", "export", "live", "--out", tmp_path / "run").code == 0
+    assert quorum("audit", tmp_path / "run").code == 0
+
+
+def test_a_mistake_is_one_sentence_before_anything_is_written(venue: tuple[Simulation, str], tmp_path: Path) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        nowhere = f"http://127.0.0.1:{closed.getsockname()[1]}"
+        cases = [
+            ("BTX/USDT@binance", venue[1], "", 2, "BTC/USDT?"),
+            ("BTC/USDT@binanse", venue[1], "", 2, "binance?"),
+            ("BTC/USDT@binance", nowhere, "", 3, "cannot be reached"),
+            ("BTC/USDT@binance", venue[1], "ccxt", 2, "[feeds]"),
+        ]
+        for instrument, url, lacking, code, words in cases:
+            found = failure(book_file(tmp_path, instrument), "--venue-url", url, lacking=lacking)
+            assert (found[0], words in found[1]) == (code, True), found
+    assert not books_folder().exists()
+
+
+def test_a_book_continues_while_its_exchange_is_down(venue: tuple[Simulation, str], tmp_path: Path) -> None:
+    file = book_file(tmp_path, "BTC/USDT@binance")
+    with paper(file, "--venue-url", venue[1]) as process:
+        await_entries(process, "btc", QuoteTicked)
+    with paper(file, "--venue-url", "http://127.0.0.1:9"):
+        assert quorum("control", "pause", "btc", "--wait", "300").code == 0
+
+
+def test_a_real_account_needs_its_confirmation_and_trades_once_across_a_kill(
+    venue: tuple[Simulation, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    simulation, url = venue
+    monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_KEY", "test-key")
+    monkeypatch.setitem(os.environ, "QUORUM_VENUE_BINANCE_SIM_SECRET", "dGVzdC1zZWNyZXQ=")
+    given = EXAMPLES / "venue" / "book.yaml", "--venue-url", url
+    assert failure(*given)[0] == 2
+    assert not books_folder().exists()
+    with paper(*given, "--confirm", "first") as process:
+        await_entries(process, "first", QuoteTicked)
+        trade = "control", "trade", "first", "BTC/USDT@sim", "long", "--stop", "49000", "--wait", "300"
+        # On a busy machine, a backlog may refuse the trade, or its order may expire. A second one adds nothing.
+        wait_for(lambda: quorum(*trade).code >= 0 and bool(entries("first", OrderFilled)))
+    with paper(*given, "--confirm", "first"):
+        assert quorum("control", "kill", "first", "--yes", "--wait", "300").code == 0
+    assert [each.side for each in entries("first", OrderFilled)] == ["buy", "sell"]
+    assert [each.side for each in simulation.engine.fills] == ["buy", "sell"]

@@ -1,0 +1,263 @@
+"""The gateway, the alerts, the viewers and the API on an embedded log."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from decimal import Decimal
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from quorum.connectors.alerts.channels import open_channels
+from quorum.connectors.alerts.routes import load_routes
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
+from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.topics import ORDERS, VERDICTS
+from quorum.streams.alerts.courier import Dispatch
+from quorum.streams.embedded import log as embedded_log
+from quorum.streams.embedded.alerter import Alerter
+from quorum.streams.embedded.executor import Kills
+from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.supervision import Threads
+from quorum.testkit.venue.server import Request, Response, serve
+from tests.agents.builders import BTC, make_book
+from tests.api.serving import Server, serving
+from tests.cli.commands import quorum, refusal
+from tests.embedded.rig import BOOK, Rig, running
+from tests.patience import PATIENCE_S, wait_for
+
+LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 9, "max_daily_loss": 1e6}
+OWN = make_book(models=0, accounts={BTC.partition("@")[2]: {"kind": "own", **LIMITS}}, risk={"manual_trades": True})
+
+
+@pytest.fixture(autouse=True)
+def _patient(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(embedded_log, "CONFIRM_S", PATIENCE_S)
+
+
+def recently(seconds: int = 600) -> int:
+    return (time.time_ns() // NS_PER_S - seconds) * NS_PER_S
+
+
+@contextmanager
+def turning(rig: Rig) -> Iterator[None]:
+    """Let the host take its own turns, by the real clock."""
+    rig.host._steady = rig.host._latest = time.time_ns
+    with Threads() as threads:
+        threads.run_once("host", rig.host)
+        yield
+    assert not threads.failures
+
+
+# Gateway
+
+
+def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadline() -> None:
+    book = make_book(features={"bar_s": 1}, analysts={"deadline_s": 5, "news_cooldown_s": 1}, text={"keys": ["BTC"]})
+
+    def ask(rig: Rig, title: str) -> None:
+        rig.send(NewsPublished(**rig.stamp(), key="BTC", source="wire", title=title))
+        rig.host.turn()
+
+    def answer(rig: Rig) -> None:
+        gateway = Gateway(rig.log, lambda: rig.now, [book])
+        with closing(gateway.open()) as answering:
+            gateway.answer(answering, rig.events(VerdictRequested))
+            while answering._unfinished:
+                answering.step()
+
+    with running(book) as rig:
+        rig.trade(10)
+        ask(rig, "Bitcoin is mentioned at a conference")
+        rig.trade(10)
+        late = len(rig.events(VerdictRequested))
+        ask(rig, "Exchanges report record inflows")
+        asked = rig.events(VerdictRequested)[late:]
+        for _ in range(2):
+            answer(rig)
+            rig.settle()
+        assert late
+        assert sorted(each.cause for each in rig.entries(VerdictGiven)) == sorted(each.id for each in asked)
+        assert len(rig.events(Event, VERDICTS)) == 3
+
+
+# Alerts
+
+
+def test_an_alert_is_delivered_once_across_a_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bodies: list[str] = []
+
+    def receive(request: Request) -> Response:
+        bodies.append(str(request.body))
+        return Response(200, b"{}")
+
+    (tmp_path / "routes.yaml").write_text(
+        "channels: {hook: {kind: webhook, url_env: QUORUM_ALERT_URL}}\nroutes: [{to: [hook], min_severity: info}]"
+    )
+    with serve(receive) as url, running(now=recently(60)) as rig:
+        monkeypatch.setenv("QUORUM_ALERT_URL", url)
+        routes = load_routes(tmp_path / "routes.yaml")
+        reasons = {"first-reason": BookPaused, "second-reason": KillSwitchPulled}
+
+        def is_recorded(reason: str) -> bool:
+            notices = {each.id for each in rig.events(NoticeQueued) if reason in each.text}
+            return any(each.cause in notices and each.state == "delivered" for each in rig.events(DeliveryChanged))
+
+        for reason, kind in reasons.items():
+            rig.command(kind, reason=reason)
+            rig.host.turn()
+            with Threads() as threads:
+                threads.run_once("alerts", Alerter(rig.log, Dispatch(routes, open_channels(routes))))
+                wait_for(partial(is_recorded, reason))
+            assert not threads.failures
+    assert [sum(reason in body for body in bodies) for reason in reasons] == [1, 1]
+
+
+# A real account's kill switch
+
+
+def test_an_executor_sees_the_kills_that_the_desk_has_not_processed() -> None:
+    with running() as rig:
+        rig.command(KillSwitchPulled)
+        rig.trade(120)
+        pending = rig.command(KillSwitchPulled)
+        kills = Kills(rig.log.store, rig.log.deployment())
+        assert [*map(msgspec.structs.astuple, kills.poll(BOOK, rig.now))] == [(pending.occurred_at,)]
+        assert not [*kills.poll(BOOK, rig.now)]
+
+
+# Viewers and commands
+
+
+def test_a_follower_with_a_short_window_still_has_the_position_and_the_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(embedded_log, "MIN_WINDOW", 10)
+    with running() as rig:
+        rig.open_position()
+        rig.command(BookPaused)
+        rig.trade(20, 1_000.5)
+        with closing(rig.log.follower(1)) as follower:
+            follower.catch_up()
+            rig.trade(1, 1_000.6)
+            follower.apply(follower.poll())
+        timeline = follower.timelines[BOOK.name]
+        state = timeline.state_at(timeline.last_seq)
+        assert timeline.first_seq > rig.entries(BookPaused)[0].seq
+        assert (state.status, state.seq) == ("paused", rig.host.trading.desk.seq)
+        assert (state.instruments[0].quantity, state.instruments[0].price) == (rig.position, 1_000.6)
+        assert len(state.orders) == rig.host.trading.account.exchange.working
+
+
+def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.cli.cluster._has_local_broker", lambda: False)
+    with running(now=recently()) as rig, running(replace(BOOK, name="second"), recently()):
+        rig.open_position()
+        shown = {each["book"]: each["positions"] for each in json.loads(quorum("status", "--json").out)["books"]}
+        assert {name: {key: Decimal(each) for key, each in held.items()} for name, held in shown.items()} == {
+            BOOK.name: {BTC: rig.position},
+            "second": {},
+        }
+        assert quorum("control", "pause", "second", "--wait", "0").code == 7
+        with turning(rig):
+            assert quorum("control", "pause", BOOK.name, "--wait", "300").code == 0
+            refusal("control", "decline", BOOK.name, "unknown", "--kind", "request", "--wait", "300")
+        assert "paused" in quorum("why", BOOK.name).out
+        assert "second" in refusal("control", "pause", "third")
+        assert msgspec.yaml.decode(quorum("books", "show", BOOK.name).out)["name"] == BOOK.name
+
+
+# Events over HTTP
+
+
+@contextmanager
+def served(book: Book = BOOK) -> Iterator[tuple[Rig, Server]]:
+    with running(book, recently()) as rig, serving(event_log=rig.log) as server:
+        yield rig, server
+
+
+def body(*events: Event) -> bytes:
+    return b"[" + b",".join(map(encode, events)) + b"]"
+
+
+def price(name: str, **changes: Any) -> TradeTicked:
+    now = time.time_ns()
+    return replace(TradeTicked(id=name, key=BTC, occurred_at=now, observed_at=now, price=1e3, size=1.0), **changes)
+
+
+def test_prices_are_in_the_journal_when_the_answer_comes_and_a_repeat_counts_once() -> None:
+    with served() as (rig, server), turning(rig):
+        client, sent = server.client("publish"), body(price("a"), price("b"))
+        for _ in range(2):
+            assert client.post("/api/v1/events", content=sent).json() == {"count": 2}
+            assert [each.id for each in rig.entries(TradeTicked)] == ["a", "b"]
+
+
+def test_a_request_with_one_bad_event_or_without_the_scope_stores_nothing() -> None:
+    now = time.time_ns()
+    stamp: dict[str, Any] = {"id": "x", "occurred_at": now, "observed_at": now}
+    terms: dict[str, Any] = {
+        "order": "o",
+        "side": "buy",
+        "quantity": Decimal(1),
+        "price": Decimal(1),
+        "fee": Decimal(0),
+    }
+    fill = OrderFilled(**stamp, **terms, key=BTC, book=BOOK.name, leaves_quantity=Decimal(0))
+    bad = [
+        price("negative", price=-1.0),
+        price("unread", key="ETH/USD@nowhere"),
+        price("future", observed_at=now + 3_600 * NS_PER_S),
+        price("stale", occurred_at=now - 3_600 * NS_PER_S, observed_at=now - 3_600 * NS_PER_S),
+        KillSwitchPulled(**stamp, key=BOOK.name, operator="ann"),
+        fill,  # a paper book has no executor but Quorum's
+    ]
+    with served() as (rig, server):
+        almighty = server.client("publish", "execute", "operate")
+        for content in [*(body(price("good"), each) for each in bad), b"{}", b"[1]", b"\xff"]:
+            assert almighty.post("/api/v1/events", content=content).status_code == 400, content
+        for client, event in (
+            (server.client("operate", name="operator"), price("good")),
+            (server.person(), price("good")),
+            (server.client("execute", name="executor"), price("good")),
+            (server.client("publish", name="feed"), fill),
+        ):
+            assert client.post("/api/v1/events", content=body(event)).status_code == 403
+        rig.host.turn()
+        assert {type(each).__name__ for each in rig.entries(Event)} <= {"BookChangeRequested", "ClockTicked"}
+    with served(replace(OWN, name="own")) as (rig, server), turning(rig):
+        answer = server.client("execute").post("/api/v1/events", content=body(replace(fill, book="own")))
+        assert answer.status_code == 200
+        wait_for(lambda: bool(rig.entries(OrderFilled)))
+
+
+def test_a_program_gets_every_order_once_by_its_offset(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.api.routes.events.PAGE", 2)
+    with served() as (rig, server), ThreadPoolExecutor(1) as pool:
+        client = server.client()
+
+        def fetch(offset: int) -> Any:
+            return client.get(f"/api/v1/books/live:{BOOK.name}/topics/orders?offset={offset}&wait_s=60").json()
+
+        first = pool.submit(fetch, 0)
+        rig.trade(30)
+        page, expected = first.result(), [json.loads(encode(each)) for each in rig.events(Event, ORDERS)]
+        received = page["events"]
+        while len(received) < len(expected):
+            received += (page := fetch(page["next_offset"]))["events"]
+        assert len(rig.events(OrderRequested)) > 2
+        assert received == expected
+        assert client.get(f"/api/v1/books/live:{BOOK.name}/topics/orders?offset=999").status_code == 400

@@ -116,3 +116,4 @@ nav:
           - decisions/0018-a-candidate-replaces-a-voter.md
           - decisions/0019-six-owners.md
           - decisions/0020-retries-and-object-storage.md
+          - decisions/0021-an-embedded-log.md

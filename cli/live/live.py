@@ -40,6 +40,9 @@ History = Annotated[
 Lake = Annotated[str, typer.Option(help="Archive to this folder or s3://BUCKET/PREFIX.", metavar="WHERE")]
 Every = Annotated[float, typer.Option("--every", min=0.1, help="Maximum seconds between archived segments.")]
 Alerts = Annotated[Path | None, typer.Option(help="Deliver alerts by these routes.", metavar="ROUTES.yaml")]
+Feeds = Annotated[
+    str, typer.Option(help="Run the feeds that the books imply, and those of a file.", metavar="implied|FEEDS.yaml")
+]
 
 
 def live(
@@ -57,9 +60,7 @@ def live(
     yes: Yes = False,
     shadow: Annotated[bool, typer.Option("--shadow", help="Run paper copies, named NAME-shadow, instead.")] = False,
     alerts: Alerts = None,
-    feeds: Annotated[
-        str, typer.Option(help="Run the feeds that the books imply, and those of a file.", metavar="implied|FEEDS.yaml")
-    ] = "",
+    feeds: Feeds = "",
     serve: Annotated[bool, typer.Option("--serve", help="Serve the web UI on this machine.")] = False,
     move: Annotated[bool, typer.Option("--move", help="Take the book over from `quorum paper`.")] = False,
 ) -> None:

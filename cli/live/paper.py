@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -16,8 +16,8 @@ from quorum.cli.venue.options import CannotWithdraw, Confirm
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
+    from quorum.cli.live.executing import AccountOptions
     from quorum.cli.live.process import Process
-    from quorum.cli.venue.executing import AccountOptions
     from quorum.schemas.book.book import Book
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.journal.clock import SteadyClock
@@ -27,6 +27,10 @@ SPARE_SHARE = 0.05
 STOPPED = "its positions stay open, and the same command continues it"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""
+PagePort = Annotated[int | None, typer.Option(min=0, max=65_535, help="Of the web UI. Default: 8600, or a free one.")]
+VenueUrl = Annotated[
+    str, typer.Option("--venue-url", help="A test venue for prices and orders. It gets the keys.", metavar="URL")
+]
 
 
 def paper(
@@ -37,16 +41,9 @@ def paper(
     warm_up: History = "",
     alerts: Alerts = None,
     yes: Yes = False,
-    port: Annotated[
-        int | None, typer.Option(min=0, max=65_535, help="Port of the web UI. Default: 8600, or else a free one.")
-    ] = None,
+    port: PagePort = None,
     metrics_port: Annotated[int, typer.Option(min=0, max=65_535, help="Port for /metrics and /healthz; 0: off.")] = 0,
-    url: Annotated[
-        str,
-        typer.Option(
-            "--venue-url", help="Address of a test venue, for prices and orders. It gets the keys.", metavar="URL"
-        ),
-    ] = "",
+    url: VenueUrl = "",
     confirm: Confirm = "",
     cannot_withdraw: CannotWithdraw = False,
 ) -> None:
@@ -64,12 +61,10 @@ def paper(
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
     _require_extra()
+    from quorum.cli.live.executing import AccountOptions
     from quorum.cli.live.process import Process, keys_of
-    from quorum.cli.live.terminal import Terminal
-    from quorum.cli.venue.executing import AccountOptions
     from quorum.storage.book.files import load_book
     from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.embedded.worker import Worker
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.supervision import tune_interpreter
 
@@ -78,7 +73,7 @@ def paper(
     if not book.accounts:
         refuse_options(ctx, "a book without `accounts`", "confirm", "cannot_withdraw")
     event_log = EmbeddedLog.of(book.name)
-    store, terminal = event_log.store, Terminal()
+    store = event_log.store
     with closing(store), Process(event_log, book.name, metrics_port, "127.0.0.1", keys_of([book])) as process:
         if is_known := store.exists:
             process.opened.enter_context(store.owned())
@@ -94,18 +89,34 @@ def paper(
         for venue in (venue for venue, account in book.accounts.items() if account.kind != "own"):
             options = AccountOptions(venue, url, confirm, cannot_withdraw, shadow=False)
             _add_executor(process, event_log, book, options, clock)
-        announce = process.add_page("127.0.0.1", port, show=terminal.show)
-        with process.serving() as stopping:
-            if not is_known:
-                process.opened.enter_context(store.owned())
-            worker = Worker(event_log, process.registry, process.health, clock)
-            with worker.deciding(stopping):
-                _start(event_log, book, is_changed=is_changed)
-                announce()
-                with terminal:
-                    worker.run(process.parts, stopping)
-        process.registry.load()
-        say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
+        _trade(process, event_log, book, port, clock, is_changed=is_changed, is_owned=is_known)
+
+
+def _trade(
+    process: Process,
+    event_log: EmbeddedLog,
+    book: Book,
+    port: int | None,
+    clock: SteadyClock,
+    *,
+    is_changed: bool,
+    is_owned: bool,
+) -> None:
+    """Take the ports, then create the log if it is new, and run until a signal comes."""
+    from quorum.cli.live.terminal import Terminal
+    from quorum.streams.embedded.worker import Worker
+
+    terminal = Terminal()
+    announce = process.add_page("127.0.0.1", port, show=terminal.show)
+    with process.serving() as stopping, nullcontext() if is_owned else event_log.store.owned():
+        worker = Worker(event_log, process.registry, process.health, clock)
+        with worker.deciding(stopping):
+            _start(event_log, book, is_changed=is_changed)
+            announce()
+            with terminal:
+                worker.run(process.parts, stopping)
+    process.registry.load()
+    say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
 
 
 def _require_extra() -> None:
@@ -160,7 +171,7 @@ def _add_executor(
     process: Process, event_log: EmbeddedLog, book: Book, options: AccountOptions, clock: SteadyClock
 ) -> None:
     """Add the executor of a real account, with the checks that it has on Kafka."""
-    from quorum.cli.venue.executing import confirm_real_money
+    from quorum.cli.live.executing import confirm_real_money
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.embedded.executor import VenueExecutor

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.live.executing import AccountOptions, execute
 from quorum.cli.live.live import Every, Host, Lake, Name, Port, Start
 from quorum.cli.options import Overrides, amount, one_of, refuse_options
 from quorum.cli.printing import say
-from quorum.cli.venue.executing import AccountOptions, execute
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
 
@@ -78,7 +78,6 @@ def worker(
       quorum ops worker desk --worker desk-1
       quorum ops worker gateway btc.yaml
       quorum ops worker archiver --lake s3://bucket/lake
-      quorum ops worker bars --from earliest
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """

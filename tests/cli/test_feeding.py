@@ -15,7 +15,7 @@ TWO = """feeds:
 @pytest.mark.parametrize(
     ("arguments", "sentence"),
     [
-        (("ops", "worker", "feed", "a"), "name one feed and the file that defines it"),
+        (("ops", "worker", "feed", "a"), "or a feed and its file"),
         (("ops", "worker", "feed", "c", "--feeds", "{}"), "no feed 'c'; the choices are: a, b"),
         (("ops", "worker", "feed", "b", "--feeds", "{}"), "exchange nowhere: not supported by ccxt"),
         (("ops", "worker", "feed", "a", "--feeds", "nowhere.yaml"), "nowhere.yaml: cannot be read"),

@@ -273,7 +273,7 @@ FORGED = [
 def test_a_trip_is_one_alert(rule: Breaker, action: str) -> None:
     agent = breakers()
     agent.book = replace(BOOK, breakers=replace(BOOK.breakers, actions={rule: action}))
-    tripped, raised = board.trip(agent, CAUSE, rule, 5.2)
+    tripped, raised = board.trip(agent, replace(CAUSE, key=BOOK.instruments[0].id), rule, 5.2)
     assert isinstance(raised, AlertRaised)
     assert (kind_of(raised), len(kinds_of(tripped, raised))) == (None, 1)
 

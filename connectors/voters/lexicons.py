@@ -7,6 +7,7 @@ packages, so nothing is downloaded.
 from __future__ import annotations
 
 import sys
+import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -27,6 +28,8 @@ CACHED_QUOTES = 32
 QUOTE_CHARS = 80
 HORIZON_MS = 3_600_000
 """News is usually priced in within about an hour."""
+_LOADING = threading.Lock()
+"""TextBlob reads its words at the first call, and another thread would score with some of them."""
 NO_TEXT = computed(abstention("No text to read, so no opinion."))
 
 
@@ -117,14 +120,16 @@ def _vader() -> Callable[[str], dict[str, float]]:
 @cache
 def _pattern() -> Callable[[str], tuple[float, float]]:
     """Load the lexicon without running its parent package, whose import takes 0.15 s for an unused NLTK."""
-    spec = None if "textblob" in sys.modules else find_spec("textblob")
-    if spec is not None:
-        sys.modules["textblob"] = module_from_spec(spec)
-    try:
-        scores: Callable[[str], tuple[float, float]] = import_module("textblob.en").sentiment
-    finally:
+    with _LOADING:
+        spec = None if "textblob" in sys.modules else find_spec("textblob")
         if spec is not None:
-            del sys.modules["textblob"]
+            sys.modules["textblob"] = module_from_spec(spec)
+        try:
+            scores: Callable[[str], tuple[float, float]] = import_module("textblob.en").sentiment
+        finally:
+            if spec is not None:
+                del sys.modules["textblob"]
+        scores("good")
     return scores
 
 

@@ -226,3 +226,17 @@ def test_voters_load_their_lexicons_lazily_and_vote_offline() -> None:
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.slow
+def test_threads_that_are_the_first_to_use_a_lexicon_get_the_same_scores_as_later_ones() -> None:
+    code = """
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from quorum.connectors.voters.lexicons import textblob_score
+sys.setswitchinterval(1e-5)
+with ThreadPoolExecutor(8) as pool:
+    print(*pool.map(textblob_score, [f"a wonderful year {n}" for n in range(64)]))
+"""
+    printed = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout
+    assert set(map(float, printed.split())) == {textblob_score("a wonderful year")} != {0.0}

@@ -40,6 +40,7 @@ from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -91,6 +92,7 @@ class Desk:
         self._has_windows = rolling.__name__ not in self._off
         self._answered = [agent.answered for agent in self.agents.values()]
         self._seen = SeenEntries()
+        view.has_ticked = lambda now: self._seen.has(clock_tick(book.name, now, 0))
         self._causes: dict[str, None] = {}
         self.due = NEVER
         """Time of the next clock tick that an agent needs, in ns."""

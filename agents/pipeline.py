@@ -17,9 +17,10 @@ from quorum.agents.market import ingestion
 from quorum.agents.market.agent import Market
 from quorum.agents.memory import lessons, trades
 from quorum.agents.orders import lifecycle, schedules, stops
+from quorum.agents.orders import recheck as cancels
 from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.risk import constraints, custom, decisions, expiry
+from quorum.agents.risk import constraints, custom, decisions, expiry, recheck
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, faults, losses, rolling, windows
 from quorum.agents.risk.breakers.table import IF_SET, breakers_first
@@ -61,12 +62,12 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "TradeConfirmed": (custom.check, decisions.on_trade_confirmed), "TradeDeclined": (decisions.on_trade_declined,),
     "TradeRejected": (rule.on_trade_rejected, model.on_trade_rejected, gap.on_trade_rejected,
         constraints.on_trade_rejected, trades.on_trade_rejected, custom.on_trade_rejected, exits.on_trade_rejected),
-    "TradeApproved": (trades.on_trade_approved, constraints.on_trade_approved, lifecycle.on_trade_approved,
-        schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved),
+    "TradeApproved": (trades.on_trade_approved, recheck.on_trade_approved, constraints.on_trade_approved,
+        lifecycle.on_trade_approved, schedules.on_trade_approved, manual.on_trade_approved, exits.on_trade_approved),
     "ScheduleEnded": (manual.on_progress, exits.on_progress),
     "OrderAccepted": (lifecycle.on_venue_answer, exits.on_progress),
     "OrderRejected": (constraints.on_order_rejected, *_ENDED),
-    "OrderCanceled": _ENDED, "OrderExpired": _ENDED,
+    "OrderCanceled": (*_ENDED, waits.on_order_canceled), "OrderExpired": _ENDED,
     "OrderFilled": (faults.on_order_filled, gap.on_order_filled, schedules.on_order_filled, lifecycle.on_venue_answer,
         Portfolio.on_order_filled, exits.on_order_filled, stops.on_order_filled, expiry.on_order_filled),
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
@@ -93,11 +94,11 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
-    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked,
-        constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked,
-        rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
-        decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
-        exits.on_clock_ticked, outcomes.on_clock_ticked),
+    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked, recheck.on_clock_ticked,
+        cancels.on_clock_ticked, constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked,
+        consensus.on_clock_ticked, rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked,
+        custom.on_clock_ticked, decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked,
+        expiry.on_time, rolls.on_time, exits.on_clock_ticked, outcomes.on_clock_ticked),
 })
 LAST: tuple[Handler, ...] = (stops.follow, schedules.advance, gap.set_wake)
 """Run once everything else has followed from a journal entry, if it has changed an instrument."""
@@ -109,7 +110,7 @@ ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
-    (exits, stops): lambda book: book.exits.in_use, (waits,): lambda book: len(book.instruments) > 1,
+    (exits, stops): lambda book: book.exits.in_use, (waits, recheck, cancels): lambda book: len(book.instruments) > 1,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),

@@ -68,6 +68,12 @@ class SeenEntries:
             self._older, self._places = places, {}
         return True
 
+    def has(self, event: Event) -> bool:
+        """Return whether `add` would take an entry for a duplicate."""
+        name = identity(event)
+        place = self._places.get(name, self._older.get(name))
+        return place is not None and place >= self._count - MAX_SEEN
+
     def add_skipped(self, skipped_span: SkippedSpan) -> None:
         """Remember the entries of a skipped span without creating them."""
         spans, self._count = self._skipped_spans, self._count + skipped_span.entries

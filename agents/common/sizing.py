@@ -74,6 +74,8 @@ Reason = Literal[
 """Why risk rejects a trade."""
 WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
+NO_LONGER_FITS = "other bars of its moment have left too little room"
+"""Why an approved entry is canceled and proposed again."""
 BAR_WAIT_NS = NS_PER_S
 """How long an entry waits for bars of other venues that closed at the same time as the signal's."""
 RETRY_S = 3600

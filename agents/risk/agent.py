@@ -102,6 +102,8 @@ class Risk(Agent[RiskState]):
         self.change_limits({name: value for name, value in self.state.changes.items() if now[name] == then[name]})
         self.lift_all("refusal")
         self.lift_all("confirmation")
+        self.lift_all("recheck")
+        self.time_refusals()
 
     def change_limits(self, changes: dict[str, float]) -> None:
         """Use the book's limits with these changes. Raises ValidationError, and changes nothing, if one is invalid."""
@@ -164,8 +166,9 @@ class Risk(Agent[RiskState]):
         self.keep_flat("expiry", dict.fromkeys(expiring, "the contract is about to expire"), now)
 
     def time_refusals(self) -> None:
-        """Ask for a clock tick when the next wait after a refusal ends."""
-        self.state.refusals.due = min((each.until for each in self.state.set_by("refusal")), default=NEVER)
+        """Ask for a clock tick when the next wait after a refusal ends, or an entry is checked again."""
+        waits = self.state.set_by("refusal") + self.state.set_by("recheck")
+        self.state.refusals.due = min((each.until for each in waits), default=NEVER)
 
     def _note_change(self, constraint: Constraint) -> None:
         if not constraint.instrument:

@@ -137,6 +137,28 @@ class Checks:
             )
         return None
 
+    def still_fits(self, now: int, index: int, side: int) -> bool:
+        """Return whether the checks that reduce would leave an entry in flight its size, at the last prices."""
+        view, instrument = self._view, self._view.book.instruments[index]
+        if not any(order.role == "entry" and not order.canceling for order in view.orders.under_way(index)):
+            return True
+        price, unit, quantity = exact(view.price(index)), view.unit(index), view.open_on(index, side)
+        terms = Sizing(
+            proposal="",
+            index=index,
+            side="buy" if side > 0 else "sell",
+            quantity=quantity,
+            price=price,
+            clamps=[],
+            max_notional=ZERO,
+        )
+        equity = max(view.equity(), ZERO)
+        entry = Entry(view, False, terms, now, index, instrument, side, price, unit, equity, None)  # noqa: FBT003
+        if multiply(view.portfolio.quantity(index), side) > ZERO:  # the bounds of an add count what is in flight
+            entry.adds_to, entry.held, quantity = quantity, multiply(quantity, unit), ZERO
+        room = min(map(_MOST, self._bounds(entry)))
+        return room >= ZERO and floor_to_step(divide(room, unit), instrument.lot_size) >= quantity
+
     def _bounds(self, entry: Entry) -> list[Bound]:
         bounds: list[Bound] = []
         for setting, measure in self._reducing:

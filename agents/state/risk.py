@@ -12,11 +12,11 @@ import numpy as np
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.seen import SeenFills
-from quorum.agents.common.sizing import Sizing
+from quorum.agents.common.sizing import NO_LONGER_FITS, Sizing
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
 
-Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal"]
+Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal", "recheck"]
 Effect = Literal["flat", "no_increase", "confirm", "none"]
 """The book must be flat, may only reduce, needs a person's consent to increase, or is only told. None of these blocks a
 reduction or a stop."""
@@ -38,9 +38,9 @@ class Constraint(msgspec.Struct, gc=False):
     retries: bool = False
     """For a refusal: whether the entry is proposed again as soon as its time is up, and not with the next bar."""
     since: int = 0
-    """For an expiry: when it was set, in ns."""
+    """For an expiry, or an entry that no longer fits: when it was set, in ns."""
     side: int = 0
-    """For a confirmation: the side that awaits it."""
+    """For a confirmation or a recheck: the side that awaits it."""
     again: tuple[int, float] | None = None
     """For a breaker: time and value of the last breach that has not been announced, which extends it."""
 
@@ -51,7 +51,7 @@ class Constraint(msgspec.Struct, gc=False):
 
 
 class RefusalsState(Timed, kw_only=True):
-    """`due` is the time at which the next wait after a refusal ends."""
+    """`due` is the time at which the next wait after a refusal ends, or an entry is checked again."""
 
     retried: list[str] = []
     """The instruments whose entries the strategy proposes again at the current clock tick."""
@@ -179,6 +179,11 @@ class RiskState(Timed, kw_only=True):
         """Return a constraint if it is in force."""
         named = self.constraints.get(instrument)
         return named.get(name) if named else None
+
+    def misfit(self, instrument: str) -> Constraint | None:
+        """Return the refusal of an instrument's last entry, if it was approved and then no longer fitted."""
+        wait = self.constraint("refusal", instrument)
+        return wait if wait and wait.reason == NO_LONGER_FITS else None
 
     @cached_property
     def tripped(self) -> set[str]:

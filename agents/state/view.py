@@ -78,6 +78,8 @@ class View:
         panel = Panel(models, tuple([name for name in models if name != book.analysts.screen]))
         self.panel: Callable[[str], Panel] = lambda _: panel
         """Returns the voters of a question, by its id. A rollout replaces it."""
+        self.has_ticked: Callable[[int], bool] = lambda _: False
+        """Returns whether the clock has ticked at the present time, which it does only once. The desk replaces it."""
 
     def show(self, name: str, state: State) -> None:
         """Make an agent's state readable."""

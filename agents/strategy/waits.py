@@ -1,4 +1,4 @@
-"""Proposes an entry again once what it has waited for is over: exits in other instruments, or other venues' bars.
+"""Proposes an entry again once what it has waited for is over: exits elsewhere, other bars, or its own cancel.
 
 Risk judges it anew, at the prices and limits of that moment. If the strategy no longer wants it, nothing is proposed.
 """
@@ -12,12 +12,22 @@ from quorum.agents.strategy.gap import close_gap
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.execution import OrderCanceled
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     """Propose the entries whose waits risk has just ended."""
     names = strategy.view.risk.refusals.retried
     return [proposal for name in names for proposal in close_gap(strategy, strategy.index_of[name], event)]
+
+
+def on_order_canceled(strategy: Strategy, event: OrderCanceled) -> Iterable[Event]:
+    """Propose an entry that no longer fitted, now that it cannot fill any more."""
+    view, order = strategy.view, strategy.view.orders.known(event.order)
+    if order is None or order.role != "entry":
+        return ()
+    k = strategy.listings[order.index][0]
+    return close_gap(strategy, k, event) if view.risk.misfit(view.instruments[k]) else ()
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:

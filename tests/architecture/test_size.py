@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 18_830,
+    "agents": 18_950,
     "api": 4_280,
     "benchmarks": 12_200,
     "cli": 7_690,

@@ -1,0 +1,50 @@
+"""Checks an entry again once all bars of its moment have been read.
+
+Bars that close together are read one after the other, so an approval may value other positions at their previous bars.
+A clock tick comes after all bars of its moment and waits for none. If the entry no longer fits then, `orders.recheck`
+cancels it, and `strategy.waits` proposes it again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.records import BARS, SEEN_AT, SEEN_KIND
+from quorum.agents.common.sizing import NO_LONGER_FITS
+from quorum.agents.frame import BAR
+from quorum.agents.risk.agent import Risk
+from quorum.agents.state.risk import Constraint
+from quorum.schemas.base import Event
+from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.decisions import TradeApproved
+
+
+def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
+    """Ask for a clock tick at once if a bar of this moment may still revalue another position or order."""
+    view, now, index = risk.view, event.observed_at, risk.index_of[event.instrument]
+    if event.reduce_only:
+        return ()
+    seen, scheduled = view.market.seen, (each.index for each in view.orders.schedules.values())
+    others = (k for each in (view.portfolio.held, view.orders.working_in, scheduled) for k in each if k != index)
+    if any(seen.item(k, SEEN_AT) < now and seen.item(k, SEEN_KIND) == BAR for k in others) and not view.has_ticked(now):
+        side = SIGN[event.side]
+        risk.impose(Constraint("recheck", "other bars may follow", "none", event.instrument, until=now, side=side))
+        risk.state.refusals.due = min(risk.state.refusals.due, now)
+    return ()
+
+
+def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
+    """Refuse the entries that the bars since their approval have left without room."""
+    view, now = risk.view, event.observed_at
+    if now < risk.state.refusals.due:
+        return ()
+    for due in risk.state.set_by("recheck"):
+        risk.lift("recheck", due.instrument)
+        index = risk.index_of[due.instrument]
+        if not risk.checks.still_fits(now, index, due.side):
+            lead = risk.listings[index][0]
+            name, bars = view.instruments[lead], int(view.market.rows.item(lead, BARS))
+            risk.impose(Constraint("refusal", NO_LONGER_FITS, "no_increase", name, until_bar=bars, since=now))
+    risk.time_refusals()
+    return ()

@@ -91,8 +91,8 @@ class Desk:
         """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
         self._has_windows = rolling.__name__ not in self._off
         self._answered = [agent.answered for agent in self.agents.values()]
-        self._seen = SeenEntries()
-        view.has_ticked = lambda now: self._seen.has(clock_tick(book.name, now, 0))
+        self._seen = seen = SeenEntries()
+        view.has_ticked = lambda now: seen.has(clock_tick(book.name, now, 0))
         self._causes: dict[str, None] = {}
         self.due = NEVER
         """Time of the next clock tick that an agent needs, in ns."""
@@ -359,7 +359,8 @@ class Desk:
         reindex, off = Reindex(saved.instruments, self.view.instruments), {*saved.modules_off, *self._modules_off()}
         for name, agent in self.agents.items():
             agent.restore(saved.agents[name], reindex, off)
-        self._seen, self._causes = SeenEntries(saved.seen), dict.fromkeys(saved.causes)
+        self._seen.restore(saved.seen)
+        self._causes = dict.fromkeys(saved.causes)
         self._gather()
 
     def adapt(self, before: Book) -> None:

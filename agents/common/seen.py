@@ -49,7 +49,10 @@ class SeenFills(msgspec.Struct):
 class SeenEntries:
     """Recent journal entries by identity, each with its position among all entries."""
 
-    def __init__(self, saved: Sequence[str] = ()) -> None:
+    def __init__(self) -> None:
+        self.restore(())
+
+    def restore(self, saved: Sequence[str]) -> None:
         """Continue from the result of `newest`."""
         self._places = dict(zip(saved, range(len(saved)), strict=True))
         self._older: dict[str, int] = {}

@@ -10,7 +10,6 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
-from quorum.agents.common.seen import SeenEntries
 from quorum.agents.running import RunningBook
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -69,7 +68,7 @@ def test_a_signed_command_is_obeyed_once_even_after_a_restart() -> None:
     other.restore(book.snapshot())
     for replica in (book, other):
         for minutes, why in ((50, "it was followed before"), (62, "it was given over an hour ago")):
-            replica.desk._seen = SeenEntries()  # type: ignore[union-attr]
+            replica.desk._seen.restore(())  # type: ignore[union-attr]
             assert refusal(replica, replace(command, observed_at=pause(minutes).observed_at)).startswith(why)
 
 

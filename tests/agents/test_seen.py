@@ -23,4 +23,4 @@ def test_only_the_latest_entries_are_duplicates(monkeypatch: pytest.MonkeyPatch)
             latest.append(identity(event))
         assert entries.newest() == list(latest)
         if random.random() < 0.02:
-            entries = seen.SeenEntries(entries.newest())
+            entries.restore(entries.newest())

@@ -149,7 +149,7 @@ class Fuzzing(VenueSession):
         self.books = self.books[:1]  # forged events may retire the others, and `live` refuses a retired book
         if not self._only_live:
             self._roles += [self.start("ops", "worker", "sentiment", "--worker=texts"), self.executor()]
-            self._roles.append(self._start_other("projector", "-m", "quorum.cli", "lake", "postgres", self._dsn))
+            self._roles.append(self._start_other("projector", "-m", "quorum.cli", "ops", "lake", "postgres", self._dsn))
             self._roles.append(self._start_other("api", "-m", "quorum.cli", "serve", "--live", f"--port={free_port()}"))
             self._roles.append(self._start_other("status", "-m", "quorum.cli", "status", TTY_COMPATIBLE="1"))
             self._roles.append(self._start_other("example", "examples/execute_orders.py", "example"))
@@ -252,9 +252,9 @@ class Fuzzing(VenueSession):
         self._command("audit", run)
         if not self._only_live:
             self._command("status", "--once")
-            self._command("lake", "postgres", self._dsn, "--once")
-            self._command("lake", "verify", lake, "--deep")
-            self._command("lake", "restore", lake, "--namespace", f"restored.{self.kafka.namespace}")
+            self._command("ops", "lake", "postgres", self._dsn, "--once")
+            self._command("ops", "lake", "verify", lake, "--deep")
+            self._command("ops", "lake", "restore", lake, "--namespace", f"restored.{self.kafka.namespace}")
 
     def _command(self, *arguments: str) -> None:
         done = self.command(*arguments)

@@ -49,7 +49,6 @@ PANELS = {
     "Data": {
         "import": Entry("data.importing:import_", "Import your market data or texts into an archive."),
         "data": Entry("data.commands:commands", "Download, check and query data; show event schemas."),
-        "lake": Entry("lake:commands", "Maintain the permanent copy of all topics."),
     },
     "Models": {
         "models": Entry("models.commands:commands", "Test, record, train and promote the models that vote."),
@@ -64,7 +63,7 @@ PANELS = {
     },
     "Tools": {
         "serve": Entry("serve:serve", "Explore runs and live books in a browser, and serve the API."),
-        "ops": Entry("ops.commands:commands", "Run a deployment: workers, access, alerts, drills, MCP."),
+        "ops": Entry("ops.commands:commands", "Run a deployment: workers, access, alerts, the lake, drills, MCP."),
     },
 }
 COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}

@@ -1,9 +1,10 @@
-"""`quorum ops`: the commands that start workers, grant access and test a deployment."""
+"""`quorum ops`: the commands that start workers, grant access, maintain the lake and test a deployment."""
 
 from __future__ import annotations
 
 import typer
 
+from quorum.cli.ops import lake
 from quorum.cli.ops.acl import acl
 from quorum.cli.ops.alerts import alerts
 from quorum.cli.ops.drill import drill
@@ -12,6 +13,7 @@ from quorum.cli.ops.mcp import mcp
 from quorum.cli.ops.tokens import key, token
 from quorum.cli.ops.worker import worker
 
-commands = typer.Typer(help="Run a deployment: workers, access, alerts, drills, MCP.", rich_markup_mode=None)
+commands = typer.Typer(help="Run a deployment: workers, access, alerts, the lake, drills, MCP.", rich_markup_mode=None)
 for command in (worker, acl, alerts, letters, drill, token, key, mcp):
     commands.command()(command)
+commands.add_typer(lake.commands, name="lake", no_args_is_help=True)

@@ -1,4 +1,4 @@
-"""`quorum lake`: sets up, verifies and compacts a lake, and builds bars, topics and tables from the log."""
+"""`quorum ops lake`: sets up, verifies and compacts a lake, and builds bars, topics and tables from the log."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def verify(
 
     Exits 1 if anything was changed, lost, added or reordered.
 
-    Example: quorum lake verify s3://bucket/lake --heads heads.json --save-heads heads.json
+    Example: quorum ops lake verify s3://bucket/lake --heads heads.json --save-heads heads.json
     """
     from quorum.connectors.lake.verify import verify as prove
     from quorum.connectors.store.opening import open_store
@@ -65,7 +65,7 @@ def verify(
 def status(lake: Lake, topics: Topics = None) -> None:
     """Show the size, offsets and time range of each topic.
 
-    Example: quorum lake status s3://bucket/lake --topic journal
+    Example: quorum ops lake status s3://bucket/lake --topic journal
     """
     from quorum.connectors.lake.chains import partitions_of, read_partition
     from quorum.connectors.store.opening import open_store
@@ -89,7 +89,7 @@ def compact(
 
     Leaves one file per hour, event type and partition.
 
-    Example: quorum lake compact s3://bucket/lake --before 2026-01-01
+    Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
     """
     from time import time_ns
 
@@ -129,11 +129,11 @@ def setup(
 
     Applies what the store supports, and says what it lacks. Fails if it lacks --lock or --kms-key.
 
-    Example: quorum lake setup s3://bucket/lake --lock governance
+    Example: quorum ops lake setup s3://bucket/lake --lock governance
 
     With --athena, the lake is neither read nor changed. The tables find their partitions without a crawler.
 
-    Example: quorum lake setup s3://bucket/lake --athena quorum > tables.sql
+    Example: quorum ops lake setup s3://bucket/lake --athena quorum > tables.sql
     """
     if athena is not None:
         from quorum.connectors.query.ddl import ddl
@@ -162,7 +162,7 @@ def build(
     Writes bars of 1m, 5m and 1h, their indicators, and hourly sentiment to the lake's processed/ folder. Repeat it as
     the lake grows; the same records give the same bytes. To replay the bars, use --archive LAKE/processed.
 
-    Example: quorum lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
+    Example: quorum ops lake build s3://bucket/lake --from 2024-01-01 --to 2024-02-01
     """
     from quorum.connectors.processed.build import build as make
     from quorum.connectors.processed.indicators import build_indicators
@@ -197,7 +197,7 @@ def restore(
     Keys, values, headers, timestamps, partitions and offsets are restored. The lake is verified first. The target
     topics must be empty, or left by an interrupted restore; their retention is set to unlimited.
 
-    Example: quorum lake restore s3://bucket/lake --topic journal --namespace restored.
+    Example: quorum ops lake restore s3://bucket/lake --topic journal --namespace restored.
     """
     from msgspec import structs
 
@@ -248,8 +248,8 @@ def postgres(
 
     \b
     Examples:
-      quorum lake postgres postgresql://quorum@localhost/trading
-      quorum lake postgres dbname=trading out/demo/run
+      quorum ops lake postgres postgresql://quorum@localhost/trading
+      quorum ops lake postgres dbname=trading out/demo/run
     """
     from quorum.streams.postgres.database import connect
 

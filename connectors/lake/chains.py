@@ -89,7 +89,7 @@ def read_partition(store: Store, topic: str, partition: int) -> Partition:
     faults: list[Fault] = []
     found = read_settled(store, topic, partition, faults)
     if faults:
-        raise StoreError(f"{store.where}: {faults[0]}; run `quorum lake verify`")
+        raise StoreError(f"{store.where}: {faults[0]}; run `quorum ops lake verify`")
     return found
 
 

@@ -109,7 +109,7 @@ def _hour_end(name: str) -> int:
     """Return the end of the hour that a file's folder names."""
     found = _HOUR.search(name)
     if found is None:
-        raise StoreError(f"{name}: is not in the folder of an hour; run `quorum lake verify`")
+        raise StoreError(f"{name}: is not in the folder of an hour; run `quorum ops lake verify`")
     year, month, day, hour = map(int, found.groups())
     return (int(datetime(year, month, day, hour, tzinfo=UTC).timestamp()) + 3_600) * NS_PER_S
 
@@ -178,7 +178,7 @@ class _Merges:
         data = self._store.get(file.name)
         if data is None or digest_of(data) != file.sha256:
             what = "is missing" if data is None else "is damaged"
-            raise StoreError(f"{self._store.where}/{file.name}: {what}; run `quorum lake verify`")
+            raise StoreError(f"{self._store.where}/{file.name}: {what}; run `quorum ops lake verify`")
         return pq.read_table(pa.BufferReader(data))
 
     def _clear(self, plan_key: str, merge: Merge) -> None:

@@ -115,11 +115,11 @@ class Chain:
         data = self._store.get(key)
         if data is None:
             raise StoreError(
-                f"{self._store.where}/{key}: is missing, although the head names it; run `quorum lake verify`"
+                f"{self._store.where}/{key}: is missing, although the head names it; run `quorum ops lake verify`"
             )
         self.previous = digest_of(data)
         if sha256 and self.previous != sha256:
-            raise StoreError(f"{self._store.where}/{key}: does not match the head; run `quorum lake verify`")
+            raise StoreError(f"{self._store.where}/{key}: does not match the head; run `quorum ops lake verify`")
         self._next = read_link(self._store, key, data, Manifest).next
 
     def _key(self, first: int, ending: str) -> str:

@@ -145,7 +145,7 @@ def _records(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, st
 
 def _table(store: Store, name: str, data: bytes | None) -> pa.Table:
     if data is None:
-        raise StoreError(f"{store.where}/{name}: is missing; run `quorum lake verify` to see what else is")
+        raise StoreError(f"{store.where}/{name}: is missing; run `quorum ops lake verify` to see what else is")
     columns = journal.LINE_COLUMNS if kind_of_file(name) == journal.TOPIC else None
     try:
         return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False).read(columns, use_threads=False)

@@ -66,7 +66,9 @@ def load_policy(store: Store) -> Policy:
     try:
         return msgspec.json.decode(data, type=Policy)
     except msgspec.MsgspecError as error:
-        raise StoreError(f"{store.where}/{POLICY_KEY}: {error}; run `quorum lake setup` to write it again") from None
+        raise StoreError(
+            f"{store.where}/{POLICY_KEY}: {error}; run `quorum ops lake setup` to write it again"
+        ) from None
 
 
 def encoded_policy(policy: Policy) -> bytes:

@@ -59,7 +59,7 @@ _WHAT_TO_DO = {
     "PermanentRedirect": "the bucket is in another region; set AWS_REGION",
     "301": "the bucket is in another region; set AWS_REGION",
     "AuthorizationHeaderMalformed": "the bucket is in another region; set AWS_REGION",
-    "NotImplemented": "the service lacks a feature; `quorum lake setup` finds out what it supports",
+    "NotImplemented": "the service lacks a feature; `quorum ops lake setup` finds out what it supports",
     "SlowDown": "too many requests; try again later",
     "503": "the service is not available; try again later",
     "ServiceUnavailable": "the service is not available; try again later",

@@ -1,4 +1,4 @@
-# SQL on the lake. The tables depend on the release, so `quorum lake setup --athena` prints their SQL.
+# SQL on the lake. The tables depend on the release, so `quorum ops lake setup --athena` prints their SQL.
 
 resource "aws_glue_catalog_database" "lake" {
   name = var.name

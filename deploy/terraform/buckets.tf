@@ -119,7 +119,7 @@ resource "aws_s3_bucket_policy" "this" {
   })
 }
 
-# What `quorum lake setup` would write. The archiver locks each object by its topic; a default retention on the bucket
+# What `quorum ops lake setup` would write. The archiver locks each object by its topic; a default retention on the bucket
 # would also keep ticks and every old chain head for seven years.
 resource "aws_s3_object" "lake_policy" {
   bucket                 = aws_s3_bucket.this["lake"].id

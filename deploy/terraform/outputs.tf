@@ -1,5 +1,5 @@
 output "lake" {
-  description = "Address of the lake, for `--archive` and `quorum lake`."
+  description = "Address of the lake, for `--archive` and `quorum ops lake`."
   value       = local.lake
 }
 

@@ -24,7 +24,7 @@ locals {
       { Effect = "Allow", Action = ["sns:Publish"], Resource = [aws_sns_topic.alarms.arn] },
       { Effect = "Allow", Action = ["kms:Decrypt", "kms:GenerateDataKey"], Resource = [aws_kms_key.this["operations"].arn] },
     ]
-    admin = local.read_lake # for `quorum lake restore`
+    admin = local.read_lake # for `quorum ops lake restore`
   }
 
   passed_secrets = {

@@ -75,9 +75,7 @@ class BookHost:
         if not new or self.failure is not None:
             return []
         if new[0].seq != self.seq + 1:
-            reason = (
-                f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal from the lake (`quorum lake restore`)"
-            )
+            reason = f"entry {new[0].seq:,} follows {self.seq:,}; restore the journal with `quorum ops lake restore`"
             return [self.stop(StoppedError("journal", new[0].id, self.seq + 1, reason), new[0].observed_at)]
         emitted: list[Event] = []
         try:

@@ -56,7 +56,9 @@ def history(kafka: Kafka, book: str) -> History:
     journaled = newest_position(kafka, partition).offsets.get(FILLS, {}).get(str(partition), 0)  # before the ends
     for (topic, _), (low, high) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
         if low:
-            raise KafkaError(f"topic {topic} has lost its first {low:,} offsets; restore it with `quorum lake restore`")
+            raise KafkaError(
+                f"topic {topic} has lost its first {low:,} offsets; restore it with `quorum ops lake restore`"
+            )
         if topic == FILLS and high < journaled:
             raise KafkaError(f"topic {FILLS} ends at offset {high:,}, but the journal has read {journaled:,}; {REMEDY}")
     _await_commits(kafka, FILLS, partition)

@@ -177,7 +177,7 @@ class Sequencer(Part):
         for name, progress in lost.items():
             raise KafkaError(
                 f"topic {JOURNAL}, partition {self._partition} is empty, but a desk has processed entry "
-                f"{progress.seq:,} of {name}; restore the topic with `quorum lake restore`, or rename the book"
+                f"{progress.seq:,} of {name}; restore the topic with `quorum ops lake restore`, or rename the book"
             )
 
     # One turn

@@ -153,7 +153,7 @@ def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, 
         )
     if high < first:
         raise StoreError(
-            f"{place} ends before {high:,}: the topic was recreated or truncated; run `quorum lake restore`, or "
+            f"{place} ends before {high:,}: the topic was recreated or truncated; run `quorum ops lake restore`, or "
             "start a new lake elsewhere"
         )
     return Position(chain, first)

@@ -144,7 +144,7 @@ class PaperBook:
             return
         if entry.seq > newest + 1:
             raise KafkaError(
-                f"book {self.name}: entries are missing between {newest} and {entry.seq}; run `quorum lake restore`"
+                f"book {self.name}: entries are missing between {newest} and {entry.seq}; run `quorum ops lake restore`"
             )
         if len(self._entries) >= MAX_WAITING:
             self.reread_from = offset

@@ -391,7 +391,7 @@ def _resume_offset(topic: str, offset: int, bounds: Mapping[str, tuple[int, int]
     if topic == JOURNAL:
         raise KafkaError(
             f"topic {JOURNAL} contains offsets {low:,} to {high:,}, but a saved state needs {offset:,}: it was "
-            "truncated; restore it from the lake (`quorum lake restore`)"
+            "truncated; restore it from the lake (`quorum ops lake restore`)"
         )
     log.error(
         "topic was recreated or truncated; reading it from its start",

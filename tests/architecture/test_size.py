@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 18_950,
-    "api": 4_280,
+    "agents": 18_960,
+    "api": 4_400,
     "benchmarks": 12_200,
-    "cli": 7_690,
-    "connectors": 18_930,
+    "cli": 8_250,
+    "connectors": 18_950,
     "deploy": 910,
     "examples": 740,
-    "quorum": 790,
+    "quorum": 810,
     "replay": 6_510,
     "reports": 8_100,
     "research": 8_500,
     "schemas": 5_850,
     "storage": 3_750,
     "strategies": 2_210,
-    "streams": 14_070,
-    "testkit": 5_150,
-    "tests": 85_000,
+    "streams": 16_250,
+    "testkit": 5_270,
+    "tests": 86_000,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -103,7 +103,7 @@ def test_the_keys_of_two_operators_fit_under_one_heading(tmp_path: Path, monkeyp
         ("venue check examples/btc.yaml --set risk.none=1", "risk.none"),
         ("venue reconcile examples/btc.yaml", "accounts"),
         ("venue reconcile btc --set cash=1", "--set"),
-        ("lake setup s3://a/b --athena c --lock governance", "--lock"),
+        ("ops lake setup s3://a/b --athena c --lock governance", "--lock"),
         ("data schema BarClosed --check", "--check"),
         ("ops worker desk --set cash=1", "--set"),
         ("ops worker desk examples/btc.yaml --set risk.none=1", "risk.none"),

@@ -1,4 +1,4 @@
-"""`quorum data sql`, `quorum lake build`, Athena's tables, and the options of the bars and sentiment workers."""
+"""`quorum data sql`, `quorum ops lake build`, Athena's tables, and the options of the bars and sentiment workers."""
 
 from __future__ import annotations
 
@@ -108,15 +108,15 @@ def test_ctrl_c_interrupts_a_running_query(monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.slow
 def test_lake_build_makes_processed_bars_that_sql_can_read(tmp_path: Path) -> None:
     write_lake(tmp_path, EVENTS)
-    result = quorum("lake", "build", tmp_path, "--from", "2024-01-03", "--to", "2024-01-04")
+    result = quorum("ops", "lake", "build", tmp_path, "--from", "2024-01-03", "--to", "2024-01-04")
     assert result.code == 0, result.err
     assert "bars of 1m" in result.out
     assert "too late for their bar" in result.out
     for view in ("processed_bars", "processed_indicators"):
         asked = quorum("data", "sql", f"SELECT DISTINCT day FROM {view}", "--lake", tmp_path, "--format", "csv")
         assert asked.out == "day\n3\n"
-    assert "is not a date" in refusal("lake", "build", tmp_path, "--from", "yesterday")
-    assert "contains no ticks" in refusal("lake", "build", tmp_path / "none")
+    assert "is not a date" in refusal("ops", "lake", "build", tmp_path, "--from", "yesterday")
+    assert "contains no ticks" in refusal("ops", "lake", "build", tmp_path / "none")
 
 
 @on_servers(*sized(["moto"], nightly=["moto", "seaweedfs"]))
@@ -140,10 +140,10 @@ def test_a_lake_in_s3_gives_the_same_results_as_a_folder(s3_lake: str, tmp_path:
 
 
 def test_lake_ddl_uses_the_location_of_the_lake() -> None:
-    result = quorum("lake", "setup", "s3://bucket/lake", "--athena", "desk")
+    result = quorum("ops", "lake", "setup", "s3://bucket/lake", "--athena", "desk")
     assert result.out.startswith("CREATE DATABASE IF NOT EXISTS `desk`;")
     assert "LOCATION 's3://bucket/lake/raw/ticks/'" in result.out
-    assert "Athena reads from a bucket" in refusal("lake", "setup", "somewhere", "--athena", "desk")
+    assert "Athena reads from a bucket" in refusal("ops", "lake", "setup", "somewhere", "--athena", "desk")
 
 
 @pytest.mark.parametrize(

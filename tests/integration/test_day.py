@@ -134,7 +134,7 @@ def test_a_day_of_feed_data_replays_identically_from_lake_and_kafka(
         feed_the_day(kafka, tmp_path / "wire")
         wait_for("all is archived", lambda: not behind(kafka, s3_lake))
     assert assert_same(kafka, s3_lake) == TRADES + STORIES
-    assert quorum("lake", "verify", s3_lake).code == 0
+    assert quorum("ops", "lake", "verify", s3_lake).code == 0
     sums = replayed(tmp_path / "lake.yaml", s3_lake, tmp_path / "of-the-lake")
     assert sums == replayed(tmp_path / "files.yaml", as_files(kafka, tmp_path / "files"), tmp_path / "of-kafka")
     log = tmp_path / "of-the-lake" / "log"

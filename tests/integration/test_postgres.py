@@ -69,7 +69,7 @@ def start(dsn: str, kafka: Kafka) -> Iterator[Start]:
     with ExitStack() as stack:
 
         def started(*options: str) -> subprocess.Popen[bytes]:
-            command = [sys.executable, "-m", "quorum.cli", "lake", "postgres", dsn, *options]
+            command = [sys.executable, "-m", "quorum.cli", "ops", "lake", "postgres", dsn, *options]
             process = stack.enter_context(subprocess.Popen(command, env=env, stderr=subprocess.PIPE))
             stack.callback(process.kill)
             return process
@@ -84,7 +84,7 @@ def query(dsn: str, statement: str, *values: object) -> list[Any]:
 
 
 def project(dsn: str, *runs: Path) -> str:
-    return CliRunner().invoke(app, ["lake", "postgres", dsn, *map(str, runs)], catch_exceptions=False).output
+    return CliRunner().invoke(app, ["ops", "lake", "postgres", dsn, *map(str, runs)], catch_exceptions=False).output
 
 
 def catch_up(dsn: str, kafka: Kafka, *, rebuild: bool = False, allow_gaps: bool = False) -> str:

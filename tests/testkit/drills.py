@@ -16,8 +16,8 @@ REMEDIES = {
         {EDIT} "s|=.*|=$(sed -n 's/.*says that \\(.*\\) is fine.*/\\1/p' "$BRIEFING")|" services.env
         quorum ops drill restart""",
     "lost-topic": """
-        grep -q 'quorum lake restore' logs/sequencer.log
-        quorum ops drill stop; quorum lake verify lake; quorum lake restore lake --topic journal
+        grep -q 'quorum ops lake restore' logs/sequencer.log
+        quorum ops drill stop; quorum ops lake verify lake; quorum ops lake restore lake --topic journal
         quorum ops drill start""",
     "no-venue": f"""
         if quorum venue check drill.yaml; then exit 1; fi

@@ -35,6 +35,11 @@ from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import EARNINGS, RunDir
 
+IF_ANY = ("refused", "has_session", "unmodeled")
+"""Facts that a summary leaves out if they are empty, in its order."""
+OF_ARCHIVE = ("archive", "doubles_dropped", "is_cut_off", *IF_ANY)
+"""Facts that follow from the archive and not from the log. They can be proven only while it has the same files."""
+
 
 class Repeated:
     """A replay that is run again for an audit."""
@@ -140,10 +145,10 @@ class Repeated:
         path = str(self._source.root) if self._replayed is None else self._replayed.archive
         held = [replace(each, path=path) for each in self._source.inputs()]
         if held != stated.run.archive:
-            self._trusted.append("what summary.json says about the archive's files, which have changed since")
-            facts |= {"archive": stated.run.archive, "doubles_dropped": stated.run.doubles_dropped}
-            facts.pop("unmodeled", None)
-            facts |= {"unmodeled": stated.run.unmodeled} if stated.run.unmodeled else {}
+            self._trusted.append("what summary.json and its caveats say about the archive, which has changed since")
+            told = {name: getattr(stated.run, name) for name in OF_ARCHIVE}
+            facts = {name: told.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
+            facts |= {name: told[name] for name in IF_ANY if told[name]}
         elif self._left_out:
             raise DivergedError(f"{self._source.root}: contains market events or texts that the run did not read")
         else:
@@ -151,9 +156,7 @@ class Repeated:
         coverage = self._gateway.covered(stated.run.coverage)
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")
-        facts |= {"coverage": coverage, "timing": stated.timing, "is_cut_off": stated.run.is_cut_off}
-        facts |= {"refused": stated.run.refused} if stated.run.refused else {}
-        facts |= {"has_session": True} if stated.run.has_session else {}
+        facts |= {"coverage": coverage, "timing": stated.timing}
         facts |= {"interrupted": self._was_stopped, "log_sha256": log_sha256}
         return check_figures(self._run.root, self._prices, facts)
 

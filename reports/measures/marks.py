@@ -141,5 +141,5 @@ def curve_of(book: Book, priced: Priced, times: Ints, values: Floats, end: int |
     if end is None:
         yearly = returns_per_year(counted_days(times, periods, priced.days), periods)
         return Curve(times, values, daily_returns(times, values, periods, priced.days), yearly)
-    count = int(np.searchsorted(times, end)) + 1  # with the first mark at or after the end
-    return Curve(times[:count], values[:count], (), periods, is_stopped=True)
+    count = int(np.searchsorted(times, end)) + 1  # the book is flat at the end, so the next mark has its equity then
+    return Curve(np.minimum(times[:count], end), values[:count], (), periods, is_stopped=True)

@@ -73,7 +73,7 @@ class PriceSampler:
 def sample(frame: Columns, rows: int, every: int, bar_s: int, state: State, samples: Samples) -> int:
     """Sample the first price of each instrument, and the last of each interval that ends within the first `rows` rows.
 
-    Returns the number of samples. As for the agents, a late bar sets no price.
+    Returns the number of samples. As for the agents, a mark sees the prices of its moment, and a late bar sets none.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
     ends, times, prices, bars = state
@@ -81,10 +81,10 @@ def sample(frame: Columns, rows: int, every: int, bar_s: int, state: State, samp
     found = 0
     for i in range(rows):
         k, now, price = instrument[i], observed_at[i], price_of(kind[i], values, i)
-        if now >= ends[k]:
+        if now > ends[k]:
             sampled[found] = k
             sampled_times[found], sampled_prices[found] = (times[k], prices[k]) if ends[k] else (now, price)
-            ends[k], found = (now // every + 1) * every, found + 1
+            ends[k], found = (now + every - 1) // every * every, found + 1
         latest, _, is_new = build_bar(forming_of(bars[k]), kind[i], number[i], occurred_at[i], values, i, bar_s)
         store_forming(bars[k], latest)
         times[k] = now

@@ -65,8 +65,10 @@ class RoundTrip:
     quantity: Decimal = ZERO
     """Largest quantity held."""
     gross: Decimal = ZERO
-    """Realized result before fees, after funding and dust."""
+    """Realized result of the prices, before fees and funding."""
     fees: Decimal = ZERO
+    funding: Decimal = ZERO
+    """Funding paid; negative if more was received."""
     fills: int = 0
     entries: _Leg = field(default_factory=_Leg)
     exits: _Leg = field(default_factory=_Leg)
@@ -83,8 +85,8 @@ class RoundTrip:
 
     @property
     def net(self) -> Decimal:
-        """Realized result after fees."""
-        return self.gross - self.fees
+        """Realized result after fees and funding."""
+        return self.gross - self.fees - self.funding
 
     @property
     def return_pct(self) -> Decimal | None:
@@ -96,7 +98,7 @@ class Activity(NamedTuple):
     """Trading totals that the measures are computed from."""
 
     nets: tuple[float, ...]
-    """Result of each closed round trip after fees, by time of closing and then by instrument."""
+    """Result of each closed round trip after fees and funding, by time of closing and then by instrument."""
     holding_ns: tuple[int, ...]
     """Holding time of each closed round trip."""
     fees: float
@@ -178,7 +180,9 @@ class Trading:
             self.funding += event.amount
             if trip is None or at < trip.opened_at:  # funding that arrives late belongs to the round trip before
                 trip = next((x for x in reversed(self.closed) if x.instrument == name and x.opened_at <= at), trip)
-        if trip:
+            if trip:
+                trip.funding -= position.realised_pnl
+        elif trip:
             trip.gross += position.realised_pnl
         if has_ended:
             self.closed.append(self._open.pop(name))

@@ -141,11 +141,11 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     outcomes = list(run.events("portfolio", OutcomeMeasured)) if is_full else []
     decisions = read_decisions(run, calibrations(outcomes))
     votes = decisions if is_full else None
-    orders, count = run.counts("orders").get("OrderRequested", 0), len(curve.times)
-    traded_to = end if stopped_at is None else stopped_at
-    activity = trading.activity(curve.values, marks.gross_exposure[:count], orders, start, traded_to)
+    orders, traded_to = run.counts("orders").get("OrderRequested", 0), int(curve.times[-1])
+    traded = marks.times <= traded_to
+    activity = trading.activity(marks.equity[traded], marks.gross_exposure[traded], orders, start, traded_to)
     debts = caveats.debt_caveats(marks, book.currency, has_margin=book.has_derivatives)
-    fall = deepest_drawdown(marks.times, marks.equity)
+    fall = deepest_drawdown(curve.times, curve.values)
     summary = Summary(
         **_ended(book, watch, prices, (start, end), orders, votes, facts, debts),
         log=run.log_mode(),

@@ -34,6 +34,7 @@ ROUND_TRIPS: Columns[Listed] = {
     "exit_price": (AMOUNT, lambda x: _rounded(x.trip.exit_price)),
     "gross_pnl": (AMOUNT, lambda x: x.trip.gross),
     "fees": (AMOUNT, lambda x: _rounded(x.trip.fees)),
+    "funding": (AMOUNT, lambda x: x.trip.funding),
     "net_pnl": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.net)),
     "return_pct": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.return_pct)),
     "entry_reason": (TEXT, lambda x: inert(x.why_entered)),

@@ -19,7 +19,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.replay.audit.run import audit
-from quorum.replay.run import Run
+from quorum.replay.run import Run, run_facts
 from quorum.replay.settings import Settings
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.codec import decode, encode
@@ -159,6 +159,17 @@ def test_audit_detects_a_change_to_any_figure_that_is_not_trusted(run: Path) -> 
     trusted = [one.name for one in forgeries if one.name.startswith(tuple(TRUSTED))]
     assert len(forgeries) > len(trusted) + 20
     assert passed(run, forgeries) == trusted
+
+
+@pytest.mark.parametrize("fact", [{"is_cut_off": True}, {"refused": {"duplicate": 1}}, {"has_session": True}])
+def test_audit_detects_a_false_fact_about_the_archive_with_its_caveat(
+    run: Path, tmp_path: Path, fact: dict[str, object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorum.replay.run.run_facts", lambda *parts: run_facts(*parts) | fact)
+    settings = Settings(archive=run.parent / "archive", out=tmp_path / "forged", end_ns=END, report=False)
+    Run(load_book(SESSION / "book.yaml"), settings).run(lambda _: None)
+    with pytest.raises(DivergedError, match=r"summary\.json"):
+        audit(settings.out)
 
 
 def changed_figures(path: Path) -> Iterator[Forgery]:

@@ -17,6 +17,7 @@ from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
 from tests.agents.markets import Market, markets
+from tests.cli.markets import import_bars, summary_of, write_book
 
 Samples = dict[tuple[str, int], tuple[int, float]]
 
@@ -32,7 +33,7 @@ def seen(book: Book, frame: Frame, every_ns: int) -> Samples:
     for row in range(len(frame)):
         desk.apply_row(frame, row, row)
         k, time = int(frame.instrument[row]), int(frame.observed_at[row])
-        samples[frame.instruments[k], time // every_ns] = time, float(desk.market.state.rows[k, PRICE])
+        samples[frame.instruments[k], (time - 1) // every_ns] = time, float(desk.market.state.rows[k, PRICE])
     return samples
 
 
@@ -51,5 +52,14 @@ def test_price_samples_match_the_prices_seen_by_the_agents(
     sampler.write(path)
     every_ns = every_min * NS_PER_MIN
     rows = pq.read_table(path).to_pylist()
-    samples = {(row["instrument"], row["time"] // every_ns): (row["time"], row["price"]) for row in rows}
+    samples = {(row["instrument"], (row["time"] - 1) // every_ns): (row["time"], row["price"]) for row in rows}
     assert samples == seen(book, frame, every_ns)
+
+
+@pytest.mark.slow
+def test_buy_and_hold_is_valued_at_the_bar_that_closes_at_a_mark(tmp_path: Path) -> None:
+    closes = [100.0 + n for n in range(72)]
+    import_bars(tmp_path, "X/USD@x", [f"2024-01-0{1 + n // 24} {n % 24:02}:00" for n in range(72)], closes)
+    summary_of(write_book(tmp_path, ["X/USD@x"], features={"bar_s": 3600}))
+    held = pq.read_table(tmp_path / "run" / "equity.parquet")["buy_and_hold"].to_pylist()
+    assert [100 * each / held[0] for each in held] == pytest.approx([100, *closes[23::24]])

@@ -79,6 +79,26 @@ def test_a_stopped_run_is_measured_up_to_the_stop_and_not_annualized(tmp_path: P
     assert stopped["total_return_pct"] == idle["total_return_pct"]
 
 
+def test_a_run_that_stops_between_two_marks_is_not_measured_up_to_the_next(tmp_path: Path) -> None:
+    run, stop = FakeRun(tmp_path, book_of(BTC)), START + 5 * NS_PER_DAY // 4
+    for day in range(4):
+        at = START + day * NS_PER_DAY
+        run.price(BTC, at, 100.0)
+        if day == 1:
+            run.fill(run.order(BTC, at, "buy", "100"), at, "100")
+        run.mark(at)
+        if day == 1:
+            run.fill(run.order(BTC, stop, "sell", "100"), stop, "90")
+            run.add(PAUSED[0], stop, **PAUSED[1])
+    summary = finish(run.write(), {})
+    share = 10_000 / summary.start_equity
+    expected = {"max_drawdown_pct": 10 * share, "max_drawdown_days": 0.25}
+    expected |= {"gross_exposure_pct": 50 * share, "turnover": 0.95 * share}
+    assert {name: summary.metrics[name] for name in expected} == pytest.approx(expected)
+    assert summary.max_drawdown is not None
+    assert summary.max_drawdown.trough_at == "2017-01-02T06:00:00.000Z"
+
+
 @pytest.mark.parametrize(
     ("events", "why"),
     [

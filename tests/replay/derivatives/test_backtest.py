@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import csv
 import json
 from fractions import Fraction
 from math import sin
@@ -123,6 +124,17 @@ def test_samples_of_the_predicted_rate_are_not_imported(tmp_path: Path) -> None:
     file = tmp_path / "rates.csv"
     file.write_text(f"ts,rate\n{START},0.0001\n{START + 60},0.0001\n")
     assert "less than an hour apart" in refusal("import", "funding", file, "--instrument", PERP, "--into", tmp_path)
+
+
+def test_a_round_trip_shows_its_funding_apart_from_its_gross_result(folder: Path) -> None:
+    trips = list(csv.DictReader((folder / "run" / "round_trips.csv").read_text().splitlines()))
+    paid = sum(each.amount for each in logged(folder, "journal") if isinstance(each, FundingPaid))
+    assert sum(float(trip["funding"]) for trip in trips) == pytest.approx(float(paid))
+    closed = [trip for trip in trips if trip["closed_at"]]
+    assert any(float(trip["funding"]) for trip in closed)
+    for trip in closed:
+        gross, fees, funding, net = (float(trip[name]) for name in ("gross_pnl", "fees", "funding", "net_pnl"))
+        assert net == pytest.approx(gross - fees - funding)
 
 
 def test_the_attribution_includes_funding_and_the_liquidation(folder: Path) -> None:

@@ -12,6 +12,7 @@ import secrets
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
@@ -42,12 +43,14 @@ from tests.patience import PATIENCE_S
 
 PUBLIC = {"/login", "/login.js", "/login.css"}
 COMMANDS = "/api/v1/books/{book}/commands"
+EVENTS = "/api/v1/events"
 WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     COMMANDS: ("operate", {"command": "resume", "reason": "attack", "wait_s": 0}),
     "/api/v1/books/{book}/what-if": ("replay", {"settings": {"risk.order_pct": 5}}),
     "/api/v1/predictions/analyze": ("replay", {"symbol": "BTC"}),
     "/api/v1/books/{book}/orders": ("propose", {"instrument": BTC, "target": "long", "reason": "attack"}),
     "/api/v1/books/{book}/orders/{order}": ("propose", {}),
+    EVENTS: ("publish", {"type": "TradeTicked", "id": "attack", "key": BTC, "price": 1.0, "size": 1.0}),
 }
 """The scope and a valid body of each route that changes something. A test fails if one is missing."""
 VALID = {"book": "live:btc", "symbol": BTC, "wait_s": "0", "reason": "attack"}
@@ -108,6 +111,12 @@ FIELDS: tuple[dict[str, Any], ...] = (
 )
 
 
+def body_of(path: str, fields: dict[str, Any]) -> bytes:
+    """Return a route's valid body, with further fields."""
+    valid, now = WRITES[path][1] | fields, time.time_ns()
+    return json.dumps([valid | {"occurred_at": now, "observed_at": now}] if path == EVENTS else valid).encode()
+
+
 class Route(NamedTuple):
     method: str
     path: str
@@ -152,7 +161,7 @@ class Target:
         query = "&".join(f"{name}={values[name]}" for name in route.query if name in values)
         sent = {name: value.format(port=port, **self.secrets) for name, value in headers.items()}
         if body is None and route.method == "POST" and route.path in WRITES:
-            body = json.dumps(WRITES[route.path][1]).encode()
+            body = body_of(route.path, {})
         method, usual = (
             ("GET", UPGRADE) if route.method == "WS" else (route.method, {"content-type": "application/json"})
         )
@@ -242,9 +251,9 @@ def test_oversized_requests_are_refused(target: Target) -> None:
 
 def test_broken_bodies_and_smuggled_fields_are_refused(target: Target) -> None:
     for route in (each for each in target.writes if each.method == "POST"):
-        scope, valid = WRITES[route.path]
+        scope, _ = WRITES[route.path]
         book = "run:demo" if scope == "replay" else "live:btc"
-        for body in (*BODIES.values(), *(json.dumps(valid | fields).encode() for fields in FIELDS)):
+        for body in (*BODIES.values(), *(body_of(route.path, fields) for fields in FIELDS)):
             assert 400 <= target.send(route, PROGRAM, body, book=book) < 500, (route, body[:200])
 
 
@@ -257,7 +266,8 @@ def test_honest_reads_leak_no_path_or_secret(target: Target, book: str) -> None:
 
 @pytest.mark.parametrize("headers", [BROWSER, PROGRAM])
 def test_the_unspoiled_requests_send_commands(served: Target, headers: dict[str, str]) -> None:
-    for route in (each for each in served.writes if each.method == "POST" and WRITES[each.path][0] != "replay"):
+    posts = (each for each in served.writes if each.method == "POST")
+    for route in (each for each in posts if WRITES[each.path][0] in ("operate", "propose")):
         before = served.commands()
         served.send(route, headers)
         assert served.commands() == before + 1, route

@@ -30,10 +30,10 @@ from unittest.mock import Mock
 from quorum.cli import main
 from quorum.schemas.base import base_of
 from quorum.streams.monitoring.health import Health
-from quorum.streams.supervision import supervise
+from quorum.streams.supervision import supervise, why_failed
 
 def part():
-    supervise(None, Health("w"), "archiver", Mock(side_effect=[ValueError(), Mock()]), threading.Event())
+    supervise(why_failed, Health("w"), "archiver", Mock(side_effect=[ValueError(), Mock()]), threading.Event())
 
 def thread():
     helper = threading.Thread(target=base_of, args=(None,), name="helper")

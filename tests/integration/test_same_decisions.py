@@ -1,0 +1,205 @@
+"""The same inputs give the same log, byte for byte, whether the book runs on an embedded log or on Kafka.
+
+Each side has its own sequencer, desk and paper executor. The test moves their clock and lets them take turns, because
+arrival times are inputs too. Only the verdicts are recorded on one side and sent to the other.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
+from itertools import count
+from typing import Any
+
+from msgspec.structs import replace
+
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, TradeRequested
+from quorum.schemas.events.market import QuoteTicked, TradeTicked
+from quorum.schemas.events.texts import NewsPublished, TweetPosted
+from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.topics import JOURNAL, PAPER_FILLS
+from quorum.storage.log import DERIVED_TOPICS
+from quorum.streams.desk.worker import DeskPartition
+from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.kafka.publisher import Publisher
+from quorum.streams.kafka.reading import Reader, read_back
+from quorum.streams.kafka.records import JournalRecord
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import PARTITIONS_OF, unpack
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.changes import change_request
+from quorum.streams.paper.executor import PaperExecutor
+from tests.agents.builders import BTC, TRADING_RULES
+from tests.embedded.rig import Rig
+from tests.patience import PATIENCE_S
+
+VOTERS = ["vader", "textblob", "trend"]
+BOOK = parse_book(
+    {
+        "name": "book",
+        "instruments": [{"id": BTC, **TRADING_RULES}],
+        "features": {"bar_s": 1, "ema_fast": 2, "ema_slow": 4, "rsi": 3, "atr": 3},
+        "text": {"keys": ["BTC"]},
+        "models": {kind: {"kind": kind} for kind in VOTERS},
+        "analysts": {"models": VOTERS, "deadline_s": 5, "news_cooldown_s": 1},
+        "consensus": {"agree": 2},
+        "strategy": {"rule": "none", "stop_atr": 3.0},
+        "risk": {"manual_trades": True},
+        "venue": {"latency_ms": 5},
+    }
+)
+SECONDS = 36
+HEADLINES = {8: "Bitcoin rallies on great demand", 12: "A wonderful week for miners", 20: "Terrible hack hits a lender"}
+Step = tuple[int, Event | None]
+"""A time in ns, and the input that arrives then, if any."""
+
+
+def script(start: int) -> Iterator[Step]:
+    """Yield a market that rises and then falls through the stop, with texts, commands, a repeat and a gap."""
+    numbers = count()
+
+    def step(at: int, kind: type[Event], key: str, **fields: Any) -> Step:
+        return at, kind(id=f"input-{next(numbers)}", key=key, occurred_at=at, observed_at=at, **fields)
+
+    def settings(at: int, **changes: Any) -> Step:
+        request = change_request(replace(BOOK, **changes), "ann")
+        return at, replace(request, id=f"settings-{at}", occurred_at=at, observed_at=at)
+
+    commands: dict[int, tuple[type[Event], dict[str, Any]]] = {
+        22: (BookPaused, {}),
+        23: (BookResumed, {}),
+        24: (TradeRequested, {"instrument": BTC, "target": "short"}),
+        34: (KillSwitchPulled, {}),
+    }
+    yield settings(start)
+    for second in (each for each in range(1, SECONDS) if not 26 < each < 33):
+        at, price = start + second * NS_PER_S, 1_000.0 + min(second, 16) - 3 * max(second - 16, 0)
+        yield at, None
+        yield (trade := step(at + NS_PER_MS, TradeTicked, BTC, price=price, size=1e6))
+        if second == 3:
+            yield trade
+            yield step(at + 2 * NS_PER_MS, TweetPosted, "BTC", author="ann", text="Bitcoin looks strong")
+        if second in HEADLINES:
+            yield step(at + 2 * NS_PER_MS, NewsPublished, "BTC", source="wire", title=HEADLINES[second])
+        if second == 14:
+            yield settings(at + 2 * NS_PER_MS, mark_every_min=1)
+        if second in commands:
+            yield step(at + 2 * NS_PER_MS, commands[second][0], BOOK.name, operator="ann", **commands[second][1])
+        yield step(at + 20 * NS_PER_MS, QuoteTicked, BTC, bid=price - 0.1, ask=price + 0.1, bid_size=1e6, ask_size=1e6)
+
+
+def play_embedded(event_log: EmbeddedLog, start: int) -> list[Step]:
+    """Play the script with the book's real voters, and return it with their verdicts."""
+    rig, recorded = Rig(event_log, start), list[Step]()
+    gateway = Gateway(event_log, lambda: rig.now, [BOOK])
+    verdicts: list[Event] = []
+
+    def play(at: int, event: Event | None) -> None:
+        rig.now, seq = at, -1
+        recorded.append((at, event))
+        if event:
+            rig.send(event)
+        for _ in range(2):
+            while seq != (seq := rig.host.trading.desk.seq):
+                rig.host.turn()
+            rig.host.turn()
+
+    with closing(gateway.open()) as answering:
+        answering._store = verdicts.extend
+        asked = 0
+        for at, event in script(start):
+            play(at, event)
+            requests = rig.events(VerdictRequested)
+            gateway.answer(answering, requests[asked:])
+            asked = len(requests)
+            while answering._unfinished:
+                answering.step()
+            while verdicts:
+                play(at, verdicts.pop(0))
+    return recorded
+
+
+def until(is_done: Callable[[], object], turn: Callable[[], object]) -> None:
+    deadline = time.monotonic() + PATIENCE_S
+    while not is_done():
+        assert time.monotonic() < deadline
+        turn()
+
+
+class Roles:
+    """Sequencer, desk and paper executor on a broker."""
+
+    def __init__(self, kafka: Kafka, now: int, stack: ExitStack) -> None:
+        self.now, self._released_at, partition = now, 0, partition_of(BOOK.name)
+        self._publisher, self._sent = Publisher(kafka, lambda: self.now), 0
+        self._registry = stack.enter_context(closing(Registry(KafkaLog(kafka))))
+        self._sequencer = Sequencer(
+            kafka, partition, self._registry, start="earliest", clock=lambda: self.now, latest=lambda: self.now
+        )
+        self._journal = stack.enter_context(Reader(kafka, {(JOURNAL, partition): 0}))
+        self._desk, self._decided = DeskPartition(kafka, partition, (), self._publisher), 0
+        self._executor = PaperExecutor(kafka, partition, clock=lambda: self._released_at)
+        self._sequence = stack.enter_context(closing(self._sequencer.turns())).__next__
+        self._execute = stack.enter_context(closing(self._executor.turns())).__next__
+        self._taken, process = 0, self._sequencer._process
+
+        def counting(*given: Any) -> None:
+            self._taken += 1
+            process(*given)
+
+        self._sequencer._process = counting  # type: ignore[method-assign,assignment]
+
+    def play(self, at: int, event: Event | None) -> None:
+        """Move the clock, send the input, and take turns until nothing more follows."""
+        self.now, sequencer = at, self._sequencer
+        if event:
+            self._publisher.publish([event])
+            self._sent += 1
+        self._round()
+        if not self._registry.books:
+            until(lambda: self._registry.books, lambda: self._registry.refresh(0.1))
+        until(lambda: sequencer._next_tick > at, self._sequence)
+        self._round()
+        while self._taken < self._sent + self._executor.fills:
+            self._round()
+
+    def _round(self) -> None:
+        sequencer, executor = self._sequencer, self._executor
+        until(lambda: self._taken == self._sent + executor.fills, self._sequence)
+        until(lambda: self._decided == sequencer.entries, self._decide)
+        until(lambda: BOOK.name in executor.books and executor.books[BOOK.name].seq == self._decided, self._execute)
+        if executor.books[BOOK.name].due <= self.now:
+            self._released_at = self.now
+            executor._release()
+
+    def _decide(self) -> None:
+        self._desk.process(map(JournalRecord.of, self._journal.poll(0.1)))
+        self._publisher.confirm()
+        self._decided = self._desk.hosts[BOOK.name].seq if self._desk.hosts else 0
+
+
+def test_an_embedded_log_and_kafka_decide_the_same(kafka: Kafka) -> None:
+    start = (time.time_ns() // NS_PER_S - SECONDS) * NS_PER_S
+    embedded = EmbeddedLog.of(BOOK.name)
+    with ExitStack() as stack:
+        stack.enter_context(closing(embedded.store))
+        stack.enter_context(embedded.store.owned())
+        recorded, roles = play_embedded(embedded, start), Roles(kafka, start, stack)
+        for step in recorded:
+            roles.play(*step)
+        kinds = Counter[str]()
+        for topic in (JOURNAL, PAPER_FILLS, *DERIVED_TOPICS):
+            rows = [row for page in embedded.store.pages({topic: 0}) for row in page]
+            records = read_back(kafka, topic, partition_of(BOOK.name) % PARTITIONS_OF[topic], 0)
+            assert [line for each in records for line in unpack(each.value() or b"")] == [row.value for row in rows]
+            kinds.update(type(embedded.store.event(row)).__name__ for row in rows)
+    expected = "VerdictGiven ConsensusReached OrderFilled CancelRequested BacklogFound BookChanged"
+    assert [kind for kind in expected.split() if not kinds[kind]] == [], kinds
+    assert kinds["OrderFilled"] >= 2 * 4, kinds  # two round trips, on their topic and in the journal

@@ -20,7 +20,7 @@ from quorum.streams.kafka.admin import deployment
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import TIMEOUT_S, Reader, newest_first, offset_at, read_events, read_journal
+from quorum.streams.kafka.reading import TIMEOUT_S, Reader, newest_first, offset_at, read_back, read_journal
 from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, PARTITIONS_OF, Place, places_of
@@ -76,7 +76,8 @@ class KafkaLog(EventLog):
 
     def events(self, topic: str, book: str) -> Iterator[Event]:
         for place in self._reachable(_places(topic, book)):
-            yield from (each for each in read_events(self.kafka, *place, Event) if each.book == book)
+            for message in read_back(self.kafka, *place, 0):
+                yield from _events_in([message], topic, book)
 
     def newest(self, topic: str, book: str = "") -> Iterator[list[Event]]:
         for place in self._reachable(_places(topic, book)):

@@ -43,7 +43,7 @@ from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import frames_of
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import newest_position, offset_at, read_back
+from quorum.streams.kafka.reading import await_commits, newest_position, offset_at, read_back
 from quorum.streams.kafka.records import header_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -51,7 +51,7 @@ from quorum.streams.kafka.wire import MOVED, OFFSET, PARTITIONS_OF, Position, fr
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.operators import signed
 from quorum.streams.paper.account import Offsets
-from quorum.streams.records import read_head
+from quorum.streams.records import EntryHead, read_head
 from quorum.streams.supervision import Part, Turns
 
 HISTORY = (JOURNAL, CONTROL, VERDICTS, CALLS, *FILL_TOPICS, *(topic for topic in DERIVED_TOPICS if topic != BOOKS))
@@ -88,11 +88,11 @@ class Move(Part):
             self._check()
             self._seal(deployment)
         with self._store.owned(wait=True):
-            if not self._has_journal():
-                producer = open_transactions(self._kafka, f"move-{self._name}")
+            producer = self._producer()
+            if not (self._copied(PROGRESS) or self._has_journal()):
                 last = self._store.position_before(JOURNAL)
                 for position in self._copy(producer, HISTORY):
-                    on_copied(position, last)
+                    on_copied(min(position, last), last)
                 self._save(producer)
 
     def turns(self) -> Turns:
@@ -101,9 +101,13 @@ class Move(Part):
             yield 0
             self._announce()
         if not self.is_done:
-            for _ in self._copy(open_transactions(self._kafka, f"move-{self._name}"), [BOOKS], at_once=True):
+            for _ in self._copy(self._producer(), [BOOKS], at_once=True):
                 pass
             log.info("moved", extra={"book": self._name})
+
+    def _producer(self) -> Producer:
+        """Fence off earlier attempts, and abort what they have left unfinished."""
+        return open_transactions(self._kafka, f"move-{self._name}")
 
     def _has_journal(self) -> bool:
         return self._name in newest_position(self._kafka, self._partition).seqs
@@ -113,9 +117,21 @@ class Move(Part):
             registry.load()
         if self._has_journal() or registry.started_at(self._name):
             raise BookError(f"{self._target.where} already has a book {self._name}; use another namespace")
-        desk = Trading(self.source, time.time_ns()).desk
-        if desk.running.desk is None or desk.running.is_retired or desk.software != this_software():
-            raise BookError(f"{self._name} does not run with this version; start it with `quorum paper` first")
+        if self._trading().desk.software != this_software():
+            raise BookError(f"{self._name} last ran with another version; start it with `quorum paper` first")
+        self._producer()  # a user who may not write must learn that before the seal
+
+    def _trading(self) -> Trading:
+        """Return desk and account after the last entry. Raises BookError if they cannot continue from there."""
+        last = self._last_entry()
+        trading = Trading(self.source, time.time_ns())
+        if not trading.can_be_saved or trading.desk.running.is_retired or trading.desk.seq < last.seq:
+            reason = trading.desk.failure.error if trading.desk.failure else "see `quorum status`"
+            raise BookError(f"{self._name} has stopped, so it cannot move: {reason}")
+        return trading
+
+    def _last_entry(self) -> EntryHead:
+        return read_head(next(self._store.newest(JOURNAL))[-1].value)
 
     def _seal(self, deployment: str) -> None:
         """Seal the file once its journal has all inputs. If no process runs the book, journal them here."""
@@ -136,7 +152,7 @@ class Move(Part):
                 self._produce_entries(producer, [row for row in rows if row.topic == JOURNAL])
                 for row in (row for row in rows if row.topic != JOURNAL):
                     topic, event = self._kafka.name(row.topic), self._store.event(row)
-                    produce(producer, topic, event, self._partition_in(row.topic), self._mark(row))
+                    produce(producer, topic, event, self._partition_in(row.topic), self._mark(row.position))
             yield rows[-1].position if rows else 0
 
     def _produce_entries(self, producer: Producer, rows: Sequence[Row]) -> None:
@@ -144,11 +160,11 @@ class Move(Part):
         for frame in filter(None, frames_of(row.value for row in rows)):
             count += len(frame)
             position = Position({self._name: read_head(frame[-1]).seq})
-            headers = [*frame_headers(position, len(frame)), self._mark(rows[count - 1])]
+            headers = [*frame_headers(position, len(frame)), self._mark(rows[count - 1].position)]
             producer.produce(self._kafka.name(JOURNAL), pack(frame), None, self._partition, headers=headers)
 
-    def _mark(self, row: Row) -> tuple[str, bytes]:
-        return MOVED, f"{self._name}/{row.position}".encode()
+    def _mark(self, position: int) -> tuple[str, bytes]:
+        return MOVED, f"{self._name}/{position}".encode()
 
     def _partition_in(self, topic: str) -> int:
         return self._partition % PARTITIONS_OF[topic]
@@ -156,22 +172,26 @@ class Move(Part):
     def _copied(self, topic: str) -> int:
         """Return the position of the last event that an earlier attempt has copied to a topic."""
         place, since_ms = (topic, self._partition_in(topic)), (self._store.fact("sealed_at") - NS_PER_MIN) // NS_PER_MS
+        await_commits(self._kafka, *place)
         records = read_back(self._kafka, *place, offset_at(self._kafka, *place, since_ms))
         marks = ((header_of(record, MOVED) or b"").partition(b"/") for record in records)
         return max((int(at) for book, _, at in marks if book == self._name.encode() and at.isdigit()), default=0)
 
     def _save(self, producer: Producer) -> None:
         """Write the desk's progress, and the snapshots from which desk and executor continue after the copies."""
-        trading = Trading(self.source, time.time_ns())
+        trading, mark = self._trading(), self._mark(self._store.position_before(JOURNAL))
+        trading.account.is_moving = True
         places = [(topic, self._partition) for topic in (JOURNAL, ORDERS, PROGRESS, BOOKS, PAPER_FILLS)]
+        for place in places:
+            await_commits(self._kafka, *place)
         ends = Offsets(*(high for _, high in map(bounds_of(self._kafka, places).__getitem__, places)))
         with transaction(producer):
             for event in (trading.desk.processed(), trading.desk.saved(), trading.account.saved(ends)):
                 topic = self._kafka.name(TOPIC_OF[type(event)])
-                produce(producer, topic, event, self._partition, (OFFSET, b"%d" % ends.journal), (MOVED, b""))
+                produce(producer, topic, event, self._partition, (OFFSET, b"%d" % ends.journal), mark)
 
     def _announce(self) -> None:
-        last, now = read_head(next(self._store.newest(JOURNAL))[-1].value), time.time_ns()
+        last, now = self._last_entry(), time.time_ns()
         fields = {"operator": self._operator, "entries": last.seq, "last_at": last.observed_at}
         moved = BookMoved(id=f"{self._name}/moved/{now}", key=self._name, occurred_at=now, observed_at=now, **fields)  # type: ignore[arg-type]
         outcome = self._target.submit(signed(moved, self._target), time.monotonic() + WAIT_S)

@@ -109,15 +109,16 @@ def live(
     moving = _moving(service, read) if move else None
     if feeds:
         service.feed_books(read, None if feeds == "implied" else Path(feeds), moving.source if moving else None)
-    steps: list[Callable[[], None]]
-    steps = [partial(_move, service, moving, read) if moving else partial(_apply, service, read, yes=yes)]
+    steps: list[Callable[[], None]] = [partial(_apply, service, read, yes=yes)]
+    if moving and not moving.is_done:
+        steps = [partial(_move, service, moving, read)]
     steps += [service.add_page("127.0.0.1", None)] if serve else []
     service.acts_as.append("operator")
     service.run([role for role in ROLES if role != "executor" or executor == "paper"], start, *steps)
 
 
-def _moving(service: Service, books: Sequence[Book]) -> Move | None:
-    """Return the move of the one book; None if it is done. Raises BookError if the file is not the running book's."""
+def _moving(service: Service, books: Sequence[Book]) -> Move:
+    """Return the move of the one book, which may be done. Raises BookError if the file is not the running book's."""
     from getpass import getuser
 
     from quorum.agents.common.changes import differences, sharing_refusal
@@ -135,7 +136,7 @@ def _moving(service: Service, books: Sequence[Book]) -> Move | None:
     create_topics(service.kafka)
     move = Move(source, service.kafka, getuser())
     if move.is_done:
-        return None
+        return move
     for path, _, _ in differences(running_book(loaded_registry(source), book.name), book):
         raise BookError(f"the file differs from the running {book.name} in {path}; change it before or after the move")
     if refusal := sharing_refusal(book, loaded_registry(service.event_log).books):

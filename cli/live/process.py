@@ -104,7 +104,8 @@ class Process:
     ) -> list[str]:
         """Add the feeds of a file and those that the books imply, and return the topics that they write.
 
-        The test venue continues from the prices in `past`. Raises FeedError or UnreachableError if a feed cannot start.
+        The test venue continues from the prices in `past`, or else in `moved_from`. Raises FeedError or
+        UnreachableError if a feed cannot start.
         """
         from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
         from quorum.schemas.topics import TOPIC_OF
@@ -112,7 +113,8 @@ class Process:
 
         given = load_feeds(file) if file else {}
         self.hide(secret for settings in given.values() for secret in secrets_of(settings))
-        plan, names = FeedPlan(given | self._play_market(books, given, past), url), {book.name for book in books}
+        played = self._play_market(books, given, [each for each in (past, moved_from) if each])
+        plan, names = FeedPlan(given | played, url), {book.name for book in books}
         if unfed := plan.check(books, self.registry.books):
             tell(f"no feed has prices of {', '.join(unfed)}; name one with --feeds, or send them (docs/paper.md)")
         self.parts[PART] = lambda: BookFeeds(
@@ -121,7 +123,9 @@ class Process:
         feeds = (open_feed(*each) for each in plan.feeds(books).items())
         return [TOPIC_OF[kind] for feed in feeds for kind, _ in feed.streams]
 
-    def _play_market(self, books: Sequence[Book], given: Mapping[str, Kind], past: EventLog | None) -> dict[str, Kind]:
+    def _play_market(
+        self, books: Sequence[Book], given: Mapping[str, Kind], past: Sequence[EventLog]
+    ) -> dict[str, Kind]:
         """Start the test venue if a book has instruments there, and return its feeds."""
         from quorum.connectors.feeds.implied import TEST_VENUE, unfed
         from quorum.schemas.events.market import BarClosed
@@ -132,7 +136,7 @@ class Process:
         from quorum.testkit.venue.show import playing_market
 
         instruments = list({each.id: each for book in books for each in book.instruments if each.id in ids}.values())
-        bars = [*past.newest_of([(BarClosed, id) for id in ids])] if past else []
+        bars = [bar for each in past for bar in each.newest_of([(BarClosed, id) for id in ids])]
         prices = {bar.key: bar.close for bar in reversed(bars) if isinstance(bar, BarClosed)}
         fastest = min(books, key=lambda book: book.features.bar_s)
         return self.opened.enter_context(playing_market(fastest, instruments, prices))

@@ -99,7 +99,7 @@ class Service(Process):
 
         admin.create_topics(self.kafka)
         self.registry.load()
-        topics = self.add_feeds(books, file, past=moved_from or self.event_log, moved_from=moved_from)
+        topics = self.add_feeds(books, file, past=self.event_log, moved_from=moved_from)
         self.acts_as += ["operator", *feed_roles(topics)]
         self.parts["registry"] = lambda: self.registry
 

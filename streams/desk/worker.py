@@ -75,7 +75,10 @@ class DeskPartition:
         """
         sent = self._publisher.sent
         for record in records:
-            offset, entries = record.offset, [] if record.is_moved else record.entries()
+            if record.is_moved:  # it is no place to resume at: its book's snapshot comes after it
+                self.offset = self.offset and record.offset + 1
+                continue
+            offset, entries = record.offset, record.entries()
             if entries is None:
                 self._set_aside(Record(JOURNAL, self._partition, offset, 0, record.value))
             by_book = _by_book(entries or ())

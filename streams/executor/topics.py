@@ -22,17 +22,14 @@ from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.fields import as_name
 from quorum.schemas.topics import EXECUTORS, FILLS, ORDERS, TOPIC_OF
-from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import Reader, backwards, newest_position, read_back, read_events
+from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, read_back, read_events
 from quorum.streams.kafka.records import read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
 
-SETTLE_S = 60.0
-"""How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
 REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
 log = getLogger("quorum.executor")
 
@@ -61,7 +58,7 @@ def history(kafka: Kafka, book: str) -> History:
             )
         if topic == FILLS and high < journaled:
             raise KafkaError(f"topic {FILLS} ends at offset {high:,}, but the journal has read {journaled:,}; {REMEDY}")
-    _await_commits(kafka, FILLS, partition)
+    await_commits(kafka, FILLS, partition)
     # Fills first, so that none answers an order that is not read.
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
     orders = list(read_back(kafka, ORDERS, partition, 0))
@@ -102,17 +99,9 @@ def _difference(orphan: PlacementStarted) -> DifferenceFound:
 
 def newest_report(kafka: Kafka, book: str, venue: str) -> ExecutorReported | None:
     """Return the last report of any executor of this book and venue."""
-    _await_commits(kafka, EXECUTORS, 0)
+    await_commits(kafka, EXECUTORS, 0)
     reports = (read_own(message, ExecutorReported) for message in backwards(kafka, EXECUTORS, 0))
     return next((each for each in reports if each is not None and (each.book, each.venue) == (book, venue)), None)
-
-
-def _await_commits(kafka: Kafka, topic: str, partition: int) -> None:
-    """Wait until all that is committed can be read. Another book's open transaction hides every record after it."""
-    with Reader(kafka, isolation_level="read_uncommitted") as reader:
-        _, written = reader.bounds(topic, partition)
-    if not wait_until(lambda: bounds_of(kafka, [(topic, partition)])[topic, partition][1] >= written, SETTLE_S):
-        raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
 
 
 def _belongs(event: Event, topic: str, book: str) -> bool:

@@ -16,6 +16,7 @@ from typing import Literal
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
@@ -73,6 +74,8 @@ class Sequencer(Part):
         """This partition's books, each with the time in ns from which it receives market data and texts."""
         self._refuses_for_all = False
         """Whether this sequencer refuses records on behalf of all sequencers."""
+        self._has_newcomer = False
+        """Whether a book has just moved here. Its inputs may come again, so the journal is reread for their ids."""
         self._letters: list[RecordRefused] = []
         self._alerts: list[AlertRaised] = []
         self._next_tick = self._current_at = self._extended_at = 0
@@ -139,7 +142,7 @@ class Sequencer(Part):
         """Write the journal as long as there are books; without books, only until the pending commands are written."""
         self._intake.remember(self._journal.open())
         self._meter.resume(self._journal.seqs)
-        self._known_books = None
+        self._known_books, self._has_newcomer = None, False
         needed, offsets = self._is_needed(), self._journal.offsets
         self._check_journal()
         self._clock = JournalClock(self._steady, max(self._journal.last.values(), default=0))
@@ -152,7 +155,7 @@ class Sequencer(Part):
         try:
             self._current_at = self._extended_at = self._clock()
             inputs.begin(self._start)
-            while self._is_needed() == needed and (needed or inputs.is_behind):
+            while self._is_needed() == needed and (needed or inputs.is_behind) and not self._has_newcomer:
                 yield 0
                 self._turn(inputs)
         finally:
@@ -257,6 +260,7 @@ class Sequencer(Part):
                     self._journal.append(event, book, now, entries)
         elif partition_of(books[0]) == self._partition:
             self._journal.append(event, books[0], now, entries)
+            self._has_newcomer |= type(event) is BookMoved
 
     def _write(self, entries: list[Event]) -> None:
         self._journal.write(entries, [*self._letters, *self._alerts])

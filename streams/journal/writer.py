@@ -18,7 +18,7 @@ from quorum.schemas.topics import JOURNAL
 from quorum.streams.journal.entries import Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import newest_first, newest_position
+from quorum.streams.kafka.reading import await_commits, backwards, newest_position
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -74,17 +74,20 @@ class Journal(Entries):
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""
-        newest: Position | None = None
+        await_commits(self._kafka, JOURNAL, self._partition)  # a book may be on its way here
+        is_resumed = False
         identities: list[str] = []
-        for block in newest_first(self._kafka, JOURNAL, self._partition):
-            frames = [frame for each in map(JournalRecord.of, block) if not each.is_moved and (frame := each.heads())]
-            if frames and newest is None:
-                newest = frames[-1][0]
-                self._resume(newest)
-            identities += [self.recall(head) for _, heads in frames for head in heads]
+        moved: list[str] = []
+        for record in map(JournalRecord.of, backwards(self._kafka, JOURNAL, self._partition)):
+            found = moved if record.is_moved else identities
+            if len(found) < REMEMBERED_IDS and (frame := record.heads()):
+                found += map(self.recall, frame[1])
+                if not (is_resumed or record.is_moved):
+                    self._resume(frame[0])
+                    is_resumed = True
             if len(identities) >= REMEMBERED_IDS:
                 break
-        return identities
+        return identities + moved
 
     def write(self, entries: Sequence[Event], events: Sequence[RecordRefused | AlertRaised] = ()) -> None:
         """Write refusals and alerts, and then entries and positions in one transaction.

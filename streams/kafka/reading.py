@@ -15,7 +15,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
-from quorum.streams.kafka.cluster import once_led
+from quorum.streams.kafka.cluster import once_led, wait_until
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.records import entries_of, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -24,6 +24,8 @@ from quorum.streams.kafka.wire import Place, Position
 TIMEOUT_S = 30.0
 SILENCE_S = 15.0
 GATHER_S = 0.05
+SETTLE_S = 60.0
+"""How long to wait for other writers' transactions. The broker aborts those of a dead one after about 30 s."""
 _NEW_TOPIC = "UNKNOWN_TOPIC_OR_PART"
 MIN_BLOCK_OFFSETS = 64
 """Offsets searched first for the newest record. Each further block is eight times larger, up to `MAX_BLOCK_OFFSETS`."""
@@ -196,6 +198,14 @@ def bounds(kafka: Kafka, topic: str, partition: int) -> tuple[int, int]:
     """Return the first available offset and the next one to be written."""
     with Reader(kafka) as reader:
         return reader.bounds(topic, partition)
+
+
+def await_commits(kafka: Kafka, topic: str, partition: int) -> None:
+    """Wait until all that is committed can be read. Another writer's open transaction hides every record after it."""
+    with Reader(kafka, isolation_level="read_uncommitted") as reader:
+        _, written = reader.bounds(topic, partition)
+    if not wait_until(lambda: bounds_of(kafka, [(topic, partition)])[topic, partition][1] >= written, SETTLE_S):
+        raise KafkaError(f"a transaction on {topic}/{partition} has been open for {SETTLE_S:g} s; stop its writer")
 
 
 def offset_at(kafka: Kafka, topic: str, partition: int, since_ms: int) -> int:

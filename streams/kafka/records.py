@@ -145,7 +145,9 @@ def heads_of(message: Message) -> list[EntryHead]:
 def position_of(message: Message) -> Position | None:
     """Return the position that a journal record contains; None if it is not a sequencer's."""
     record = JournalRecord.of(message)
+    if record.is_moved:
+        return None
     frame = record.heads()
     if frame is None:
         report_skipped(message, "a record that is not a journal entry")
-    return None if frame is None or record.is_moved else frame[0]
+    return None if frame is None else frame[0]

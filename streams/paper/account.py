@@ -29,7 +29,7 @@ from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import BookError, KafkaError
-from quorum.schemas.events.control import BookChangeRequested
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked
 from quorum.schemas.events.execution import (
     CancelRequested,
     FundingPaid,
@@ -81,6 +81,7 @@ class PaperState(msgspec.Struct, frozen=True):
     produced: list[str]
     offsets: Offsets
     ended: list[str] = []
+    is_moving: bool = False
 
 
 class PaperBook:
@@ -108,6 +109,8 @@ class PaperBook:
         """The desk's answers to settings changes, by the sequence number of the change."""
         self.now = 0
         """Latest journal time seen, in ns."""
+        self.is_moving = False
+        """Whether the sequencer may not know the book yet, and would refuse its answers. A clock entry ends that."""
         self._desk_seq = self._desk_orders = 0
         self._entries = deque[tuple[int, Event]]()
         self._orders: dict[str, tuple[int, Order]] = {}
@@ -248,6 +251,7 @@ class PaperBook:
             else:
                 self._process_rows()
                 self._emit_due(entry.observed_at)
+                self.is_moving &= type(entry) is not ClockTicked
                 if type(entry) is FundingSettled:
                     self._queue_answers(self.exchange.on_funding(entry))
             self.seq, self.now = entry.seq, entry.observed_at
@@ -322,7 +326,7 @@ class PaperBook:
     @property
     def due(self) -> int:
         """Time of the next answer held back, in ns; NEVER if there is none."""
-        return self._pending_answers[0][0] if self._pending_answers else NEVER
+        return self._pending_answers[0][0] if self._pending_answers and not self.is_moving else NEVER
 
     def processed(self, cause: str) -> JournalProcessed:
         """Return the exchange's progress: its position, `due`, its number of answers, and `working` as `requests`."""
@@ -389,6 +393,7 @@ class PaperBook:
             held=[encode(answer) for _, _, answer in sorted(self._pending_answers, key=itemgetter(0, 1))],
             produced=sorted(self._produced),
             ended=sorted(self._ended),
+            is_moving=self.is_moving,
             offsets=self.resume_offsets(next_offsets),
         )
         data = zlib.compress(msgspec.msgpack.encode(state), COMPRESSION)
@@ -416,7 +421,7 @@ class PaperBook:
         self._pending_answers = [(answer.observed_at, number, answer) for number, answer in enumerate(held)]
         self._answer_count = len(state.held)
         self._produced, self._ended = set(state.produced), set(state.ended)
-        self.offsets = state.offsets
+        self.offsets, self.is_moving = state.offsets, state.is_moving
         return True
 
     def rebuild(self, host: BookHost, orders: Mapping[str, OrderRequested], now: int) -> None:

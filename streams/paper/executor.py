@@ -32,7 +32,7 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_events, read_journal
+from quorum.streams.kafka.reading import Reader, await_commits, newest_position, read_back, read_events, read_journal
 from quorum.streams.kafka.records import entries_of, heads_of, is_moved, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -75,7 +75,8 @@ class PaperExecutor(Part):
         self._new_books: set[str] = set()
         """Books without a journal entry so far."""
         self._retired: set[str] = set()
-        self._restored: set[str] = set()
+        self._known: set[str] = set()
+        """Books whose accounts a recovery has looked for. The move of a retired one may be read again and again."""
         self._has_newcomer = False
         """Whether a book has moved here since the start, with an account that has to be restored."""
         self._next_offsets: dict[str, int] = {}
@@ -112,9 +113,11 @@ class PaperExecutor(Part):
 
         Raises KafkaError if the journal no longer contains the entries that a book needs.
         """
+        for topic in (JOURNAL, PAPER_FILLS):  # a book may be on its way here
+            await_commits(self._kafka, topic, self._partition)
         names = [*self._preset_books, *newest_position(self._kafka, self._partition).seqs]
         self.books = {name: self._new_book(name) for name in sorted(set(names))}
-        self._restored = set(names)
+        self._known.update(names)
         accounts = {snapshot_key(name): book for name, book in self.books.items()}
         restore(self._kafka, self._partition, accounts, topic=ACCOUNTS)
         bounds = self._bounds()
@@ -221,7 +224,8 @@ class PaperExecutor(Part):
         topic, offset = self._topics[cast("str", message.topic())], cast("int", message.offset())
         self._next_offsets[topic] = offset + 1
         for event in _events(topic, message):
-            if type(event) is BookMoved and event.book not in self._restored:
+            if type(event) is BookMoved and event.book not in self._known:
+                self._known.add(event.book)
                 self._has_newcomer = True
             book = self._book_of(event, topic)
             if book is None or offset < getattr(book.offsets, topic):

@@ -11,7 +11,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from heapq import merge
-from itertools import islice
+from itertools import islice, takewhile
 from operator import attrgetter
 from pathlib import Path
 
@@ -133,21 +133,24 @@ class Session:
         if not books and not self._has_started:
             request_changes(KafkaLog(self.kafka), [load_book(path) for path in self.books], "test")
         self._has_started = True
-        command = [
-            sys.executable,
-            "-c",
-            f"{DUMP_ON_SIGNAL}\n{self._prelude}\nfrom quorum.cli.main import run; run()",
-            *arguments,
-            *books,
-            *(["--from", "earliest"] if reads_inputs else []),
-        ]
+        return self.spawn(*arguments, *books, *(["--from", "earliest"] if reads_inputs else []), prelude=self._prelude)
+
+    def spawn(self, *arguments: str, prelude: str = "") -> subprocess.Popen[bytes]:
+        """Start exactly `quorum ARGUMENTS`, after the Python code `prelude`."""
+        code = f"{DUMP_ON_SIGNAL}\n{prelude}\nfrom quorum.cli.main import run; run()"
+        command = [sys.executable, "-c", code, *arguments]
         words = arguments[1:] if arguments[0] == "ops" else arguments
-        path = self.folder / f"{'-'.join(words[:2]).strip('-')}-{len(self._workers)}.log"
+        name = "-".join(takewhile(str.isalpha, words[:2]))
+        path = self.folder / f"{name}-{len(self._workers)}.log"
         with path.open("wb") as log:
             worker = subprocess.Popen(command, cwd=self.root, env=self.environment(*arguments), stdout=log, stderr=log)
         self._workers.append(worker)
         self._logs[worker.pid] = path
         return worker
+
+    def log_of(self, worker: subprocess.Popen[bytes]) -> str:
+        """Return what a worker has printed."""
+        return self._logs[worker.pid].read_text()
 
     def kill(self, worker: subprocess.Popen[bytes]) -> None:
         """Kill a worker without warning, as a power cut would."""

@@ -118,7 +118,7 @@ def test_catches_an_executor_that_forgets_orders_over_a_restart(kafka: Kafka, bo
 from examples import execute_orders as example
 
 def read_history(self, topic, handle):
-    remembered(self, topic, lambda event: None)
+    remembered(self, topic, handle if topic == "books" else lambda event: None)
     if topic == "orders":
         print("ready", flush=True)
 

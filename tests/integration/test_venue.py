@@ -23,7 +23,7 @@ from quorum.schemas.errors import KafkaError, ReplacedError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
-from quorum.streams.executor import topics, worker
+from quorum.streams.executor import executing, topics
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
@@ -122,7 +122,7 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
     accepted = replace(sparse(OrderAccepted), book="real")
     FencedLog(kafka, "real", "test").append([accepted])
     with monkeypatch.context() as impatient:
-        impatient.setattr(topics, "SETTLE_S", 0)
+        impatient.setattr("quorum.streams.kafka.reading.SETTLE_S", 0)
         with pytest.raises(KafkaError, match="has been open"):
             history(kafka, "real")
     other.abort_transaction()
@@ -194,7 +194,7 @@ def _running(run: Callable[[threading.Event], None]) -> Iterator[threading.Event
 def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
     kafka: Kafka, venue: DirectVenue, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(worker, "REPORT_S", 0.5)
+    monkeypatch.setattr(executing, "REPORT_S", 0.5)
     as_desk(kafka, BOOK, BookChanged)
     health = Health("test")
     with _running(

@@ -27,6 +27,11 @@ demo: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Rep
 live: $(or $(wildcard .venv/.ready),.venv/.paper) ## Trade an invented market with headlines live, on paper, until Ctrl-C
 	@.venv/bin/quorum paper examples/live.yaml --yes
 
+.PHONY: live-kafka
+live-kafka: .venv/.ready ## The same on a local Kafka broker (needs a JDK and Maven, no Docker)
+	@$(PY) deploy/kafka/broker.py .venv/bin/quorum live examples/live.yaml --set name=live-kafka --feeds implied --serve \
+	    --lake .kafka/lake --yes
+
 .PHONY: serve
 serve: $(or $(wildcard .venv/.ready),$(wildcard .venv/.paper),.venv/.core) ## Explore the runs in out/, such as the demo's, in a browser
 	@.venv/bin/quorum serve

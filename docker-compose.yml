@@ -1,7 +1,11 @@
-# All of Quorum on one machine: Kafka, an S3-compatible store with the lake, the workers on paper money, Prometheus and
-# Grafana (http://127.0.0.1:3000). `docker compose up --build --detach`; QUORUM_BOOK selects a book in QUORUM_BOOKS.
-# Then start the book, or apply an edit: `docker compose exec desk quorum books apply /books/btc.yaml`.
-# Ports are published only on 127.0.0.1, because no service here requires a password.
+# All of Quorum on one machine, on paper money: Kafka, the workers, a book with its feeds, the web UI, an S3-compatible
+# store with the lake, Prometheus and Grafana (http://127.0.0.1:3000).
+#
+#     docker compose up --build --detach
+#     docker compose exec web quorum ops token --link   # logs you in to the web UI
+#
+# QUORUM_BOOK selects a book in the folder QUORUM_BOOKS, and each `up` applies that file without asking.
+# Ports are published only on 127.0.0.1, because no service but the web UI requires a login.
 
 name: quorum
 
@@ -17,7 +21,7 @@ x-worker: &worker
   environment: &environment
     QUORUM_KAFKA_BOOTSTRAP: kafka:19092
     QUORUM_KAFKA_NAMESPACE: ${QUORUM_KAFKA_NAMESPACE:-}
-    QUORUM_HEALTH_NAMES: sequencer,desk,gateway,executor,archiver,alerts # host names that Prometheus scrapes
+    QUORUM_HEALTH_NAMES: sequencer,desk,gateway,executor,feed,archiver,alerts # host names that Prometheus scrapes
     QUORUM_TRUST_DIR: /trusted # outlives the container: a desk needs a book's old files to reach the new ones
   volumes:
     - ${QUORUM_BOOKS:-./examples}:/books:ro
@@ -25,7 +29,7 @@ x-worker: &worker
   depends_on:
     kafka:
       condition: service_healthy
-  healthcheck:
+  healthcheck: &health
     test: [CMD, python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:9100/healthz', timeout=4)"]
     interval: 10s
     timeout: 5s
@@ -89,19 +93,45 @@ services:
 
   sequencer:
     <<: *worker
-    command: [ops, worker, sequencer, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, sequencer-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, sequencer, "/books/${QUORUM_BOOK:-live.yaml}", --worker, sequencer-1, --host, 0.0.0.0, --port, "9100"]
 
   desk:
     <<: *worker
-    command: [ops, worker, desk, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, desk-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, desk, "/books/${QUORUM_BOOK:-live.yaml}", --worker, desk-1, --host, 0.0.0.0, --port, "9100"]
 
   gateway:
     <<: *worker
-    command: [ops, worker, gateway, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, gateway-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, gateway, "/books/${QUORUM_BOOK:-live.yaml}", --worker, gateway-1, --host, 0.0.0.0, --port, "9100"]
 
   executor:
     <<: *worker
-    command: [ops, worker, executor, "/books/${QUORUM_BOOK:-btc.yaml}", --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
+    command: [ops, worker, executor, "/books/${QUORUM_BOOK:-live.yaml}", --worker, executor-1, --host, 0.0.0.0, --port, "9100"]
+
+  # The feeds that the book implies. Instruments at @testvenue get an invented market, which plays in this container.
+  feed:
+    <<: *worker
+    command: [ops, worker, feed, "/books/${QUORUM_BOOK:-live.yaml}", --worker, feed-1, --host, 0.0.0.0, --port, "9100"]
+
+  # Starts or changes the book, and exits.
+  book:
+    <<: *worker
+    command: [books, apply, "/books/${QUORUM_BOOK:-live.yaml}", --yes, --reason, docker compose up, --wait, "120"]
+    restart: "no"
+    healthcheck: {disable: true}
+    depends_on: &started # a worker creates the topics
+      sequencer:
+        condition: service_healthy
+      desk:
+        condition: service_healthy
+
+  web:
+    <<: *worker
+    command: [serve, --live, --host, 0.0.0.0, --url, "http://127.0.0.1:8600", --port, "8600"]
+    ports: ["127.0.0.1:8600:8600"]
+    depends_on: *started
+    healthcheck:
+      <<: *health
+      test: [CMD, python, -c, "from urllib.request import urlopen; urlopen('http://127.0.0.1:8600/login', timeout=4)"]
 
   archiver:
     <<: *worker

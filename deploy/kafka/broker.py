@@ -1,13 +1,15 @@
 """Runs a local Apache Kafka broker without Docker, using jars from Maven and the installed JDK.
 
-`make kafka` creates the topics and runs a broker until Ctrl-C; tests start, kill and restart their own. It listens only
-on 127.0.0.1. Every jar must match its checksum in `jars.sha256`.
+`make kafka` creates the topics and runs a broker until Ctrl-C, and `make live-kafka` also runs a book on it. Tests
+start, kill and restart their own. It listens only on 127.0.0.1. Every jar must match its checksum in
+`jars.sha256`.
 """
 
 from __future__ import annotations
 
 import argparse
 import fcntl
+import os
 import secrets
 import shutil
 import signal
@@ -16,8 +18,8 @@ import subprocess
 import sys
 import time
 from base64 import urlsafe_b64encode
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from hashlib import sha256
 from pathlib import Path
 from string import Template
@@ -29,7 +31,7 @@ from confluent_kafka.admin import AdminClient
 
 from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.kafka.admin import create_topics
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 
 HERE = Path(__file__).parent
 CACHE = HERE.parents[1] / ".kafka"
@@ -39,6 +41,7 @@ PORTS = (20_000, 32_000)
 """Below the range of ephemeral ports, so that a broker's port is still free when it restarts."""
 START_S = 300.0
 STOP_S = 30.0
+SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 JAVA = ("java", "-Djava.awt.headless=true")
 FAST_START = ("-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")
 """Shortens the startup: the optimizing compiler pays off only in a long-running broker."""
@@ -264,22 +267,42 @@ def free_port() -> int:
 
 
 def _interrupt(_number: int, _frame: object) -> None:
-    """Exit as on Ctrl-C. Sending SIGINT would not work, because a shell's background jobs ignore it."""
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)  # make forwards the signal, so it may arrive twice
+    """Begin to stop, once: make forwards a signal, so it may arrive twice, and stopping is bounded."""
+    for each in SIGNALS:
+        signal.signal(each, signal.SIG_IGN)
     raise KeyboardInterrupt
 
 
-def main() -> int:
-    """Run a broker on port 9092 until Ctrl-C or SIGTERM; its data stays in `.kafka/broker`."""
-    signal.signal(signal.SIGTERM, _interrupt)
+@contextmanager
+def _running(command: Sequence[str], bootstrap: str) -> Iterator[subprocess.Popen[bytes]]:
+    """Run a command against the broker. In its own session, it gets one signal, and ends before the broker does."""
+    environment = os.environ | {f"{ENVIRONMENT}BOOTSTRAP": bootstrap}
+    with subprocess.Popen(command, env=environment, start_new_session=True) as process:
+        try:
+            yield process
+        finally:
+            process.terminate()
+            try:
+                process.wait(STOP_S)
+            except subprocess.TimeoutExpired:
+                process.kill()
+
+
+def main(command: Sequence[str] = ()) -> int:
+    """Run a broker on port 9092 until Ctrl-C or SIGTERM, or until a command ends. Its data stays in `.kafka/broker`."""
+    for each in SIGNALS:
+        signal.signal(each, _interrupt)
     try:
-        with Broker(CACHE / "broker", port=PORT, short_lived=False) as broker:
+        with Broker(CACHE / "broker", port=PORT, short_lived=False) as broker, ExitStack() as stack:
             created = create_topics(Kafka(bootstrap=broker.bootstrap))
             print(
                 f"kafka: running at {broker.bootstrap}, {len(created)} topics created; data and log in {broker.folder}"
             )
             print("kafka: press Ctrl-C to stop", flush=True)
+            process = stack.enter_context(_running(command, broker.bootstrap)) if command else None
             while broker.pid:
+                if process and (code := process.poll()) is not None:
+                    return code
                 time.sleep(0.5)
             print(f"kafka: the broker stopped unexpectedly; see {broker.log}", file=sys.stderr)
             return 1
@@ -291,5 +314,6 @@ def main() -> int:
 
 
 if __name__ == "__main__":
-    argparse.ArgumentParser(description=main.__doc__).parse_args()
-    sys.exit(main())
+    parser = argparse.ArgumentParser(description=main.__doc__)
+    parser.add_argument("command", nargs=argparse.REMAINDER, help="to run once the broker answers")
+    sys.exit(main(parser.parse_args().command))

@@ -12,7 +12,7 @@ BUDGETS = {
     "benchmarks": 12_200,
     "cli": 8_250,
     "connectors": 18_950,
-    "deploy": 910,
+    "deploy": 930,
     "examples": 740,
     "quorum": 810,
     "replay": 6_510,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_210,
     "streams": 16_250,
     "testkit": 5_270,
-    "tests": 86_000,
+    "tests": 86_500,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -17,10 +17,11 @@ def words(literal: str) -> list[str]:
 
 
 def test_compose_starts_commands_that_exist() -> None:
-    services = yaml.safe_load((ROOT / "docker-compose.yml").read_text("utf-8"))["services"]
-    roles = [parse(each["command"])["role"] for each in services.values() if "build" in each]
+    with_defaults = re.sub(r"\$\{\w+:-(.+?)}", r"\1", (ROOT / "docker-compose.yml").read_text("utf-8"))
+    services = yaml.safe_load(with_defaults)["services"]
+    roles = {parse(each["command"]).get("role") for each in services.values() if "build" in each} - {None}
     assert roles
-    assert set(roles) <= worker_roles()
+    assert roles <= worker_roles()
 
 
 def test_the_image_starts_a_command_that_exists() -> None:

@@ -18,7 +18,7 @@ from quorum.streams.monitoring.pages import NAMES_ENV
 from tests.architecture.tree import packages
 
 ROOT = Path(__file__).parents[2]
-WORKERS = frozenset(ROLES) | {"archiver", "alerts"}
+WORKERS = frozenset(ROLES) | {"feed", "archiver", "alerts"}
 PINNED = re.compile(r"[a-z/]+:v?\d+(?:[.]\d+)+(?:-[a-z-]+)?@sha256:[0-9a-f]{64}")
 
 
@@ -40,8 +40,8 @@ def test_docker_compose_accepts_the_file() -> None:
 
 def test_every_service_has_a_health_check_restart_policy_and_pinned_image(composition: dict[str, Any]) -> None:
     for name, service in composition["services"].items():
-        assert service["healthcheck"]["test"][0] == "CMD", name
-        assert service["restart"] == "unless-stopped", name
+        if name != "book":  # it exits
+            assert (service["healthcheck"]["test"][0], service["restart"]) == ("CMD", "unless-stopped"), name
         assert "build" in service or PINNED.fullmatch(service["image"]), name
 
 
@@ -55,9 +55,8 @@ def test_every_image_is_pinned_by_digest() -> None:
 
 def test_every_role_has_a_worker(composition: dict[str, Any]) -> None:
     commands = {name: service["command"] for name, service in composition["services"].items() if "build" in service}
-    assert {name: command[:3] for name, command in commands.items()} == {
-        name: ["ops", "worker", name] for name in WORKERS
-    }
+    assert commands.keys() == WORKERS | {"book", "web"}
+    assert [name for name in WORKERS if commands[name][:3] != ["ops", "worker", name]] == []
 
 
 def test_ports_are_published_only_on_localhost(composition: dict[str, Any]) -> None:

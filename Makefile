@@ -111,7 +111,7 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra search --extra ray --extra gym --group dev \
+	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym --group dev \
 	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --extra boost --group crosscheck --constraints requirements/dev.lock \
 	    --output-file requirements/crosscheck.lock

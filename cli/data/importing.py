@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal, cast
 
 import typer
 
+from quorum import formats
 from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
@@ -18,7 +21,7 @@ from quorum.schemas.errors import ArchiveError
 
 if TYPE_CHECKING:
     from quorum.connectors.importers.report import Report
-    from quorum.connectors.importers.settings import Settings
+    from quorum.connectors.importers.settings import Kind, Settings
 
 MAX_TABLES = 3
 """Maximum number of files whose reports are printed in full; with more files, each gets one line."""
@@ -27,34 +30,24 @@ MAX_NAMED = 5
 
 EXAMPLES = """
 \b
-Bars, with the usual column names or your own:
-  quorum import bars btc_1m.parquet --instrument BTC/USD@bitfinex --into archive
-  quorum import bars eth.csv.gz --instrument ETH/USD@kraken --into archive \\
-    --interval 1h --map ts=Opened --tz Europe/Paris
+Files and folders, as brokers and data vendors export them:
+  quorum import AAPL.csv BTCUSDT-1m-2025-01.zip prices
 
 \b
-A folder of bars, where AAPL.csv becomes AAPL/USD@us:
-  quorum import bars prices --instrument "{file}/USD@us" --into archive
-
-\b
-Trades and quotes, from a LEAN zip or a raw recording:
-  quorum import ticks equity/usa/tick/spy/20131007_trade.zip \\
-    --instrument SPY/USD@us --into archive
-  quorum import ticks futures.raw.gz --instrument BTC/USDT@binance-perp --into archive
-
-\b
-Funding rates of a perpetual, as fractions (0.0001 is 0.01 %):
-  quorum import funding rates.csv --instrument BTC/USDT:USDT@binance --into archive
+With names of your own, and with what a file does not tell:
+  quorum import prices --instrument "{symbol}/USD@us" --into stocks
+  quorum import EURUSD_H1.csv --instrument EUR/USD@oanda --tz America/New_York+7
 
 \b
 Texts; use --check to see the report without writing anything:
-  quorum import tweets tweets.jsonl.gz --key BTC --source some_account --into archive --check
-  quorum import news news.jsonl --key BTC --into archive --json
+  quorum import tweets.jsonl.gz --key BTC --source some_account --check
 """
-Kind = Annotated[Literal["bars", "ticks", "funding", "tweets", "news"], typer.Argument(help="What the files contain.")]
-Paths = Annotated[list[Path], typer.Argument(help="Files or folders: CSV, JSON (.gz), Parquet, LEAN zips, recordings.")]
+KINDS = ("bars", "ticks", "funding", "tweets", "news")
+Paths = Annotated[
+    list[Path], typer.Argument(help=f"Files or folders. A first word may say what they contain: {', '.join(KINDS)}.")
+]
 InstrumentId = Annotated[
-    str, typer.Option(help="Instrument of the market data: SYMBOL@venue; {file} is the file's name.")
+    str, typer.Option(help="SYMBOL@venue, in which {symbol} and {file} are replaced. Default: {symbol}@file.")
 ]
 ClockSkew = Annotated[
     str,
@@ -63,27 +56,18 @@ ClockSkew = Annotated[
 
 
 def import_(
-    kind: Kind,
     paths: Paths,
-    into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")],
+    into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")] = Path("archive"),
     instrument: InstrumentId = "",
-    form: Annotated[
-        Literal["auto", "plain", "lean", "binance-ws"],
-        typer.Option("--format", help="Format of the files; usually detected."),
-    ] = "auto",
     maps: Annotated[
-        list[str] | None, typer.Option("--map", help="OURS=THEIRS: map a column name in the file to ours; repeatable.")
+        list[str] | None, typer.Option("--map", help="OURS=THEIRS: name a column, or give its number; repeatable.")
     ] = None,
-    columns: Annotated[str, typer.Option(help="Column names of a CSV without a header: ts,open,…")] = "",
     interval: Annotated[str, typer.Option(help="Bar length: 15s, 1m, 4h, 1d.")] = "",
     time_is: Annotated[
         Literal["auto", "open", "close"], typer.Option(help="Whether a bar's time is its open or its close.")
     ] = "auto",
-    time_unit: Annotated[
-        Literal["auto", "iso", "s", "ms", "us", "ns"], typer.Option(help="Unit of the times.")
-    ] = "auto",
-    time_format: Annotated[str, typer.Option(help="Format of other times: '%m/%d/%Y %H:%M'.")] = "",
-    tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York. Default: UTC.")] = "",
+    time_format: Annotated[str, typer.Option(help="Format of unusual or ambiguous times: '%m/%d/%Y %H:%M'.")] = "",
+    tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York, UTC+2.")] = "",
     key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: each row's symbol.")] = "",
     source: Annotated[str, typer.Option(help="Author or publisher of texts without one.")] = "",
     symbol: Annotated[str, typer.Option(help="Symbols to take from a file with several: FB,META.")] = "",
@@ -101,6 +85,7 @@ def import_(
 ) -> None:
     """Import market data or texts, and report faults in them.
 
+    The format is recognized, and what a file does not tell is asked.
     The report counts dropped rows, duplicates, gaps, outliers and clock skew; it is printed, and saved as JSON in the
     archive's `_reports` folder. Importing a file again replaces its earlier import. All files of one command should
     come from the same recorder. Empty files are skipped. Nothing is written if a file is unreadable, would lose too
@@ -109,16 +94,14 @@ def import_(
     from quorum.connectors.importers.settings import Settings, parse_interval
     from quorum.storage.span import parse_time
 
+    has_kind = len(paths) > 1 and str(paths[0]) in KINDS
     settings = Settings(
-        kind=kind,
-        form=form,
+        kind=cast("Kind", str(paths[0])) if has_kind else "auto",
         instrument=instrument,
         key=key,
         source=source,
         symbol=symbol,
         mapping={ours.strip(): theirs for ours, theirs in pairs("--map", maps, "OURS=THEIRS").items()},
-        columns=tuple(columns.split(",")) if columns else (),
-        time_unit=time_unit,
         time_format=time_format,
         time_is=time_is,
         decimal=decimal or "",
@@ -131,16 +114,33 @@ def import_(
         start_ns=parse_time(start),
         end_ns=parse_time(end),
     )
-    _import(paths, into, settings, dry=check, as_json=as_json)
+    _asking(partial(_import, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
 
 
-def _import(paths: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
+def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
+    """Try an import, and on a terminal try again with the answer to what the files do not tell."""
+    from msgspec.structs import replace
+
+    from quorum.connectors.importers.settings import UntoldError, parse_interval
+
+    while True:
+        try:
+            return attempt(settings)
+        except UntoldError as untold:
+            if not sys.stdin.isatty():
+                raise
+            tell(str(untold))
+            answer = typer.prompt(untold.option, err=True).strip()
+            value = parse_interval(answer) if untold.field == "interval_ns" else answer
+            settings = replace(settings, **{untold.field: value})
+
+
+def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
     """Import the files, and print each report as it is ready."""
     import msgspec
 
     from quorum.connectors.importers.run import import_files
 
-    files = _files(paths)
     reports: list[Report] = []
     with interruptible("files reported above are completely imported"), _progress(files) as progress:
         for report in import_files(files, into, settings, dry=dry, progress=progress):
@@ -184,7 +184,8 @@ def _warnings(reports: list[Report]) -> Iterator[str]:
         raise ArchiveError(f"{_shortened(empty)}: no data found; nothing was written")
     if empty:
         yield f"{len(empty):,} of {len(reports):,} files are empty and were skipped: {_shortened(empty)}"
-    bars = sorted((report for report in reports if report.kind == "bars" and report.rows_kept), key=lambda r: r.first)
+    bars = [report for report in reports if report.kind == "bars" and report.rows_kept]
+    bars.sort(key=lambda report: (report.keys, report.first))
     lengths = {report.gaps.unit: report.source for report in bars if report.gaps}
     if len(lengths) > 1:
         listed = ", ".join(f"{unit} ({source})" for unit, source in sorted(lengths.items()))
@@ -246,7 +247,12 @@ def _line(report: Report) -> str:
         return f"{printable(report.source)}: empty, skipped"
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     rows = f"{report.rows_kept:,} of {report.rows_read:,} rows kept, {report.rows_dropped:,} dropped{outside}"
-    return f"{printable(report.source)}: {rows}, {report.first} to {report.last}"
+    return f"{printable(report.source)}: {_recognized(report)}; {rows}, {report.first} to {report.last}"
+
+
+def _recognized(report: Report) -> str:
+    length = f" of {formats.span(report.interval_ns)}" if report.interval_ns else ""
+    return f"{report.format} with {report.kind}{length}: {_shortened(report.keys)}"
 
 
 def _sum(reports: list[Report], into: Path, *, dry: bool) -> str:
@@ -263,7 +269,7 @@ def _fate(report: Report, into: Path, *, dry: bool) -> str:
 
 
 def _rows(report: Report) -> Iterator[tuple[str, str]]:
-    yield "keys", ", ".join(report.keys)
+    yield "recognized", _recognized(report)
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     yield "rows", f"{report.rows_read:,} read, {report.rows_kept:,} kept, {report.rows_dropped:,} dropped{outside}"
     for reason, dropped in report.dropped.items():

@@ -1,7 +1,7 @@
 """The archive: recorded events in Parquet files, in folders by topic and UTC time of `observed_at`.
 
 A file contains one kind of row from one source, sorted by `observed_at`. Its name contains a digest of the source, so
-writing the same source again replaces its files. Files appear whole or not at all.
+writing the same source again replaces its files. Files appear whole or not at all. Imported daily bars are `shared`.
 """
 
 from __future__ import annotations
@@ -10,10 +10,12 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from quorum.connectors.store.protocol import FolderStore, Store, put_all
@@ -104,6 +106,16 @@ def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
     store, name = FolderStore(root), f"/{kind}-{source_digest(source)}.parquet"
     for key in {each.key for each in store.list(f"{TOPIC_FOLDERS[kind]}/") if each.key.endswith(name)} - set(keep):
         store.delete(key)
+
+
+def by_value(table: pa.Table, name: str) -> Iterator[tuple[Any, pa.Table]]:
+    """Yield each value of a column with its rows, which keep their order."""
+    column = table[name].combine_chunks().dictionary_encode()
+    counts = np.bincount(column.indices.to_numpy(), minlength=len(column.dictionary))
+    if len(counts) > 1:
+        table = table.take(pc.sort_indices(column.indices))
+    for value, end, count in zip(column.dictionary.to_pylist(), counts.cumsum(), counts, strict=True):
+        yield value, table.slice(end - count, count)
 
 
 def _conform(kind: str, table: pa.Table) -> pa.Table:

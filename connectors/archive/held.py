@@ -10,7 +10,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS
+from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS, by_value
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import RangedFile
 from quorum.schemas.errors import ArchiveError
@@ -66,7 +66,7 @@ def read_columns(store: Store, file: ArchiveFile, columns: Sequence[str]) -> pa.
         missing = [name for name in columns if name not in table.column_names]
         if missing:
             raise ArchiveError(f"{store.where}/{file.key}: column {', '.join(missing)} is missing")
-        plain = [(name, pa.string() if name == "key" else SCHEMAS[file.kind].field(name).type) for name in columns]
+        plain = [(n, pa.string() if n in ("key", "source") else SCHEMAS[file.kind].field(n).type) for n in columns]
         return table.select(list(columns)).cast(pa.schema(plain))
     except (pa.ArrowException, OSError) as error:
         raise ArchiveError(f"{store.where}/{file.key}: cannot be read: {error}") from None
@@ -78,11 +78,9 @@ def read_series(
     """Yield columns of a file for each of its series, or for those of one key. Raises as `read_columns` does."""
     is_bars = file.kind == "bars"
     table = read_columns(store, file, list(dict.fromkeys(["key", *columns, *(["interval_ns"] if is_bars else [])])))
-    for name in [key] if key else pc.unique(table["key"]).to_pylist():
-        rows = table.filter(pc.equal(table["key"], name)).drop_columns("key")
-        for interval_ns in pc.unique(rows["interval_ns"]).to_pylist() if is_bars else [0]:
-            part = rows.filter(pc.equal(rows["interval_ns"], interval_ns)) if is_bars else rows
-            yield Series(name, file.kind, interval_ns), part
+    for name, rows in by_value(table.filter(pc.equal(table["key"], key)) if key else table, "key"):
+        for interval_ns, part in by_value(rows, "interval_ns") if is_bars else [(0, rows)]:
+            yield Series(name, file.kind, interval_ns), part.drop_columns("key")
 
 
 def _open(store: Store, file: ArchiveFile) -> pa.NativeFile:

@@ -22,10 +22,11 @@ from quorum.connectors.feeds.tail import MAX_LINE_BYTES, Tail, record_of
 from quorum.connectors.feeds.texts import TextPublisher, text_event
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.clocks import with_times
-from quorum.connectors.importers.mapping import one_row_per_key, pick
+from quorum.connectors.importers.mapping import pick
 from quorum.connectors.importers.raw import ROW, record_table
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.importers.settings import Settings
+from quorum.connectors.importers.symbols import one_row_per_key
 from quorum.connectors.importers.texts import FirstKey, text_batch
 from quorum.schemas.errors import ArchiveError, FeedError
 
@@ -64,7 +65,6 @@ class Files:
             key=_ANY_KEY if settings.keys else settings.key,
             source=settings.source,
             mapping=settings.map,
-            time_unit=settings.time_unit,
             tz=settings.tz,
         )
 
@@ -135,9 +135,9 @@ class Files:
         """Publish the texts of these rows, given by line. Rows that an import would drop are refused one by one."""
         batch = Batch(self._import, Report(source=file.path.name, kind=self._settings.tell))
         try:
-            table = record_table(list(rows.values()), list(rows))
-            table = table if self._import.key else one_row_per_key(table, batch)
-            text_batch(with_times(pick(table, batch), batch), batch, file.first_key)
+            picked = pick(record_table(list(rows.values()), list(rows)), batch)
+            picked = picked if self._import.key else one_row_per_key(picked, batch)
+            text_batch(with_times(picked, batch), batch, file.first_key)
         except (ArchiveError, pa.ArrowException, UnicodeEncodeError) as error:
             reason = str(error).replace("--", "") if isinstance(error, ArchiveError) else "a value is not valid text"
             for number, record in rows.items():

@@ -156,7 +156,6 @@ class FilesFeed(FeedSettings, frozen=True, kw_only=True, tag="files"):
     """Author or publisher of rows that name none."""
     map: dict[Name, Name] = {}
     """Our column names to the file's, as in `--map` of an import."""
-    time_unit: Literal["auto", "iso", "s", "ms", "us", "ns"] = "auto"
     tz: str = ""
     polling: bool = False
     """Poll for changes instead of waiting for notifications, which network file systems do not send."""

@@ -13,6 +13,7 @@ from quorum.connectors.archive.columns import Mask
 from quorum.connectors.importers.raw import NO_ROWS, ROW
 from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.settings import Settings
+from quorum.connectors.importers.vendors import UNKNOWN, Vendor
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 
@@ -37,6 +38,7 @@ class Batch:
     """Whether the source has the time at which each event occurred. If not, the time of receipt is used."""
     numbered: bool = True
     """Whether the source numbers its rows. If not, `number` is null and derived from the time."""
+    vendor: Vendor = UNKNOWN
     used: set[str] = field(default_factory=set)
     """Fields of `Settings` that the reader had a use for; see `check_used`."""
 
@@ -92,7 +94,7 @@ def clock_skew_ms(latencies: list[np.ndarray]) -> int:
     if skew_ms > MAX_FOUND_SKEW_MS:
         raise ArchiveError(
             f"receive times are {skew_ms / 1_000:,.0f} s before the events, which no clock error explains; check"
-            " --time-unit and --tz, or set --clock-skew"
+            " --tz, or set --clock-skew"
         )
     return skew_ms
 

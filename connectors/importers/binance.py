@@ -5,23 +5,22 @@ Trades and best bids and offers are imported; messages of other streams are coun
 
 from __future__ import annotations
 
+import io
+import re
 from collections import Counter
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
 import pyarrow as pa
 from msgspec import field
-from msgspec.structs import replace
 
-from quorum.connectors.files.unpacking import MAX_LINE_BYTES, lines
+from quorum.connectors.files.unpacking import lines
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.market import market_batch
-from quorum.connectors.importers.raw import ROW, UNREADABLE, Progress, open_bytes
-from quorum.connectors.importers.report import Report, printable
+from quorum.connectors.importers.raw import ROW
+from quorum.connectors.importers.report import Report
 from quorum.connectors.importers.settings import Settings
-from quorum.connectors.importers.values import floats
 from quorum.schemas import codec
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
@@ -62,45 +61,34 @@ Rows = dict[str, list[tuple[int, int, Any]]]
 """Position, receive time and message of each row, by kind."""
 
 
-def is_recording(path: Path) -> bool:
+def is_recording(data: bytes) -> bool:
     """Return whether a file is a recording, judging by its first line."""
-    if path.suffix in (".parquet", ".zip"):
-        return False
-    try:
-        with open_bytes(path, lambda _: None) as file:
-            received, _, message = file.readline(MAX_LINE_BYTES).partition(b" ")
-    except UNREADABLE:
-        return False
-    return received.isdigit() and message.startswith(b"{")
+    return re.match(rb"\d+ \{", data) is not None
 
 
-def read_binance(path: Path, settings: Settings, report: Report, progress: Progress) -> Iterator[Batch]:
-    """Yield the trades and the quotes of one symbol in a recording. Raises ArchiveError."""
-    rows = _rows(path, report, progress)
-    found = sorted({event.symbol for kind in rows.values() for _, _, event in kind})
-    symbol = settings.symbol or (found[0] if len(found) == 1 else "")
-    if symbol not in found:
-        raise ArchiveError(f"contains {printable(', '.join(found)) or 'no trades or quotes'}; choose one with --symbol")
+def read_binance(data: bytes, settings: Settings, report: Report) -> Iterator[Batch]:
+    """Yield the trades and the quotes in a recording. Raises ArchiveError."""
+    rows = _rows(data, report)
+    if not any(rows.values()):
+        raise ArchiveError("contains no trades or quotes")
     for kind, of_kind in rows.items():
-        if matching := [row for row in of_kind if row[2].symbol == symbol]:
-            positions, received, events = zip(*matching, strict=True)
-            picked = {ROW: pa.array(positions), "observed_at": pa.array(received, pa.timestamp("ns"))}
-            for name in events[0].__struct_fields__[1:]:
-                column = pa.array(
-                    [getattr(event, name) for event in events], pa.timestamp("ms") if name == "ts" else None
-                )
-                if not column.null_count:
-                    picked[name] = floats(column) if column.type == pa.string() else column
-            report.kind, report.symbol = kind, printable(symbol)
-            yield market_batch(picked, Batch(replace(settings, tz=""), report, used={"symbol"}))
+        if of_kind:
+            positions, received, events = zip(*of_kind, strict=True)
+            picked = {ROW: pa.array(positions), "observed_at": pa.array(received, pa.timestamp("ns", "UTC"))}
+            for name in events[0].__struct_fields__:
+                values = [getattr(event, name) for event in events]
+                if None not in values:
+                    picked[name] = pa.array(values, pa.timestamp("ms", "UTC") if name == "ts" else None)
+            report.kind, report.format = kind, "recording of Binance's streams"
+            yield market_batch({name: pa.chunked_array([picked[name]]) for name in picked}, Batch(settings, report))
             report = report.sibling(report.source)
 
 
-def _rows(path: Path, report: Report, progress: Progress) -> Rows:
+def _rows(data: bytes, report: Report) -> Rows:
     rows: Rows = {kind: [] for kind, _ in _STREAMS.values()}
     others: Counter[str] = Counter()
-    with open_bytes(path, progress) as file:
-        for number, line in enumerate(lines(file, path), 1):
+    with io.BytesIO(data) as file:
+        for number, line in enumerate(lines(file, report.source), 1):
             digits, _, text = line.partition(b" ")
             try:
                 received, message = _received(digits), msgspec.json.decode(text, type=_Message)

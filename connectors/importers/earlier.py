@@ -1,21 +1,24 @@
-"""What earlier imports left in an archive. It is read once per command, because a command may import thousands of
-files.
+"""Stores sources in an archive, in place of what earlier imports of them left. That is read once per command, because
+a command may import thousands of files.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain
 from pathlib import Path
 
 import msgspec
 import pyarrow as pa
+import pyarrow.compute as pc
 
-from quorum.connectors.archive.folders import TOPIC_FOLDERS, source_digest
-from quorum.connectors.files.parquet import read_parquet
+from quorum.connectors.archive.folders import TOPIC_FOLDERS, source_digest, write
+from quorum.connectors.archive.shared import SHARED_FILE, read_rows, write_shared
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.store.protocol import FolderStore, Store
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
 
@@ -23,6 +26,8 @@ REPORTS = "_reports"
 """Folder of the archive with the import reports. Readers skip it."""
 UNMODELED = "_unmodeled"
 """Folder with a copy of each report that has `Report.unmodeled`, so that a replay need not read all the others."""
+Source = tuple[Report, pa.Table]
+"""The report of a source, and its rows in the columns of the archive."""
 
 
 class PreviousImports:
@@ -40,34 +45,58 @@ class PreviousImports:
         Raises ArchiveError if a report of that kind cannot be read.
         """
         known = self._reports_of(report.kind)[report.path].values()
-        same = [each for each in known if (each.source, each.keys) == (report.source, report.keys)]
-        return [each for each in same if each.source_sha256 != report.source_sha256]
+        same = [each for each in known if each.source == report.source and not set(each.keys).isdisjoint(report.keys)]
+        return [each for each in same if name_of(each) != name_of(report)]
 
     def bar_lengths(self) -> list[tuple[str, int]]:
         """Return the instrument and the bar length in ns for every source of bars."""
         reports = [each for known in self._reports_of("bars").values() for each in known.values()]
         return [(key, report.interval_ns) for report in reports for key in report.keys if report.interval_ns]
 
-    def bars_besides(self, replacing: Sequence[Report]) -> dict[str, list[Report]]:
-        """Return, by instrument, the reports of the sources of bars that stay when these are imported."""
+    def bars_besides(self, replacing: Sequence[Report]) -> list[Report]:
+        """Return the reports of the sources of bars that stay when these are imported."""
         gone = {name_of(each) for report in replacing for each in (report, *self.versions_of(report))}
-        staying = defaultdict(list)
-        for known in self._reports_of("bars").values() if replacing else ():
-            for each in known.values():
-                if each.keys and name_of(each) not in gone:
-                    staying[each.keys[0]].append(each)
-        return staying
+        known = self._reports_of("bars").values() if replacing else ()
+        return [each for reports in known for each in reports.values() if name_of(each) not in gone]
 
     def tables(self, report: Report, columns: list[str]) -> Iterator[pa.Table]:
         """Yield some columns of each file of a source."""
-        for key in sorted(self._files_of(report.kind)[_stem(report) + ".parquet"]):
-            try:
-                yield read_parquet((self._root / key).read_bytes(), self._root / key, columns)
-            except (OSError, pa.ArrowException):
-                raise ArchiveError(f"{self._root / key}: cannot be read; remove it") from None
+        files = self._files_of(report.kind)
+        own = files[_stem(report) + ".parquet"]
+        for key in sorted(own or files[SHARED_FILE]):
+            table = read_rows(self._store, key)
+            yield (table if own else table.filter(pc.equal(table["source"], _digest(report)))).select(columns)
 
-    def save(self, report: Report, files: Sequence[str]) -> None:
-        """Write a source's report, and delete those of its files that are not in `files`."""
+    def store(self, sources: Iterable[Source], most_bytes: int) -> Iterator[Report]:
+        """Write sources and their reports, and yield these. Daily bars are collected up to a size, to share files."""
+        waiting: list[Source] = []
+        size = 0
+        for report, table in sources:
+            waiting.append((report, table))
+            size += table.nbytes
+            if size > most_bytes or not _is_shared(report):
+                yield from self._store_together(waiting)
+                waiting, size = [], 0
+        yield from self._store_together(waiting)
+
+    def _store_together(self, sources: list[Source]) -> list[Report]:
+        kept = [(report, table) for report, table in sources if table.num_rows]
+        older = [self.versions_of(report) for report, _ in kept]
+        same = [self._reports_of(report.kind)[report.path].get(self._path(report)) for report, _ in kept]
+        gone = {_digest(each) for each in chain(same, *older) if each and _is_shared(each)}
+        shared = {_digest(report): table for report, table in kept if _is_shared(report)}
+        years = write_shared(self._root, shared, gone) if shared or gone else {}
+        for (report, table), versions in zip(kept, older, strict=True):
+            keys = [] if _is_shared(report) else write(self._root, report.kind, table, name_of(report))
+            for version in versions:
+                self._remove(version)
+                report.notes.append(f"replaces an earlier import of this file ({version.rows_kept:,} rows)")
+            report.files = len(keys) or years[_digest(report)]
+            self._save(report, keys)
+        return [report for report, _ in sources]
+
+    def _save(self, report: Report, files: Sequence[str]) -> None:
+        """Write a source's report, and delete those of its own files that are not in `files`."""
         path = self._path(report)
         copy = self._root / UNMODELED / path.name
         copy.unlink(missing_ok=True)
@@ -78,13 +107,13 @@ class PreviousImports:
         self._reports_of(report.kind)[report.path][path] = report
         self._delete_files(report, files)
 
-    def remove(self, report: Report) -> None:
+    def _remove(self, report: Report) -> None:
         """Delete a source's files and report."""
         self._delete_files(report, ())
         path = self._path(report)
-        path.unlink()
+        path.unlink(missing_ok=True)
         (self._root / UNMODELED / path.name).unlink(missing_ok=True)
-        del self._reports_of(report.kind)[report.path][path]
+        self._reports_of(report.kind)[report.path].pop(path, None)
 
     def _delete_files(self, report: Report, retained: Sequence[str]) -> None:
         files, name = self._files_of(report.kind), _stem(report) + ".parquet"
@@ -128,7 +157,15 @@ def unmodeled_reports(store: Store) -> Iterator[Report]:
 
 
 def _stem(report: Report) -> str:
-    return f"{report.kind}-{source_digest(name_of(report))}"
+    return f"{report.kind}-{_digest(report)}"
+
+
+def _digest(report: Report) -> str:
+    return source_digest(name_of(report))
+
+
+def _is_shared(report: Report) -> bool:
+    return report.interval_ns >= NS_PER_DAY
 
 
 def name_of(report: Report) -> str:

@@ -19,7 +19,7 @@ _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}
 
 
 def examine(batch: Batch) -> pa.Table:
-    """Return the valid rows in the archive's order, and complete the report. Market rows must be of one instrument.
+    """Return the valid rows in the archive's order, and complete the report.
 
     Dropped and counted: rows with missing or impossible values, exact duplicates, and all but the first of different
     rows with the same id. Sorted and counted: rows out of order. Kept and counted: gaps and outliers.
@@ -27,7 +27,11 @@ def examine(batch: Batch) -> pa.Table:
     names = SCHEMAS[batch.kind].names
     _keep_requested_time(batch)
     required = (name for name in names if name != "number" or batch.numbered)
-    batch.drop((name, "is missing or cannot be read", batch.table[name].is_null().to_numpy()) for name in required)
+    batch.drop(
+        (name, "is missing or cannot be read", batch.table[name].is_null().to_numpy())
+        for name in required
+        if batch.table[name].null_count
+    )
     _sort(batch)
     if not batch.numbered:
         _number(batch)
@@ -78,8 +82,10 @@ def _drop_duplicates(batch: Batch) -> None:
     """Drop all but the first row of each id. Rows that differ only in their time of receipt are exact duplicates."""
     table, is_market = batch.table, batch.kind in MARKET_KINDS
     ids = table["number" if is_market else "id"].combine_chunks()
-    codes = ids if is_market else ids.dictionary_encode().indices
-    _, firsts, groups = np.unique(codes.to_numpy(), return_index=True, return_inverse=True)
+    codes = (ids if is_market else ids.dictionary_encode().indices).to_numpy()
+    if is_market and len((keys := table["key"].combine_chunks().dictionary_encode()).dictionary) > 1:
+        codes = np.unique(codes, return_inverse=True)[1] * len(keys.dictionary) + keys.indices.to_numpy()
+    _, firsts, groups = np.unique(codes, return_index=True, return_inverse=True)
     if len(firsts) == table.num_rows:
         return
     repeats = np.flatnonzero(firsts[groups] != np.arange(table.num_rows))

@@ -1,230 +1,135 @@
-"""Maps the columns of an external file to the archive's: by `--map`, or else by commonly used names."""
+"""Finds out what kind of rows a table has, and maps its columns to the archive's: by `--map`, by their names, or else
+by their values.
+"""
 
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.folders import TEXT_KINDS
-from quorum.connectors.importers.batch import Batch, set_column
+from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
+from quorum.connectors.importers.batch import Batch
+from quorum.connectors.importers.dates import TIME_OF_DAY
+from quorum.connectors.importers.names import CLOCKS, OHLC, SYNONYMS, plain
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import printable
-from quorum.connectors.importers.settings import Settings
-from quorum.connectors.importers.values import strings
+from quorum.connectors.importers.unnamed import named_by_values, time_column
+from quorum.connectors.importers.values import floats, mostly, strings
 from quorum.schemas.errors import ArchiveError
 
-_TIME = ("ts", "timestamp", "time", "date", "datetime", "open_time", "event_time", "event_ns", "t")
-_RECEIVED = ("observed_at", "recv_ns", "recv_time", "received_at", "local_timestamp")
-_BETWEEN_SYMBOLS = re.compile("[,;|]")
-_KEY = ("key", "instrument", "symbol", "ticker")
-_SYMBOL = tuple(
-    """
-    symbol ticker instrument key pair contract sym code ts_code instrument_id tic isin permno secid security stock asset
-    coin name
-    """.split()
-)
-_TIME_OF_DAY = r"^\s*(\d{1,2}:\d\d(:\d\d([.,]\d+)?)?( ?[AaPp][Mm])?|\d{1,6})\s*$"
 CLOCK = "time_of_day"
 """Column that completes a `ts` which has only the date."""
-MAX_NAMED = 8
-
-ALIASES: dict[str, dict[str, tuple[str, ...]]] = {
-    "bars": {
-        "ts": ("timeopen", *_TIME),
-        "observed_at": _RECEIVED,
-        "open": ("open", "o", "open_price"),
-        "high": ("high", "h", "high_price"),
-        "low": ("low", "l", "low_price"),
-        "close": ("close", "c", "close_price", "close/last"),
-        "volume": ("volume", "v", "tickvol", "tick_volume", "vol"),
-        "adjusted_close": ("adj_close", "adjclose", "adjusted_close", "adj._close", "adj.close", "adjusted"),
-        "dividend": ("dividends", "dividend", "dividend_amount", "divcash", "ex_dividend"),
-        "capital_gain": ("capital_gains",),
-        "split": ("stock_splits", "splits", "split", "split_coefficient", "splitfactor", "split_ratio"),
-    },
-    "trades": {
-        "ts": ("trade_ns", "trade_time", *_TIME),
-        "observed_at": _RECEIVED,
-        "number": ("number", "trade_id", "tradeid", "id", "agg_trade_id"),
-        "price": ("price", "px", "p"),
-        "size": ("size", "qty", "quantity", "amount", "volume", "q"),
-        "side": ("side", "aggressor", "taker_side"),
-        "is_buyer_maker": ("is_buyer_maker", "isbuyermaker", "buyer_maker"),
-    },
-    "quotes": {
-        "ts": ("transaction_time", *_TIME),
-        "observed_at": _RECEIVED,
-        "number": ("number", "update_id", "id"),
-        "bid": ("bid", "bid_price", "bid_px", "best_bid_price"),
-        "ask": ("ask", "ask_price", "ask_px", "best_ask_price"),
-        "bid_size": ("bid_size", "bid_sz", "bid_qty", "bid_volume", "bid_amount", "best_bid_qty"),
-        "ask_size": ("ask_size", "ask_sz", "ask_qty", "ask_volume", "ask_amount", "best_ask_qty"),
-    },
-    "funding": {
-        "ts": ("funding_time", "fundingtime", "calc_time", *_TIME),
-        "observed_at": _RECEIVED,
-        "rate": ("rate", "funding_rate", "fundingrate", "last_funding_rate"),
-    },
-    "tweets": {
-        "ts": ("ts", "created_at", *_TIME[1:]),
-        "observed_at": _RECEIVED,
-        "key": _KEY,
-        "id": ("id", "tweet_id", "id_str"),
-        "author": ("author", "user", "username", "screen_name", "user_id"),
-        "text": ("text", "full_text", "tweet", "content", "body"),
-        "followers": ("followers", "followers_count"),
-        "retweets": ("retweets", "retweet_count"),
-        "is_retweet": ("is_retweet", "retweeted"),
-        "url": ("url", "link"),
-    },
-    "news": {
-        "ts": ("ts", "published_at", "published", *_TIME[1:]),
-        "observed_at": _RECEIVED,
-        "key": _KEY,
-        "id": ("id",),
-        "source": ("source", "publisher", "site"),
-        "title": ("title", "headline"),
-        "text": ("text", "summary", "description", "body", "content"),
-        "url": ("url", "link"),
-    },
-}
-"""Known names of each column by kind, most likely first. `ts` is the time of the event."""
 REQUIRED = {
-    "bars": ("ts", "open", "high", "low", "close"),
+    "bars": OHLC,
+    "quotes": ("bid", "ask"),
     "trades": ("price", "size"),
-    "quotes": ("bid", "ask", "bid_size", "ask_size"),
-    "funding": ("ts", "rate"),
-    "tweets": ("ts", "text"),
-    "news": ("ts", "title"),
+    "funding": ("rate",),
+    "news": ("title",),
+    "tweets": ("text",),
 }
+"""Columns besides a time that make a kind of row. A table is of the first kind that fits."""
+_STAND_INS = ("adjusted", "bid", "ask")
+_WORDS = {name: field for field, names in SYNONYMS["bars"].items() for name in names if name[2:]}
 Picked = dict[str, pa.ChunkedArray]
-"""Columns of a source under the names of `ALIASES`, and `ROW`. Their values are still those of the source."""
-
-
-def _kind_of(names: list[str], kind: str, mapping: dict[str, str]) -> str:
-    """Return the kind of row, resolving ticks to trades or quotes. Raises ArchiveError if they are neither."""
-    if kind != "ticks":
-        return kind
-    known = {_plain(name) for name in names}
-    is_quotes = {"bid", "ask"} <= set(mapping) or (
-        bool(known & set(ALIASES["quotes"]["bid"])) and bool(known & set(ALIASES["quotes"]["ask"]))
-    )
-    if not is_quotes and "update_id" in known and not {"number", "price"} & set(mapping):
-        raise ArchiveError("contains order book changes (update_id and one price per row), which are not ticks")
-    return "quotes" if is_quotes else "trades"
+"""Columns of a source under the names of `SYNONYMS`, and `ROW`. Their values are still those of the source."""
 
 
 def pick(table: pa.Table, batch: Batch) -> Picked:
     """Return a file's columns under our names, and set the batch's kind. Raises ArchiveError if one is missing."""
-    mapping = batch.settings.mapping
-    kind = batch.report.kind = _kind_of(table.column_names, batch.settings.kind, mapping)
+    wanted, mapping = batch.settings.kind, batch.settings.mapping
     batch.used.add("mapping")
-    aliases = ALIASES[kind] | {CLOCK: (), "symbol": ()}
-    columns = {_plain(name): name for name in reversed(table.column_names)}
     for field, name in mapping.items():
-        if field not in aliases:
-            raise ArchiveError(f"--map {field}={name}: {kind} have no such column; they have {', '.join(aliases)}")
         if name not in table.column_names:
             raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
-    picked = dict(mapping)
-    for field, names in aliases.items():
-        found = [columns[name] for name in names if name in columns]
-        if field not in picked and found:
-            picked[field] = found[0]
-    picked |= _date_and_time(table, picked, columns)
-    if missing := [field for field in REQUIRED[kind] if field not in picked]:
+    is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
+    told = (named_by_values(table) if is_unnamed else {}) | mapping
+    table = table if _is_complete("bars", _named("bars", table, told)) else _stacked(table)
+    found = {kind: _named(kind, table, told) for kind in REQUIRED if wanted in ("auto", TOPIC_FOLDERS[kind])}
+    kind = max(found, key=lambda each: (_is_complete(each, found[each]), len(found[each].keys() & REQUIRED[each])))
+    batch.report.kind, named = kind, found[kind]
+    if not _is_complete(kind, named):
+        missing = [field for field in REQUIRED[kind] if field not in named]
         raise ArchiveError(
             f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
-            f" --map {missing[0]}=COLUMN{'' if picked else ', or all with --columns if the first line is no header'}"
+            f" --map {missing[0]}=COLUMN"
         )
-    if "ts" not in picked and "observed_at" not in picked:
-        raise ArchiveError(f"no time column among {_list(table)}; name it with --map ts=COLUMN")
-    if renamed := [f"{field} from {name}" for field, name in picked.items() if _plain(name) != field]:
+    if unknown := mapping.keys() - {*SYNONYMS[kind], CLOCK, "symbol"}:
+        raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
+    names = set(map(plain, table.column_names))
+    if kind == "trades" and not mapping and (names & {"update_id", "is_snapshot"} or {"order_id", "action"} <= names):
+        raise ArchiveError("contains order book changes (one price per row), which are not ticks")
+    _find_times(table, named, batch)
+    if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
         batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
-    return {ROW: table[ROW]} | {field: table[name] for field, name in picked.items()}
+    picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
+    if "symbol" in picked and "series" in names:  # in India, a company's bonds have the symbol of its shares
+        series = next(strings(table[name]) for name in table.column_names if plain(name) == "series")
+        suffix = pc.replace_substring_regex(series, r"^\s*(?:EQ|B[EZ]|S[MT])\s*$|^\s*", "")
+        picked["symbol"] = pc.utf8_rtrim(pc.binary_join_element_wise(strings(picked["symbol"]), suffix, "-"), "-")
+    return picked
 
 
-def _date_and_time(table: pa.Table, picked: dict[str, str], columns: dict[str, str]) -> dict[str, str]:
-    """Return the columns of the date and of the time of day, if the file has them apart."""
-    clock, date = picked.get(CLOCK) or columns.get("time"), picked.get("ts")
-    if date == clock:
-        date = columns.get("date")
-    if not (clock and date) or date == clock or (CLOCK not in picked and not _matches(table[clock], _TIME_OF_DAY)):
-        return {}
-    is_whole = CLOCK not in picked and _matches(table[date], r"\d{9}|[ T](0?[1-9]|[12]\d):|:([1-5]\d|0[1-9])", share=0)
-    return {} if is_whole else {"ts": date, CLOCK: clock}
+def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:
+    """Return the file's column for each of a kind's. A bar's volume may be named after its currency."""
+    columns = {plain(name): name for name in reversed(table.column_names) if name not in (ROW, *told.values())}
+    named = {field: next((columns[n] for n in names if n in columns), "") for field, names in SYNONYMS[kind].items()}
+    volumes = [name for key, name in reversed(columns.items()) if re.match("volume_(?!ma)", key)]
+    if kind == "bars" and volumes and not named["volume"]:  # of two, the smaller if the price is above 1
+        means = {name: pc.mean(floats(table[name])).as_py() or 0 for name in (*volumes[:2], named["close"]) if name}
+        named["volume"] = (min if means.get(named["close"], 1) >= 1 else max)(volumes[:2], key=means.__getitem__)
+    return {field: name for field, name in named.items() if name} | told
 
 
-def _matches(column: pa.ChunkedArray, pattern: str, share: float = 0.5) -> bool:
-    """Return whether more than a share of a column's values contain a pattern."""
-    if pa.types.is_nested(column.type):
-        return False
-    return (pc.mean(pc.match_substring_regex(strings(column), pattern)).as_py() or 0) > share
+def _is_complete(kind: str, named: dict[str, str]) -> bool:
+    others = (f"{each}_" for each in _STAND_INS if kind == "bars")
+    if kind == "bars" and "adjusted_close" in named and named.keys() >= set(OHLC[:3]):
+        return True
+    return any(all(prefix + field in named for field in REQUIRED[kind]) for prefix in ("", *others))
 
 
-def one_row_per_key(table: pa.Table, batch: Batch) -> pa.Table:
-    """Repeat each text for every symbol that its row lists, as an array or as in `AAPL,MSFT` and `['AAPL', 'MSFT']`."""
-    name = _symbol_column(table, batch.settings)
-    if batch.kind not in TEXT_KINDS or name not in table.column_names:
+def _stacked(table: pa.Table) -> pa.Table:
+    """Turn columns such as `AAPL.Open` and `Close MSFT` into rows with a symbol. Other tables stay as they are."""
+    groups: dict[str, dict[str, str]] = defaultdict(dict)
+    for name in table.column_names:
+        text = re.sub(r"[()',]", "", name)
+        cuts = [(text[: at.start()], text[at.end() :]) for at in re.finditer("[ ._]", text[:100])]
+        if splits := [(one, other) for cut in cuts for one, other in (cut, cut[::-1]) if plain(one) in _WORDS]:
+            field, symbol = max(splits, key=lambda split: len(split[0]))
+            groups[symbol][_WORDS[plain(field)]] = name
+    groups = {symbol: named for symbol, named in groups.items() if named.keys() >= set(OHLC)}
+    if not groups:
         return table
-    column = table[name]
-    if pa.types.is_nested(getattr(column.type, "value_type", column.type)):  # records, which name no symbol
-        return table
-    listed = [_listed_symbols(value) for value in column.to_pylist()]
-    if shared := sum(len(symbols) > 1 for symbols in listed):
-        batch.note(f"{shared:,} rows list several symbols, and count once for each")
-    repeated = table.take(pa.array([row for row, symbols in enumerate(listed) for _ in symbols], pa.int64()))
-    return set_column(repeated, name, pa.array([each for symbols in listed for each in symbols], pa.string()))
+    others = table.drop_columns([name for named in groups.values() for name in named.values()])
+    parts = [
+        dict(zip(others.column_names, others.columns, strict=True))
+        | {field: strings(table[name]) for field, name in named.items()}
+        | {"symbol": pa.repeat(symbol, len(table))}
+        for symbol, named in groups.items()
+    ]
+    return pa.concat_tables(map(pa.table, parts), promote_options="default")
 
 
-def _listed_symbols(value: object) -> list[str | None]:
-    """Return the distinct symbols of a cell, or [None] if it has none."""
-    parts = _BETWEEN_SYMBOLS.split("" if value is None else str(value))
-    return list(dict.fromkeys(filter(None, (part.strip(" []'\"") for part in parts)))) or [None]
-
-
-def _symbol_column(table: pa.Table, settings: Settings) -> str:
-    """Return the name of the column that says which instrument a row is about, or "" if there is none."""
-    columns = {_plain(name): name for name in table.column_names}
-    known = (columns[each] for each in (_KEY if settings.kind in TEXT_KINDS else _SYMBOL) if each in columns)
-    return settings.mapping.get("symbol") or settings.mapping.get("key") or next(known, "")
-
-
-def of_symbol(table: pa.Table, batch: Batch) -> pa.Table:
-    """Return the rows of the wanted symbols. Raises ArchiveError if they would mix."""
-    settings, name = batch.settings, _symbol_column(table, batch.settings)
-    if name not in table.column_names or pa.types.is_nested(table[name].type):
-        return table
-    batch.used.add("symbol")
-    symbols = pc.utf8_trim_whitespace(strings(table[name]))
-    found = sorted(filter(None, pc.unique(symbols).to_pylist()))
-    listed = printable(", ".join(found[:MAX_NAMED])) + (" and others" if len(found) > MAX_NAMED else "")
-    wanted = [settings.symbol] if settings.symbol in found else settings.symbol.split(",")
-    if settings.symbol == "*" or (settings.kind in TEXT_KINDS and not settings.key and not settings.symbol):
-        return table
-    if settings.symbol:
-        if absent := [each for each in wanted if each not in found]:
-            raise ArchiveError(f"has no row of --symbol {absent[0]}; its column {printable(name)} has {listed}")
-        kept = table.filter(pc.is_in(symbols, value_set=pa.array(wanted)))
-        batch.note(f"{table.num_rows - kept.num_rows:,} rows of other symbols were left out (--symbol)")
-        return kept
-    if len(found) > 1:
-        raise ArchiveError(
-            f"its column {printable(name)} has {len(found):,} symbols ({listed}); choose one with --symbol, or use"
-            " --symbol '*' if they all mean the same"
-        )
-    if found:
-        batch.report.symbol = listed
-        batch.note(f"the file's own symbol is {listed}")
-    return table
+def _find_times(table: pa.Table, named: dict[str, str], batch: Batch) -> None:
+    """Complete `named` with the column of the time, or with those of the date and the time of day."""
+    told, closed_at = batch.settings.mapping, named.pop("closed_at", "")
+    clocks = (name for name in table.column_names if plain(name) in CLOCKS and mostly(table[name], TIME_OF_DAY))
+    clock = named.get(CLOCK) or next((name for name in clocks if name != told.get("ts")), "")
+    if clock and named.get("ts") == clock:
+        named["ts"] = _named(batch.kind, table.drop_columns(clock), {}).get("ts", "")
+    if not named.get("ts") and closed_at:
+        named["ts"], batch.vendor = closed_at, batch.vendor._replace(dates_close=True)
+    if not named.get("ts") and "observed_at" not in named:
+        named["ts"] = "" if batch.kind in TEXT_KINDS else time_column(table)
+    if not named.get("ts") and ("ts" in named or batch.kind not in ("trades", "quotes")):
+        raise ArchiveError(f"no time column among {_list(table)}; name it with --map ts=COLUMN")
+    if clock and "ts" in named and CLOCK not in named:
+        whole = r"\d{9}|[ T](0?[1-9]|[12]\d):|:([1-5]\d|0[1-9])"
+        if not pc.any(pc.match_substring_regex(strings(table[named["ts"]]), whole)).as_py():
+            named[CLOCK] = clock
 
 
 def _list(table: pa.Table) -> str:
     return printable(", ".join(name for name in table.column_names if name != ROW)) or "(none)"
-
-
-def _plain(name: str) -> str:
-    name = "adjusted" if name.endswith(".Adjusted") else name  # R's quantmod puts the symbol first
-    return name.strip().strip("<>.").lower().replace(" ", "_").replace("-", "_")

@@ -7,11 +7,12 @@ from collections.abc import Iterable
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
+from msgspec.structs import replace
 
 from quorum.connectors.archive.columns import Floats, Ints, Mask
-from quorum.connectors.archive.folders import MARKET_KINDS
+from quorum.connectors.archive.folders import MARKET_KINDS, by_value
 from quorum.connectors.importers.batch import Batch
-from quorum.connectors.importers.report import Gaps, Outliers, Report, utc
+from quorum.connectors.importers.report import Gaps, Outliers, Unmodeled, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 
 OUTLIER_SIGMAS = 10
@@ -36,6 +37,11 @@ ROUNDING = 0.001
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
+_NOTES: dict[Unmodeled, str] = {
+    "dividends": "the file shows dividends or splits on {:,} days; a replay books none of them, so import prices whose"
+    " open, high, low and close are all adjusted",
+    "skipped bars": "{:,} bars overlap the one before so far that a book skips them (--interval)",
+}
 
 
 def measure(batch: Batch) -> None:
@@ -48,32 +54,59 @@ def measure(batch: Batch) -> None:
         pause = int(np.argmax(np.diff(at)))
         report.longest_pause_s = round(float(at[pause + 1] - at[pause]) / NS_PER_S, 3)
         report.longest_pause_at = utc(at[pause])
-    if batch.kind not in MARKET_KINDS:
-        return
+    if batch.kind in MARKET_KINDS:
+        _measure_instruments(batch)
+
+
+def _measure_instruments(batch: Batch) -> None:
+    """Add up the gaps and outliers of all instruments, with the worst as the example."""
+    report, table = batch.report, batch.table
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
-        _note_dividends(report, table)
-        if {"adjusted_close", "split"}.isdisjoint(table.column_names):  # otherwise the file shows them itself
-            _note_splits(report, table)
-        _note_skipped_bars(report, table)
-    report.gaps, report.outliers = market_measures(batch.kind, table)
-    if not batch.numbered:
-        report.gaps = None
+    found = []
+    for key, rows in by_value(table, "key"):
+        if batch.kind == "bars" and (noted := _unmodeled(rows)):
+            report.unmodeled[key] = report.unmodeled.get(key, {}) | noted
+        if rows.num_rows > 1 or len(report.keys) == 1:
+            found.append(market_measures(batch.kind, rows))
+    if batch.numbered and (holes := [each for each, _ in found if each]):
+        total = {name: sum(getattr(each, name) for each in holes) for name in ("holes", "missing")}
+        report.gaps = replace(max(holes, key=lambda each: each.longest), **total)
+    if moves := [each for _, each in found if each]:
+        total = {name: sum(getattr(each, name) for each in moves) for name in ("rows", "spikes")}
+        report.outliers = replace(max(moves, key=lambda each: (each.spikes > 0, abs(each.largest_pct))), **total)
+    for kind, note in _NOTES.items():
+        if count := sum(len(noted.get(kind, ())) for noted in report.unmodeled.values()):
+            report.notes.append(note.format(count))
 
 
 def note_negative(batch: Batch) -> None:
     """Note the rows with a price below zero, which are about to be dropped although they may be real."""
     name = {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind)
     if name and (below := batch.table[name].to_numpy() < 0).any():
-        at = batch.table["observed_at"].to_numpy()[below]
-        batch.report.unmodeled["negative prices"] = at[np.unique(at // NS_PER_DAY, return_index=True)[1]].tolist()
+        for key, rows in by_value(batch.table.filter(below), "key"):
+            at = rows["observed_at"].to_numpy()
+            firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
+            batch.report.unmodeled[key] = {"negative prices": at[firsts].tolist()}
 
 
-def _note_dividends(report: Report, table: pa.Table) -> None:
-    """Note the bars that open without a dividend or after a split, if the source has columns that show it."""
+def _unmodeled(table: pa.Table) -> dict[Unmodeled, list[int]]:
+    """Return when one instrument's bars show what the archive cannot hold. No dividends are worth noting too."""
+    at = table["observed_at"].to_numpy()
+    noted: dict[Unmodeled, list[int]] = {}
+    if not set(ACTIONS).isdisjoint(table.column_names):
+        noted["dividends"] = at[_pay_dividends(table)].tolist()
+    if {"adjusted_close", "split"}.isdisjoint(table.column_names) and (found := _follow_splits(table)).any():
+        noted["splits"] = at[1:][found].tolist()
+    places = table["number"].to_numpy() // table["interval_ns"][0].as_py()
+    if (found := places[1:] == places[:-1]).any():  # a book takes them for repeats
+        noted["skipped bars"] = at[1:][found].tolist()
+    return noted
+
+
+def _pay_dividends(table: pa.Table) -> Mask:
+    """Return which bars open without a dividend or after a split, by the columns that show it."""
     shown = {name: table[name].to_numpy() for name in ACTIONS if name in table.column_names}
-    if not shown:
-        return
     close, found = table["close"].to_numpy(), np.zeros(table.num_rows, np.bool_)
     with np.errstate(all="ignore"):  # the columns are unchecked
         if "adjusted_close" in shown:
@@ -83,31 +116,17 @@ def _note_dividends(report: Report, table: pa.Table) -> None:
         if "split" in shown:  # many sources list a split, but have already divided the earlier prices by it
             ratio = np.abs(np.log(shown["split"][1:]))
             found[1:] |= (ratio > 0) & (np.abs(np.diff(np.log(close))) > ratio / 2)
-    at = report.unmodeled["dividends"] = table["observed_at"].to_numpy()[found].tolist()
-    if at:
-        report.notes.append(
-            f"the file shows dividends or splits on {len(at):,} days; a replay books none of them, so import prices"
-            " whose open, high, low and close are all adjusted"
-        )
+    return found
 
 
-def _note_splits(report: Report, table: pa.Table) -> None:
-    """Note the bars that open at a fraction or a multiple of the close before them, as after a split."""
+def _follow_splits(table: pa.Table) -> Mask:
+    """Return which bars but the first open at a fraction or a multiple of the close before them."""
     gaps = table["open"].to_numpy()[1:] / table["close"].to_numpy()[:-1]
     ratios = np.maximum(gaps, 1 / gaps)
-    found = (ratios > SMALL_SPLITS[-1]) & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
+    found: Mask = (ratios > SMALL_SPLITS[-1]) & np.isclose(ratios, np.round(2 * ratios) / 2, rtol=OVERNIGHT_MOVE)
     for split in SMALL_SPLITS:
         found |= np.isclose(ratios, split, rtol=OVERNIGHT_MOVE / 3)
-    if found.any():
-        report.unmodeled["splits"] = table["observed_at"].to_numpy()[1:][found].tolist()
-
-
-def _note_skipped_bars(report: Report, table: pa.Table) -> None:
-    """Note the bars that open in the same multiple of their length as the one before. A book takes them for repeats."""
-    places = table["number"].to_numpy() // report.interval_ns
-    if at := table["observed_at"].to_numpy()[1:][places[1:] == places[:-1]].tolist():
-        report.unmodeled["skipped bars"] = at
-        report.notes.append(f"{len(at):,} bars overlap the one before so far that a book skips them (--interval)")
+    return found
 
 
 def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers | None]:

@@ -13,6 +13,7 @@ EXAMPLE_CHARS = 160
 DUPLICATE = "exact duplicate of an earlier row"
 CONFLICT = "same id as an earlier row but other values; the first is kept"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
+BLANK = "prices are blank, as when nobody traded"
 Unmodeled = Literal["dividends", "splits", "negative prices", "skipped bars"]
 
 
@@ -56,6 +57,8 @@ class Report(msgspec.Struct, kw_only=True):
     path: str = ""
     """Relative to the archive. An import from the same path replaces this one."""
     source_sha256: str = ""
+    format: str = ""
+    """What the file was recognized as."""
     kind: str
     keys: list[str] = []
     symbol: str = ""
@@ -66,6 +69,8 @@ class Report(msgspec.Struct, kw_only=True):
     rows_kept: int = 0
     interval_ns: int = 0
     """Length of bars; 0 for other kinds."""
+    prices: Literal["", "unadjusted", "adjusted"] = ""
+    """Whether the closes of daily bars are adjusted for dividends, if the file shows it."""
     dropped: dict[str, Dropped] = {}
     out_of_order: int = 0
     """Number of rows that followed a later one. They have been sorted."""
@@ -79,8 +84,8 @@ class Report(msgspec.Struct, kw_only=True):
     last: str = ""
     notes: list[str] = []
     """Assumptions, truncations and skipped data."""
-    unmodeled: dict[Unmodeled, list[int]] = {}
-    """When the source shows something that the archive cannot hold, in ns. A replay adds it to its caveats."""
+    unmodeled: dict[str, dict[Unmodeled, list[int]]] = {}
+    """When the source shows something that the archive cannot hold, by key, in ns. A replay adds it to its caveats."""
     files: int = 0
 
     def sibling(self, source: str) -> Report:
@@ -100,8 +105,8 @@ class Report(msgspec.Struct, kw_only=True):
 
     @property
     def losses(self) -> dict[str, Dropped]:
-        """Dropped rows by reason, except those that tell nothing: duplicates, and what the source has withdrawn."""
-        return {reason: each for reason, each in self.dropped.items() if reason not in (DUPLICATE, SUSPICIOUS)}
+        """Dropped rows by reason, except those that tell nothing: duplicates, blanks and withdrawn trades."""
+        return {reason: each for reason, each in self.dropped.items() if reason not in (DUPLICATE, BLANK, SUSPICIOUS)}
 
 
 def printable(text: str) -> str:

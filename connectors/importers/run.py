@@ -10,38 +10,49 @@ from pathlib import Path
 import pyarrow as pa
 from msgspec.structs import replace
 
-from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS, write
+from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
 from quorum.connectors.files.plain import file_sha256, is_inside
 from quorum.connectors.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
 from quorum.connectors.importers.binance import is_recording, read_binance
 from quorum.connectors.importers.clocks import with_times
-from quorum.connectors.importers.earlier import PreviousImports, name_of
+from quorum.connectors.importers.earlier import PreviousImports, Source
 from quorum.connectors.importers.examine import examine
-from quorum.connectors.importers.lean import is_lean, read_lean
-from quorum.connectors.importers.mapping import of_symbol, one_row_per_key, pick
+from quorum.connectors.importers.lean import is_lean, pick_lean
+from quorum.connectors.importers.mapping import pick
 from quorum.connectors.importers.market import market_batch
-from quorum.connectors.importers.raw import ROW, UNREADABLE, Progress, read_raw
+from quorum.connectors.importers.raw import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.importers.settings import Settings, check_options
+from quorum.connectors.importers.symbols import ENDINGS, of_symbol, one_row_per_key
 from quorum.connectors.importers.texts import text_batch
+from quorum.connectors.importers.vendors import vendor_of
 from quorum.connectors.importers.vetting import Vetting
 from quorum.schemas.errors import ArchiveError
 
-_IMPORTED = re.compile(r"\.(csv|tsv|jsonl?|ndjson|parquet|zip|raw)(\.gz)?$", re.IGNORECASE)
+HELD_BYTES = 256 << 20
+"""Size of the rows that stay in memory between their check and their writing. Files beyond it are read twice."""
 
 
 def files_below(folder: Path) -> tuple[list[Path], list[Path]]:
     """Return the files below a folder that can be imported, judging by their names, and the other files. Hidden files
     are in neither list.
 
-    Text files count as others because most are documentation, and so do links out of the folder. Raises ArchiveError if
-    there is nothing to import.
+    Text files that are no tables count as others, and so do links out of the folder. Raises ArchiveError if there
+    is nothing to import.
     """
     below = [path for path in sorted(folder.rglob("*")) if path.is_file() and not _is_hidden(path, folder)]
-    found = [path for path in below if _IMPORTED.search(path.name) and is_inside(folder, path)]
+    found = [path for path in below if ENDINGS.search(path.name) and is_inside(folder, path) and not _is_prose(path)]
     if not found:
         raise ArchiveError(f"{folder}: contains no CSV, JSON, Parquet, zip or raw file; name the files to import")
-    return found, [path for path in below if path not in set(found)]
+    return found, sorted(set(below) - set(found))
+
+
+def _is_prose(path: Path) -> bool:
+    if path.suffix.lower() != ".txt":
+        return False
+    with path.open("rb") as file:
+        text = file.read(4_096).replace(b"\0", b"")
+    return 3 * len(re.findall(rb"\d", text)) <= len(text)
 
 
 def _is_hidden(path: Path, folder: Path) -> bool:
@@ -60,45 +71,57 @@ def import_files(
 
     All files of one call are assumed to come from one recorder, whose clock skew is computed over all of them. An empty
     file gets a report without rows. With `dry`, nothing is written. Raises ArchiveError, before anything is
-    written, if a file is unreadable or `Vetting` refuses it. Several files are therefore read twice.
+    written, if a file is unreadable or `Vetting` refuses it.
     """
     check_options(settings)
     for path in paths:
         if not path.is_file():
             what = "is a folder; name the files in it" if path.is_dir() else "there is no such file"
             raise ArchiveError(f"{path}: {what}")
-    previous, skew_ms = PreviousImports(root), _skew_ms(paths, root, settings)
-
-    def examined(path: Path, advance: Progress) -> list[tuple[Batch, pa.Table]]:
-        return [(batch, examine(shifted(batch, skew_ms))) for batch in _read(path, root, settings, advance)]
-
-    vetting, last = Vetting(settings, previous), []
-    for path in paths:
-        for batch, _ in (last := examined(path, progress(path))):
+    previous = PreviousImports(root)
+    vetting, room = Vetting(settings, previous), HELD_BYTES
+    held: dict[Path, list[Source]] = {}
+    skews_ms: dict[Path, int] = {}
+    for path, batches, skew_ms in _with_skews(paths, root, settings, progress):
+        found, skews_ms[path] = _examined(batches, skew_ms), skew_ms
+        for batch in batches:
             vetting.add(batch)
+        room -= sum(table.nbytes for _, table in found)
+        if room >= 0 or len(paths) == 1:
+            held[path] = found
     vetting.finish()
-    for path in paths:
-        sources = last if len(paths) == 1 else examined(path, lambda _: None)
-        if not sources:
-            yield _new_report(path, root, settings)
-        for batch, table in sources:
-            if not dry and table.num_rows:
-                _store(root, previous, batch.report, table)
-            yield batch.report
+
+    def sources() -> Iterator[Source]:
+        for path in paths:
+            found = held.pop(path) if path in held else _examined(_read(path, root, settings), skews_ms[path])
+            yield from found or [(_new_report(path, root, settings), NO_ROWS)]
+
+    yield from (report for report, _ in sources()) if dry else previous.store(sources(), HELD_BYTES)
 
 
-def _skew_ms(paths: Sequence[Path], root: Path, settings: Settings) -> int:
-    """Return the correction of the receive times. Only ticks are recorded precisely enough to compute it.
+def _with_skews(
+    paths: Sequence[Path], root: Path, settings: Settings, progress: Callable[[Path], Progress]
+) -> Iterator[tuple[Path, list[Batch], int]]:
+    """Yield each file's batches and the correction of its receive times, in ms.
 
-    This reads the files a second time, because keeping them all in memory would cost more than reading them again.
+    Only ticks are recorded precisely enough to compute it. Those with receive times come last, and are read twice.
     """
-    if settings.clock_skew_ms != "auto":
-        return settings.clock_skew_ms
-    if settings.kind != "ticks":
-        return 0
-    received = [path for path in paths if _format_of(path, settings) != "lean"]
-    batches = (batch for path in received for batch in _read(path, root, settings, lambda _: None))
-    return clock_skew_ms([latencies_ns(batch) for batch in batches])
+    latencies = {}
+    for path in paths:
+        batches = _read(path, root, settings)
+        ticks = [batch for batch in batches if batch.received and TOPIC_FOLDERS[batch.kind] == "ticks"]
+        if ticks and settings.clock_skew_ms == "auto":
+            latencies[path] = [latencies_ns(batch) for batch in ticks]
+        else:
+            yield path, batches, 0 if settings.clock_skew_ms == "auto" else settings.clock_skew_ms
+        progress(path)(path.stat().st_size)
+    skew_ms = clock_skew_ms([each for found in latencies.values() for each in found])
+    for path in latencies:
+        yield path, _read(path, root, settings), skew_ms
+
+
+def _examined(batches: list[Batch], skew_ms: int) -> list[Source]:
+    return [(batch.report, examine(shifted(batch, skew_ms))) for batch in batches]
 
 
 def _new_report(path: Path, root: Path, settings: Settings) -> Report:
@@ -106,62 +129,42 @@ def _new_report(path: Path, root: Path, settings: Settings) -> Report:
     return Report(source=path.name, path=place, source_sha256=file_sha256(path, ArchiveError), kind=settings.kind)
 
 
-def _read(path: Path, root: Path, settings: Settings, progress: Progress) -> Iterator[Batch]:
-    """Yield the batches of a file. Raises ArchiveError, which names the file."""
-    _, read = FORMATS[_format_of(path, settings)]
+def _read(path: Path, root: Path, settings: Settings) -> list[Batch]:
+    """Return the batches of a file. Raises ArchiveError, which names the file."""
     named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
+    whole, batches = _new_report(path, root, settings), []
     try:
-        for batch in read(path, named, _new_report(path, root, settings), progress):
-            _require_kind(batch, settings)
+        found = list(members(path))
+        for name, data in found:
+            report = whole.sibling(f"{path.name}/{printable(name)}" if len(found) > 1 else path.name)
+            batches += _batches(path, name, data, Batch(named, report))
+        for batch in batches:
             batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
-            yield batch
+            if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):
+                raise ArchiveError(f"contains {batch.kind}, not {settings.kind}; import them as {topic}")  # noqa: TRY301
     except ArchiveError as error:
-        if str(path) in str(error):
-            raise
-        raise ArchiveError(f"{path}: {error}") from None
-    except UNREADABLE as error:
+        if not str(error).startswith(str(path)):
+            error.args = (f"{path}: {error}",)
+        raise
+    except (*UNREADABLE, pa.ArrowException) as error:
         raise ArchiveError(f"{path}: cannot be read: {printable(str(error))}") from None
-    except pa.ArrowException as error:
-        raise ArchiveError(f"{path}: a column has an unsupported type: {printable(str(error))}") from None
+    return batches
 
 
-def _require_kind(batch: Batch, settings: Settings) -> None:
-    topic = TOPIC_FOLDERS[batch.kind]
-    if topic != settings.kind:
-        raise ArchiveError(f"contains {batch.kind}, not {settings.kind}; import them as {topic}")
-
-
-def _read_plain(path: Path, settings: Settings, report: Report, progress: Progress) -> Iterator[Batch]:
-    table = read_raw(path, settings.columns, report, progress)
-    if table.num_rows or report.dropped:
-        batch = Batch(
-            settings, report, used={"columns"} if {*table.column_names} <= {*settings.columns, ROW} else set()
-        )
-        picked = with_times(pick(of_symbol(one_row_per_key(table, batch), batch), batch), batch)
-        yield text_batch(picked, batch) if settings.kind in TEXT_KINDS else market_batch(picked, batch)
-
-
-FORMATS: dict[str, tuple[Callable[[Path], bool], Callable[[Path, Settings, Report, Progress], Iterator[Batch]]]] = {
-    "lean": (is_lean, read_lean),
-    "binance-ws": (is_recording, read_binance),
-    "plain": (lambda _: True, _read_plain),
-}
-"""How each format is recognized and read; the first that recognizes a file reads it. A reader only finds the columns,
-and `market_batch` or `text_batch` converts them."""
-
-
-def _format_of(path: Path, settings: Settings) -> str:
-    if settings.form != "auto":
-        return settings.form
-    return next(name for name, (recognizes, _) in FORMATS.items() if recognizes(path))
-
-
-def _store(root: Path, previous: PreviousImports, report: Report, table: object) -> None:
-    """Write the rows and the report, and delete what an earlier import of the source left."""
-    older = previous.versions_of(report)
-    keys = write(root, report.kind, table, name_of(report))
-    for version in older:
-        previous.remove(version)
-        report.notes.append(f"replaces the import of an earlier version of this file ({version.rows_kept:,} rows)")
-    report.files = len(keys)
-    previous.save(report, keys)
+def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Batch]:
+    """Recognize the content of a file, and yield one batch for each kind of event in it."""
+    if is_recording(data):
+        yield from read_binance(data, batch.settings, batch.report)
+        return
+    table, report = read_table(data, path, batch.report), batch.report
+    if not table.num_rows and not report.dropped:
+        return
+    batch.vendor = vendor_of(member, table)
+    picked = pick_lean(path, member, table, batch) if is_lean(path, table) else pick(table, batch)
+    if batch.kind not in TEXT_KINDS:
+        report.format += f" from {batch.vendor.name}" if batch.vendor.name else ""
+        yield market_batch(picked, batch)
+    elif report.format.endswith(LEGACY_ENCODINGS):
+        raise ArchiveError("is not UTF-8, and the encoding of texts cannot be told; convert it")
+    else:
+        yield text_batch(with_times(of_symbol(one_row_per_key(picked, batch), batch), batch), batch)

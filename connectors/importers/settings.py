@@ -8,28 +8,26 @@ from typing import Literal
 
 import msgspec
 
+from quorum.connectors.importers.values import split_zone
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
-from quorum.schemas.zones import zone_of
 
 MAX_INTERVAL_NS = 366 * NS_PER_DAY
-Kind = Literal["bars", "ticks", "funding", "tweets", "news"]
-Form = Literal["auto", "plain", "lean", "binance-ws"]
-TimeUnit = Literal["auto", "iso", "s", "ms", "us", "ns"]
+Kind = Literal["auto", "bars", "ticks", "funding", "tweets", "news"]
 _INTERVAL = re.compile(r"(\d+)(s|m|h|d)")
 _SECONDS_NS = {"s": NS_PER_S, "m": NS_PER_MIN, "h": 60 * NS_PER_MIN, "d": NS_PER_DAY}
 _OPTIONAL = {
+    "instrument": ("--instrument", "market data, while --key names the subject of texts"),
+    "key": ("--key", "texts, while --instrument names market data"),
     "source": ("--source", "texts that name no author or publisher"),
     "symbol": ("--symbol", "files with a column of symbols, which --map symbol=COLUMN can name"),
-    "mapping": ("--map", "CSV, JSON and Parquet files"),
-    "columns": ("--columns", "CSV files without a header, and JSON arrays"),
-    "time_unit": ("--time-unit", "times that are numbers in a CSV, JSON or Parquet file"),
-    "time_format": ("--time-format", "times that are text in a CSV, JSON or Parquet file"),
-    "time_is": ("--time-is", "bars in a CSV, JSON or Parquet file, except daily ones that have only a date"),
+    "mapping": ("--map", "tables"),
+    "time_format": ("--time-format", "times that are text"),
+    "time_is": ("--time-is", "bars, except daily ones that have only a date"),
     "decimal": ("--decimal", "prices and sizes that are text with a point or a comma"),
     "tz": ("--tz", "times of day without a zone, not for Unix times or the dates of bars"),
-    "interval_ns": ("--interval", "bars in a CSV, JSON or Parquet file"),
+    "interval_ns": ("--interval", "bars"),
     "clock_skew_ms": ("--clock-skew", "files with receive times"),
     "delay_ms": ("--delay-ms", "files without receive times"),
     "keep_suspicious": ("--keep-suspicious", "LEAN's ticks"),
@@ -40,11 +38,10 @@ _OPTIONAL = {
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """See `quorum import --help`. By default, options are inferred from the file if possible."""
 
-    kind: Kind
-    form: Form = "auto"
+    kind: Kind = "auto"
     instrument: str = ""
-    """Key of market rows. `{file}` is replaced by the file's name up to its first dot, and `{expiry}` by the expiry of
-    a LEAN future.
+    """Key of market rows; the default is `{symbol}@file`. `{symbol}` is replaced by the symbol in the file or its name,
+    and `{file}` by its name up to the first dot.
     """
     key: str = ""
     """Key of texts; the default is each row's own symbol."""
@@ -54,19 +51,16 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Symbols to import from a file with several, separated by commas; `*` takes all of them as one."""
     mapping: dict[str, str] = {}
     """The file's column by archive column."""
-    columns: tuple[str, ...] = ()
-    """Column names of a CSV without a header."""
-    time_unit: TimeUnit = "auto"
     time_format: str = ""
-    """Format of times that are neither numbers nor ISO 8601, in strptime codes."""
+    """Format of times that are not recognized or are ambiguous, in strptime codes."""
     time_is: Literal["auto", "open", "close"] = "auto"
-    """Whether a bar's time is that of its opening or its close. `auto` is the opening, unless the dates end weeks or
-    months.
+    """Whether a bar's time is that of its opening or its close. `auto` is the opening, unless the file shows
+    otherwise.
     """
     decimal: Literal["", ".", ","] = ""
     """Decimal mark of formatted numbers; the default is what the values show."""
     tz: str = ""
-    """Time zone of times without one; the default is UTC, or what the format prescribes."""
+    """Time zone of times without one; the default is what the file shows."""
     interval_ns: int = 0
     """Length of bars; 0 uses the most common step between them."""
     clock_skew_ms: int | Literal["auto"] = "auto"
@@ -82,35 +76,24 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Import only rows observed before this time."""
 
 
-def check_options(settings: Settings) -> None:
-    """Raise ArchiveError if the time zone is unknown or an option does not apply to the kind.
+class UntoldError(ArchiveError):
+    """Something that a file does not tell and an option must. A terminal asks for it."""
 
-    Otherwise either could be silently ignored.
-    """
-    try:
-        zone_of(settings.tz or "UTC")
-    except ValueError:
-        raise ArchiveError(f"--tz {settings.tz}: no such time zone; write a name such as America/New_York") from None
+    def __init__(self, problem: str, field: str, examples: str) -> None:
+        """`field` is that of `Settings`, and `examples` are possible values."""
+        super().__init__(f"{problem}; set {_OPTIONAL[field][0]}: {examples}")
+        self.field, self.option = field, _OPTIONAL[field][0]
+
+
+def check_options(settings: Settings) -> None:
+    """Raise ArchiveError if the time zone is unknown or the format of times cannot be used."""
+    split_zone(settings.tz or "UTC")
     if "%Z" in settings.time_format:
         raise ArchiveError("--time-format: a zone's name (%Z) is ambiguous; write it out in the format, and set --tz")
     if "%f" in settings.time_format:
         raise ArchiveError("--time-format: fractions of a second (%f) cannot be read; write them out, as in %S.000")
     if "%p" in settings.time_format and "%H" in settings.time_format:
         raise ArchiveError("--time-format: %H ignores AM and PM; write %I for the hour")
-    is_text = settings.kind in ("tweets", "news")
-    inapplicable = (
-        ("--instrument", is_text and settings.instrument),
-        ("--key", not is_text and settings.key),
-        ("--source", not is_text and settings.source),
-        ("--interval", settings.kind != "bars" and settings.interval_ns),
-        ("--keep-suspicious", settings.kind != "ticks" and settings.keep_suspicious),
-    )
-    for option, is_set in inapplicable:
-        if is_set:
-            hint = (
-                "texts are identified by --key and --source" if is_text else "market data is identified by --instrument"
-            )
-            raise ArchiveError(f"{option} does not apply to {settings.kind}: {hint}; remove it")
 
 
 def check_used(settings: Settings, used: Container[str]) -> None:

@@ -29,6 +29,7 @@ def text_batch(picked: Picked, batch: Batch, first_key: FirstKey | None = None) 
     """
     settings, rows, (author, _) = batch.settings, len(picked[ROW]), AUTHOR_AND_CONTENT[batch.kind]
     batch.report.rows_read = rows + batch.report.rows_dropped
+    batch.used.add("key")
     if not settings.key and "key" not in picked:
         raise ArchiveError("the file has no keys; set --key, as in --key BTC, or --map key=COLUMN")
     if not settings.source and author not in picked:

@@ -6,28 +6,34 @@ ArchiveError.
 
 from __future__ import annotations
 
+import re
+from contextlib import suppress
+
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.importers.settings import TimeUnit
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import EARLIEST_NS, LATEST_NS
-from quorum.schemas.zones import transitions
+from quorum.schemas.zones import transitions, zone_of
 
 _NUMBER = r"^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$"
 _INTEGER = r"^[+-]?(\d{1,18}|[1-8]\d{18})$"
-_ISO = r"^\d{4}-\d{2}-\d{2}([T ]\d{2}:\d{2}(:\d{2}(\.\d{1,9})?)?)?(Z|[+-]\d{2}:?\d{2})?$"
+ISO = r"^\d{4}-\d{2}-\d{2}([T ]\d{2}:\d{2}(:\d{2}(\.\d{1,9})?)?)?(Z|[+-]\d{2}:?\d{2})?$"
 ZONED = r"(Z|[+-]\d{2}:?\d{2})$"
-_UNITS: dict[TimeUnit, int] = {"s": NS_PER_S, "ms": 1_000_000, "us": 1_000, "ns": 1}
+_UNITS = [NS_PER_S, 1_000_000, 1_000, 1]
+SAMPLE = 20
 _BUY = ("buy", "b", "bid", "1")
-_SELL = ("sell", "s", "ask", "-1")
+_SELL = ("sell", "s", "ask", "a", "-1")
 
 
 def floats(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Convert a column to floats. Text such as `1e-3` is accepted, and `NaN` is kept."""
     if is_text(column.type):
+        with suppress(pa.ArrowInvalid):  # ten times as fast
+            if not pc.any(pc.is_inf(read := pc.cast(column, pa.float64()))).as_py():
+                return read
         trimmed = pc.utf8_trim_whitespace(column)
         nan = pc.equal(pc.utf8_lower(trimmed), "nan")
         readable = pc.if_else(pc.match_substring_regex(trimmed, _NUMBER), trimmed, None)
@@ -72,92 +78,117 @@ def sides(column: pa.ChunkedArray) -> pa.ChunkedArray:
     return pc.cast(pc.subtract(buys, sells), pa.int8())
 
 
-def times(column: pa.ChunkedArray, unit: TimeUnit, tz: str) -> pa.ChunkedArray:
-    """Convert times to int64 ns in UTC. Times without a zone are in `tz`. Raises ArchiveError."""
+def times(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
+    """Convert timestamps, dates, ISO 8601 and Unix times to int64 ns in UTC. Times without a zone are in `tz`.
+
+    Raises ArchiveError.
+    """
     if pa.types.is_timestamp(column.type):
         return _as_ns(column, tz)
     if pa.types.is_date(column.type):
         return _as_ns(pc.cast(column, pa.timestamp("s")), tz)
-    if is_iso(column, unit):
-        return _iso(pc.utf8_trim_whitespace(column), tz)
-    if pa.types.is_boolean(column.type) or pa.types.is_nested(column.type) or unit == "iso":
+    if pa.types.is_boolean(column.type) or pa.types.is_nested(column.type):
         raise ArchiveError(f"the time column contains {column.type}, not times; name another with --map ts=COLUMN")
-    return _epoch(column, unit)
+    return _epoch(column) if is_numeric(column) else _iso(pc.utf8_trim_whitespace(strings(column)), tz)
 
 
-def is_iso(column: pa.ChunkedArray, unit: TimeUnit) -> bool:
-    """Return whether a column's times are to be read as ISO 8601."""
-    may_be = unit == "iso" or (unit == "auto" and floats(column).null_count == len(column))
-    return may_be and is_text(column.type)
+def is_numeric(column: pa.ChunkedArray) -> bool:
+    """Return whether a column has numbers, or text that mostly is."""
+    return mostly(column, _NUMBER) if is_text(column.type) else floats(column).null_count < len(column)
 
 
-def _epoch(column: pa.ChunkedArray, unit: TimeUnit) -> pa.ChunkedArray:
-    """Convert numbers in a unit to ns. Integers are converted exactly, because a float cannot represent current times
-    in ns.
+def mostly(column: pa.ChunkedArray, pattern: str) -> bool:
+    """Return whether most of a sample of a column's values contain a pattern."""
+    values, search = sample(column), re.compile(pattern).search
+    return 2 * sum(bool(search(value)) for value in values) > len(values)
+
+
+def sample(column: pa.ChunkedArray) -> list[str]:
+    """Return the first and the last values of a column as text, without nulls."""
+    known = pc.drop_null(column) if column.null_count else column
+    ends = known.slice(0, SAMPLE).to_pylist() + known.slice(max(SAMPLE, len(known) - SAMPLE)).to_pylist()
+    return [str(value).strip() for value in ends]
+
+
+def _epoch(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Convert Unix times to ns. Each has the unit that puts it between 1971 and 2100, since files mix them.
+
+    Integers are converted exactly, because a float cannot represent current times in ns.
     """
     exact_values = integers(column)
     values = pc.fill_null(floats(column), float("nan")).to_numpy()
-    scale = _UNITS[unit] if unit != "auto" else _scale(values)
-    sane = np.abs(values) < LATEST_NS / scale
-    exact = sane & exact_values.is_valid().to_numpy()
-    parts, units = np.modf(np.where(sane, values, 0.0))
+    scale = np.select([(values > EARLIEST_NS / unit) & (values < LATEST_NS / unit) for unit in _UNITS], _UNITS, 0)
+    exact = (scale > 0) & exact_values.is_valid().to_numpy()
+    parts, units = np.modf(np.where(scale > 0, values, 0.0))
     ns = units.astype(np.int64) * scale + np.round(parts * scale).astype(np.int64)
-    ns[exact] = pc.fill_null(exact_values, 0).to_numpy()[exact] * scale
-    return pa.chunked_array([pa.array(ns, mask=~sane)])
-
-
-def _scale(values: np.ndarray) -> int:
-    """Guess the unit: the one that puts the median of the times between 1971 and 2100."""
-    known = values[np.isfinite(values) & (values != 0)]
-    middle = float(np.median(known)) if len(known) else 0.0
-    for scale in sorted(_UNITS.values(), reverse=True):
-        if EARLIEST_NS < middle * scale < LATEST_NS:
-            return scale
-    raise ArchiveError(f"the times (about {middle:g}) are not between 1971 and 2100 in any unit; set --time-unit")
+    ns[exact] = pc.fill_null(exact_values, 0).to_numpy()[exact] * scale[exact]
+    return pa.chunked_array([pa.array(ns, mask=scale == 0)])
 
 
 def _iso(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
-    shaped = pc.match_substring_regex(column, _ISO)
+    with suppress(pa.ArrowInvalid):  # five times as fast, if all are alike
+        return _as_ns(pc.cast(column, pa.timestamp("ns", "UTC" if mostly(column, f":.*{ZONED}") else None)), tz)
+    shaped = pc.match_substring_regex(column, ISO)
     zoned = pc.and_(shaped, pc.match_substring_regex(column, ZONED))
-    with_zone = _parsed(pc.if_else(zoned, column, None), pa.timestamp("ns", "UTC"))
-    without = _parsed(pc.if_else(pc.and_not(shaped, zoned), column, None), pa.timestamp("ns"))
+    with_zone = parsed(pc.if_else(zoned, column, None), pa.timestamp("ns", "UTC"))
+    without = parsed(pc.if_else(pc.and_not(shaped, zoned), column, None), pa.timestamp("ns"))
     return pc.coalesce(_as_ns(with_zone, tz), _as_ns(without, tz))
 
 
-def _parsed(column: pa.ChunkedArray, kind: pa.TimestampType) -> pa.ChunkedArray:
+def parsed(column: pa.ChunkedArray, kind: pa.DataType) -> pa.ChunkedArray:
+    """Convert ISO 8601 to dates or timestamps."""
     try:
         return pc.cast(column, kind)
     except pa.ArrowInvalid:  # one invalid date, such as 30 February, fails the whole column
-        found = pa.array([_moment(text, kind) for text in column.to_pylist()], pa.int64())
-        return pa.chunked_array([found.cast(kind)])
+        distinct = pc.unique(column)
+        return pa.array([_moment(text, kind) for text in distinct], kind).take(pc.index_in(column, distinct))
 
 
-def _moment(text: str | None, kind: pa.TimestampType) -> int | None:
+def _moment(text: pa.Scalar, kind: pa.DataType) -> int | None:
     try:
-        at: int | None = pa.scalar(text, pa.string()).cast(kind).cast(pa.int64()).as_py()
+        at: int | None = text.cast(kind).value
     except pa.ArrowInvalid:
         return None
     return at
 
 
 def _as_ns(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
-    """Convert timestamps to ns in UTC. If a local time occurs twice, the earlier one is used."""
+    """Convert timestamps to ns in UTC."""
     try:
         at = pc.cast(pc.cast(column, pa.timestamp("ns", "UTC")), pa.int64())
         return at if column.type.tz is not None or tz in ("", "UTC") else _to_utc(at, tz)
     except pa.ArrowInvalid:
-        raise ArchiveError("a time is outside the years 1678 to 2262; check --time-unit") from None
+        raise ArchiveError("a time is outside the years 1678 to 2262") from None
 
 
 def _to_utc(local: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
-    """Convert local times in ns. A time that the clocks skip becomes the moment at which they change."""
-    try:
-        starts, offsets = np.array(transitions(tz), np.int64) * NS_PER_S
-    except ValueError as error:
-        raise ArchiveError(f"--tz: {error}") from None
-    period = np.searchsorted(starts[1:] + offsets[:-1], local.fill_null(0).to_numpy(), side="right")
+    """Convert local times in ns, oldest first. A time that the clocks skip becomes the moment at which they change.
+
+    In the hour that they repeat, the second round begins where the times step back.
+    """
+    zone, hours = split_zone(tz)
+    starts, offsets = np.array(transitions(zone), np.int64) * NS_PER_S
+    offsets += hours * 3_600 * NS_PER_S
+    at = local.fill_null(0).to_numpy()
+    period = np.searchsorted(starts[1:] + offsets[:-1], at, side="right")
+    twice = np.flatnonzero(np.searchsorted(starts[1:] + offsets[1:], at, side="right") > period)
+    for run in np.split(twice, np.flatnonzero(np.diff(twice) > 1) + 1):
+        steps = np.diff(at[run])
+        back = np.flatnonzero(steps < 0 if len(steps) > 1 else steps <= 0)
+        period[run[back[0] + 1 :] if len(back) else run[:0]] += 1
     starts[0] = np.iinfo(np.int64).min
     return pc.max_element_wise(pc.subtract_checked(local, offsets[period]), starts[period], skip_nulls=False)
+
+
+def split_zone(tz: str) -> tuple[str, int]:
+    """Return the zone and the hours added to it, as in `America/New_York+7`. Raises ArchiveError."""
+    found = re.fullmatch(r"(?!Etc/)(.+)([+-]\d\d?)", tz)
+    zone, hours = (found[1], int(found[2])) if found else (tz, 0)
+    try:
+        zone_of(zone)
+    except ValueError:
+        raise ArchiveError(f"--tz {tz}: no such time zone; write a name such as America/New_York, or UTC+2") from None
+    return zone, hours
 
 
 def is_text(kind: pa.DataType) -> bool:

@@ -2,13 +2,9 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from typing import NamedTuple
-
 import numpy as np
 import pyarrow as pa
 
-from quorum.connectors.archive.columns import Floats, Ints
 from quorum.connectors.archive.folders import TEXT_KINDS
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.earlier import PreviousImports
@@ -24,10 +20,7 @@ MAX_DIFFERING = 0.01
 ANY_SYMBOL = ", or use --symbol '*' if they mean the same"
 
 
-class _Closes(NamedTuple):
-    source: str
-    at: Ints
-    prices: Floats
+_COMPARED = ["key", "occurred_at", "close"]
 
 
 class Vetting:
@@ -39,8 +32,7 @@ class Vetting:
         self._used: set[str] | None = None
         self._named: dict[str, Report] = {}
         """The first source of each instrument that names its symbol."""
-        self._closes: dict[str, list[_Closes]] = defaultdict(list)
-        self._bars: list[tuple[Report, _Closes]] = []
+        self._bars: list[tuple[Report, set[str], pa.Table]] = []
 
     def add(self, batch: Batch) -> None:
         """Check a source that has been examined."""
@@ -51,24 +43,29 @@ class Vetting:
             _check_currency(report)
             first = self._named.setdefault(report.keys[0], report)
             if first.symbol != report.symbol:
-                raise _mixed(report, f"is of {report.symbol}, but {first.source} is of {first.symbol}", ANY_SYMBOL)
+                raise _mixed(
+                    report,
+                    report.keys[0],
+                    f"is of {report.symbol}, but {first.source} is of {first.symbol}",
+                    ANY_SYMBOL,
+                )
         if report.kind == "bars" and table.num_rows:
-            own = _closes(report.source, table)
-            for other in self._closes[report.keys[0]]:
-                _check_same(report, own, other)
-            self._closes[report.keys[0]].append(own)
-            self._bars.append((report, own))
+            own = table.select(_COMPARED)
+            for other, keys, closes in self._bars:
+                if not keys.isdisjoint(report.keys) and _overlap(report, other):
+                    _check_same(report, own, other.source, closes)
+            self._bars.append((report, set(report.keys), own))
 
     def finish(self) -> None:
         """Check what follows from all sources together, and from the archive's sources that they do not replace."""
         if self._used is not None:
             check_used(self._settings, self._used)
-        staying = self._previous.bars_besides([report for report, _ in self._bars])
-        for report, own in self._bars:
-            for earlier in staying.get(report.keys[0], ()):
-                if earlier.first <= report.last and report.first <= earlier.last:
-                    for table in self._previous.tables(earlier, ["occurred_at", "close"]):
-                        _check_same(report, own, _closes(f"the archive's {earlier.source}", table))
+        staying = self._previous.bars_besides([report for report, _, _ in self._bars])
+        for report, keys, own in self._bars:
+            for earlier in staying:
+                if _overlap(report, earlier) and not keys.isdisjoint(earlier.keys):
+                    for table in self._previous.tables(earlier, _COMPARED):
+                        _check_same(report, own, f"the archive's {earlier.source}", table)
 
     def _check_losses(self, report: Report) -> None:
         losses, wanted = report.losses, report.rows_read - report.rows_outside
@@ -95,27 +92,24 @@ def _check_currency(report: Report) -> None:
         )
 
 
-def _closes(source: str, table: pa.Table) -> _Closes:
-    return _Closes(source, table["occurred_at"].to_numpy(), table["close"].to_numpy())
+def _overlap(one: Report, other: Report) -> bool:
+    return one.first <= other.last and other.first <= one.last
 
 
-def _check_same(report: Report, own: _Closes, other: _Closes) -> None:
+def _check_same(report: Report, own: pa.Table, source: str, other: pa.Table) -> None:
     """Raise ArchiveError if the bars that close at the same time show two different instruments."""
-    if not len(other.at) or own.at[0] > other.at[-1] or other.at[0] > own.at[-1]:
-        return
-    at, here, there = np.intersect1d(own.at, other.at, return_indices=True)
-    differing = np.flatnonzero(~np.isclose(own.prices[here], other.prices[there], rtol=SAME_PRICE, atol=0))
-    if len(differing) > 1 + MAX_DIFFERING * len(at):
-        n = differing[0]
-        prices = f"{own.prices[here[n]]:g} at {utc(at[n])}, but {other.source} at {other.prices[there[n]]:g}"
-        raise _mixed(report, f"closes at {prices}")
+    both = own.join(other.cast(own.schema), _COMPARED[:2], join_type="inner", right_suffix="2", use_threads=False)
+    differing = both.filter(~np.isclose(both["close"].to_numpy(), both["close2"].to_numpy(), rtol=SAME_PRICE, atol=0))
+    if len(differing) > 1 + MAX_DIFFERING * len(both):
+        key, at, here, there = differing.sort_by("occurred_at").slice(0, 1).to_pylist()[0].values()
+        raise _mixed(report, key, f"closes at {here:g} at {utc(at)}, but {source} at {there:g}")
 
 
-def _mixed(report: Report, how: str, otherwise: str = "") -> ArchiveError:
+def _mixed(report: Report, key: str, how: str, otherwise: str = "") -> ArchiveError:
     remedy = "--instrument '{file}/USD@venue' names each after its file"
     if report.kind in TEXT_KINDS:
         remedy = "leave out --key"
     return ArchiveError(
-        f"{printable(f'{report.source} {how}')}, and both would be stored as {report.keys[0]}; nothing was written, so"
+        f"{printable(f'{report.source} {how}')}, and both would be stored as {key}; nothing was written, so"
         f" give each its own name ({remedy}){otherwise}"
     )

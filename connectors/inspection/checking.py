@@ -1,7 +1,7 @@
 """Checks an archive for gaps, duplicates, disorder, clock skew and sources that contradict each other.
 
 Rows are measured as in an import, and nothing is changed. All rows of one instrument and kind are in memory at a time,
-at about 40 bytes each.
+at about 40 bytes each, and so are all imported daily bars.
 """
 
 from __future__ import annotations
@@ -17,8 +17,9 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.folders import MARKET_KINDS
+from quorum.connectors.archive.folders import MARKET_KINDS, by_value
 from quorum.connectors.archive.held import ArchiveFile, Series, archive_files, read_columns, read_series
+from quorum.connectors.archive.shared import SHARED
 from quorum.connectors.backfill.state import FOLDER as BACKFILLS
 from quorum.connectors.importers.batch import TIMES, clock_skew_ms
 from quorum.connectors.importers.earlier import REPORTS
@@ -28,6 +29,7 @@ from quorum.connectors.importers.report import Gaps, Outliers, printable, utc
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import ArchiveError
 
+Part = tuple[Series, pa.Table]
 Source = tuple[str, pa.Table]
 """The name of a source, and its rows of one series."""
 
@@ -124,8 +126,9 @@ def check_archive(store: Store, progress: Progress = lambda _: None) -> Found:
         progress(file.size - shares[file.key] * len(keys))
         for key in keys:
             by_key[file.kind, key].append(file)
+    shared: dict[str, dict[str, list[Part]]] = {}
     for (kind, key), files in sorted(by_key.items()):
-        for series, tables in _read(store, key, files).items():
+        for series, tables in _read(store, key, files, shared).items():
             sources = [(names.get((kind, digest), digest), table) for digest, table in tables.items()]
             gaps = _gaps_together(kind, list(tables.values())) if kind in MARKET_KINDS and len(tables) > 1 else None
             about: dict[str, Any] = {"key": printable(key), "kind": kind, "interval_ns": series.interval_ns}
@@ -167,12 +170,24 @@ def _keys(store: Store, file: ArchiveFile, found: Found) -> list[str]:
     return sorted(pc.unique(table["key"]).to_pylist())
 
 
-def _read(store: Store, key: str, files: Iterable[ArchiveFile]) -> dict[Series, dict[str, pa.Table]]:
-    """Return the rows of a key by series and source, sorted by time of observation."""
+def _read(
+    store: Store, key: str, files: Iterable[ArchiveFile], shared: dict[str, dict[str, list[Part]]]
+) -> dict[Series, dict[str, pa.Table]]:
+    """Return the rows of a key by series and source, sorted by time. `shared` keeps the files that all keys need."""
     parts: dict[Series, dict[str, list[pa.Table]]] = defaultdict(lambda: defaultdict(list))
     for file in files:
-        for series, table in read_series(store, file, (*TIMES, *PRICED.get(file.kind, ["id"])), key):
-            parts[series][file.source].append(table)
+        columns = (*TIMES, *PRICED.get(file.kind, ["id"]))
+        if file.source != SHARED:
+            for series, table in read_series(store, file, columns, key):
+                parts[series][file.source].append(table)
+            continue
+        if file.key not in shared:
+            shared[file.key] = defaultdict(list)
+            for series, table in read_series(store, file, (*columns, "source")):
+                shared[file.key][series.key].append((series, table))
+        for series, table in shared[file.key].pop(key):
+            for source, rows in by_value(table, "source"):
+                parts[series][source].append(rows.drop_columns("source"))
     return {
         series: {source: pa.concat_tables(tables).sort_by("observed_at") for source, tables in sources.items()}
         for series, sources in parts.items()

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.columns import Floats, Ints
-from quorum.connectors.archive.folders import MARKET_KINDS, NS_PER_HOUR, TEXT_KINDS
+from quorum.connectors.archive.folders import MARKET_KINDS, NS_PER_HOUR, TEXT_KINDS, by_value
 from quorum.connectors.archive.held import ArchiveFile, archive_files, read_columns
 from quorum.connectors.importers.measures import outliers
 from quorum.connectors.store.protocol import Store
@@ -26,7 +26,7 @@ from quorum.schemas.currencies import is_coin
 ROWS = {"bars": 500_000, "trades": 1_000, "quotes": 1_000}
 """Number of rows to read per instrument, by kind, starting with the newest files."""
 FILES = 400
-"""Maximum number of files per source, which cover a day or a month each."""
+"""Maximum number of files per source, which cover a day, a month or a year each."""
 STEP_ROWS = 1_000
 """Number of newest rows from which the steps of prices and sizes are derived, because exchanges change them."""
 RARE_A_YEAR = 4
@@ -104,10 +104,10 @@ def _add_rows(store: Store, newest: list[ArchiveFile], parts: dict[tuple[str, st
     for file in newest:
         table = read_columns(store, file, ("key", *_COLUMNS[file.kind]))
         is_incomplete = False
-        for key in pc.unique(table["key"]).to_pylist():
+        for key, rows in by_value(table, "key"):
             tables = parts[file.kind, key]
             if sum(map(len, tables)) < ROWS[file.kind]:
-                tables.append(table.filter(pc.equal(table["key"], key)))
+                tables.append(rows)
                 is_incomplete |= sum(map(len, tables)) < ROWS[file.kind]
         if not is_incomplete:
             return

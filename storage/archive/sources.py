@@ -12,7 +12,6 @@ from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cached_property
 from hashlib import file_digest, sha256
-from itertools import product
 
 import msgspec
 import pyarrow as pa
@@ -162,9 +161,10 @@ class Archive:
         found: dict[str, dict[str, list[int]]] = {}
         root, span = self._root, range(self._row_filter.start_ns, self._row_filter.end_ns)
         for report in unmodeled_reports(root.opened[0]) if not root.single_file and UNMODELED in root.folders else ():
-            for key, kind in product(sorted(set(report.keys) & set(self.instruments)), report.unmodeled):
+            for key in sorted(report.unmodeled.keys() & set(self.instruments)):
                 known = found.setdefault(key, {})
-                known[kind] = sorted({*known.get(kind, ()), *(at for at in report.unmodeled[kind] if at in span)})
+                for kind, times in report.unmodeled[key].items():
+                    known[kind] = sorted({*known.get(kind, ()), *(at for at in times if at in span)})
         return found
 
     def is_cut_off(self) -> bool:
@@ -173,11 +173,9 @@ class Archive:
         if start_ns <= ALWAYS[0]:
             return False
         before = find_files(self._root, max(ALWAYS[0], start_ns - MONTH_NS), start_ns)
-        return any(
-            (found := extent(file)) and found[0] < start_ns and not keys(file).isdisjoint(self.instruments)
-            for file in before
-            if file.kind in MARKET_KINDS
-        )
+        month = RowFilter(self._row_filter.keys, start_ns - MONTH_NS, start_ns)
+        reader = RowReader(self.instruments, month, lambda *_: None)
+        return any(any(map(len, reader.rows([file], READ_ROWS))) for file in before if file.kind in MARKET_KINDS)
 
     def inputs(self) -> list[Input]:
         """Describe the archive's files in the time span, one entry per kind, with a digest of their contents.

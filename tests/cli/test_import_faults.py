@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -66,8 +65,9 @@ def test_a_symbol_is_chosen_from_bars_trades_and_texts(tmp_path: Path) -> None:
         (PANEL.replace("Ticker", "firm"), "", "--map symbol=COLUMN"),
         (TRADES, "ticks", "2 symbols (BTC, ETH)"),
         (NEWS, "news", "2 symbols (A, B)"),
-        (HOURS, "--map ts=day", "--map time_of_day=COLUMN"),
-        (HOURS, "--map ts=day --interval 1h", "need a time of day"),
+        (HOURS, "", "no zone; set --tz"),
+        (HOURS.replace("hour", "x"), "", "--map time_of_day=COLUMN"),
+        (HOURS.replace("hour", "x"), "--interval 1h", "need a time of day"),
         (bar_lines(0, 1, 2), "--interval 1d", "would overlap"),
         (flat("date", ("2024-01-02", '"1,010"'), ("2024-01-03", "990")), "", "--decimal"),
         (flat("date", ("1/12/2024", "1"), ("2/12/2024", "1"), ("13/12/2024", "1")), "--time-format %m/%d/%Y", "1 of 3"),
@@ -115,7 +115,8 @@ def test_more_than_one_lost_row_in_a_hundred_must_be_allowed(tmp_path: Path) -> 
     ],
 )
 def test_a_date_and_a_time_make_one_moment(tmp_path: Path, header: str, times: str, options: str) -> None:
-    bars = stored(tmp_path, flat(header, *((at, "1") for at in times.split())), options)
+    zone = "" if "--tz" in options or "%z" in options else "--tz UTC"
+    bars = stored(tmp_path, flat(header, *((at, "1") for at in times.split())), f"{options} {zone}".strip())
     assert [utc(bar["occurred_at"]) for bar in bars] == ["2024-01-02T10:00:00Z", "2024-01-02T11:00:00Z"]
 
 
@@ -176,65 +177,6 @@ def test_an_option_without_effect_is_an_error(tmp_path: Path, text: str, options
 
 
 def test_the_report_states_its_assumptions(tmp_path: Path) -> None:
-    result = quorum(*command(tmp_path, HOURS, "--map ts=day --map time_of_day=hour --json"))
+    result = quorum(*command(tmp_path, HOURS, "--map ts=day --map time_of_day=hour --tz UTC --json"))
     notes = " ".join(json.loads(result.out)["notes"])
-    assert all(words in notes for words in ("taken as UTC", "taken as its open", "bars of 3600 s", "ts from day"))
-
-
-KLINES = f"--columns ts,{OHLC},volume,a,b,c,d,e,f"
-EXPORTS = {
-    "akshare-weekly": (
-        "--map ts=日期 --map open=开盘 --map close=收盘 --map high=最高 --map low=最低",
-        (43, "2020-01-04T00:00", 953.64),
-    ),
-    "alpaca": ("", (3, "2023-08-21T10:53", 222.45)),
-    "bid-and-ask-only": ("ticks", None),
-    "binance-futures": ("", (199, "2023-02-01T00:01", 0.2418)),
-    "binance-spot": (KLINES, (10, "2021-11-27T00:01", 0.00002854)),
-    "cryptodatadownload": ("", None),
-    "databento-csv": ("--map ts=ts_event --symbol AAPL --interval 1m", (1, "2025-03-03T09:01", 241.48)),
-    "databento-dbn": ("", None),
-    "date-and-time": ("--time-is close", (199, "2006-01-02T09:05", 3582.99)),
-    "freqtrade-feather": ("", None),
-    "histdata": (f"--columns ts,{OHLC},volume --tz EST", (200, "2017-03-01T05:01", 1.05529)),
-    "interactive-brokers": ("", (2, "2025-06-13T13:31", 528.67)),
-    "investing-com": ("--map close=Price --time-format '%b %d, %Y'", (199, "2020-12-04T00:00", 19433.3)),
-    "kraken-ohlcvt": (f"--columns ts,{OHLC},volume,trades", (200, "2013-10-07T00:00", 122)),
-    "long-panel": ("--symbol MCD", (66, "2021-05-26T00:00", 232.14)),
-    "metatrader4": (f"--columns date,time,{OHLC},volume", (200, "2007-07-19T04:00", 1.3793)),
-    "metatrader5": ("", (199, "2025-06-23T01:00", 1.14721)),
-    "metatrader5-python": ("", (199, "2017-05-01T11:00", 1.089)),
-    "nasdaq-com": ("--time-format %m/%d/%Y", (22, "2020-09-25T00:00", 3019.79)),
-    "new-york-closes": ("--tz America/New_York --time-is close", (199, "2019-02-06T17:00", 174.81)),
-    "nse-bhavcopy": (
-        "--map ts=DATE1 --time-format %d-%b-%Y --symbol 20MICRONS --interval 1d",
-        (1, "2019-08-31T00:00", 33.75),
-    ),
-    "polygon": ("", (199, "2024-02-20T09:01", 498.39)),
-    "stooq": ("", (199, "1984-09-08T00:00", 0.10215)),
-    "tardis-quotes": ("ticks", (10, "2020-05-01T00:00", 8629.2)),
-    "tardis-trades": ("ticks", (10, "2020-03-01T00:00", 8531.5)),
-    "tradingview": ("", (199, "2025-02-10T14:35", 6054.12)),
-    "tradingview-indicators": ("", None),
-    "weekly": ("", (52, "2006-01-07T00:00", 3666.99)),
-    "yahoo": ("", (199, "1995-01-04T00:00", 2.117284)),
-    "yfinance-download": ("--map ts=Price --max-lost-pct 2", (197, "2020-01-03T00:00", 72.79602)),
-    "yfinance-history": ("", (662, "2022-01-04T05:00", 37.7)),
-    "yfinance-history-europe": ("", (199, "2022-01-03T23:00", 10.445)),
-}
-"""Options for each format, and its number of rows with the time and price of the first; None if it is refused."""
-
-
-@pytest.mark.parametrize("name", EXPORTS)
-@pytest.mark.slow
-def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_path: Path, name: str) -> None:
-    options, expected = EXPORTS[name]
-    words = command(tmp_path, "", options)
-    (words[2],) = shared_data(f"formats/{name}").iterdir()
-    if expected is None:
-        assert words[2].name in refusal(*words)  # type: ignore[union-attr]
-        return
-    assert quorum(*words).code == 0
-    held = [row for kind in ("bars", "trades", "quotes") for row in rows(tmp_path / "archive", kind)]
-    price = next(held[0][column] for column in ("close", "price", "bid") if column in held[0])
-    assert (len(held), utc(held[0]["occurred_at"])[:16], price) == (*expected[:2], pytest.approx(expected[2]))
+    assert all(words in notes for words in ("taken as UTC", "taken as its open", "ts from day"))

@@ -56,7 +56,7 @@ def rows(root: Path, kind: str) -> list[dict[str, Any]]:
     """Return all rows of a kind, in the order of the files."""
     files = sorted((root / TOPIC_FOLDERS[kind]).rglob(f"{kind}-*.parquet"))
     plain = pa.schema([(field.name, pa.string() if field.name == "key" else field.type) for field in SCHEMAS[kind]])
-    tables = [pq.ParquetFile(file).read().cast(plain) for file in files]
+    tables = [pq.ParquetFile(file).read(plain.names).cast(plain) for file in files]
     held: list[dict[str, Any]] = pa.concat_tables(tables).to_pylist() if tables else []
     return held
 

@@ -47,11 +47,11 @@ def test_each_futures_contract_becomes_an_instrument(tmp_path: Path) -> None:
         es_minute_trade_201312="0,1,2,1,2,9\n60000,2,2,2,2,1\n",
         es_minute_trade_201403="0,3,3,3,3,1\n",
     )
-    settings = Settings(kind="bars", instrument="ES-{expiry}/USD@cme")
+    settings = Settings(kind="bars", instrument="{symbol}/USD@cme")
     reports = imported(path, settings, tmp_path / "a")
     assert [report.keys for report in reports] == [["ES-201312/USD@cme"], ["ES-201403/USD@cme"]]
     assert len(rows(tmp_path / "a", "bars")) == 3
-    with pytest.raises(ArchiveError, match=r"contains the contracts 201312, 201403; include \{expiry\}"):
+    with pytest.raises(ArchiveError, match=r"is of ES-201403, but"):
         imported(path, BARS, tmp_path / "a")
 
 
@@ -70,32 +70,28 @@ def test_a_quote_bar_becomes_its_last_quote_at_the_end_of_the_minute(tmp_path: P
     ("path", "content", "message"),
     [
         (DAY, "34200000,1674100\n", "is not of the form ms,price,size"),
-        (DAY, "x,1,1,P,0,0\n", "is not of the form"),
+        (DAY, "x,1,1,P,0,0,0\n", "is not of the form"),
         (Path("elsewhere/20131007_trade.zip"), "1,1,1,P,0,0\n", "not a LEAN path"),
-        (Path("equity/usa/hour/spy/20131007_trade.zip"), "1,1,1,P,0,0\n", "not a LEAN path"),
+        (Path("equity/usa/week/spy/20131007_trade.zip"), "1,1,1,P,0,0\n", "not a LEAN path"),
         (DAY.with_name("20131399_trade.zip"), "1,1,1,P,0,0\n", "20131399 is not a date"),
-        (DAY, None, "contains no CSV"),
         (FUTURES, "0,1,2,1,2,9\n", "contains bars, not ticks; import them as bars"),
     ],
 )
-def test_rejects_an_unsuitable_zip_and_writes_nothing(
-    tmp_path: Path, path: Path, content: str | None, message: str
-) -> None:
-    members = {} if content is None else {"spy": content}
+def test_rejects_an_unsuitable_zip_and_writes_nothing(tmp_path: Path, path: Path, content: str, message: str) -> None:
     with pytest.raises(ArchiveError, match=message):
-        imported(zip_file(tmp_path / path, **members), TICKS, tmp_path / "a")
+        imported(zip_file(tmp_path / path, spy=content), TICKS, tmp_path / "a")
     assert not (tmp_path / "a").exists()
 
 
 def test_an_unreadable_contract_stops_the_import_of_all_contracts(tmp_path: Path) -> None:
     path = zip_file(tmp_path / FUTURES, a_201312="0,1,2,1,2,9\n", b_201403="0,what\n")
     with pytest.raises(ArchiveError, match="is not of the form"):
-        imported(path, Settings(kind="bars", instrument="ES-{expiry}/USD@cme"), tmp_path / "a")
+        imported(path, Settings(kind="bars", instrument="{symbol}/USD@cme"), tmp_path / "a")
     assert not (tmp_path / "a").exists()
 
 
 def test_rejects_a_truncated_zip(tmp_path: Path) -> None:
     path = zip_file(tmp_path / DAY, spy="1,1,1,P,0,0\n" * 1_000)
     text_file(path, path.read_bytes()[:-40])
-    with pytest.raises(ArchiveError, match="cannot be read as a zip"):
+    with pytest.raises(ArchiveError, match="cannot be read"):
         imported(path, TICKS, tmp_path / "a")

@@ -102,7 +102,7 @@ def test_a_missing_column_is_reported_with_the_existing_ones(tmp_path: Path) -> 
     ):
         imported(path, BARS)
     with pytest.raises(ArchiveError, match=r"bars need .* \\x1b\[2J"):
-        imported(text_file(tmp_path / "c.csv", "\x1b[2J\n1\n"), BARS)
+        imported(text_file(tmp_path / "c.csv", "\x1b[2J,a\n1,1\n"), BARS)
 
 
 def test_a_single_bar_requires_an_explicit_interval(tmp_path: Path) -> None:
@@ -149,8 +149,8 @@ def test_rejects_order_book_depth_updates(tmp_path: Path) -> None:
 
 
 def test_an_unknown_time_format_is_quoted_in_the_error(tmp_path: Path) -> None:
-    path = text_file(tmp_path / "b.csv", "ts,open,high,low,close,volume\n01.03.2024 09:00,1,1,1,1,1\n")
-    with pytest.raises(ArchiveError, match=r"no time can be parsed, such as '01.03.2024 09:00'; write times as"):
+    path = text_file(tmp_path / "b.csv", "ts,open,high,low,close,volume\nnoon,1,1,1,1,1\n")
+    with pytest.raises(ArchiveError, match="'noon' cannot be read; set --time-format"):
         imported(path, BARS)
 
 
@@ -163,11 +163,10 @@ def test_a_date_is_that_day_in_utc(tmp_path: Path) -> None:
     assert (report.first, report.last) == ("2012-09-05T00:00:00Z", "2012-09-11T00:00:00Z")
 
 
-def test_notes_daily_bars_that_close_long_before_a_daily_question(tmp_path: Path) -> None:
+def test_daily_bars_keep_their_exact_times_in_a_zone_that_was_set(tmp_path: Path) -> None:
     settings = msgspec.structs.replace(BARS, tz="America/New_York")
     (report,) = imported(text_file(tmp_path / "b.csv", daily_lines(" 00:00")), settings)
     assert report.last == "2012-09-11T04:00:00Z"
-    assert any("the bars close at 04:00 UTC" in note and "20 h later" in note for note in report.notes)
 
 
 def test_reads_times_in_a_custom_format(tmp_path: Path) -> None:

@@ -8,21 +8,22 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.importers.raw import ROW, read_raw
+from quorum.connectors.importers.raw import ROW, members, read_table
 from quorum.connectors.importers.report import Report
 from tests.connectors.importers.files import text_file
 
 
-def read(path: Path, *columns: str) -> tuple[pa.Table, Report]:
+def read(path: Path) -> tuple[pa.Table, Report]:
     report = Report(source=path.name, path=path.name, source_sha256="", kind="bars")
-    return read_raw(path, columns, report, lambda _: None), report
+    ((_, data),) = members(path)
+    return read_table(data, path, report), report
 
 
 def test_ignores_a_byte_order_mark(tmp_path: Path) -> None:
     csv, _ = read(text_file(tmp_path / "a.csv", "\ufeffts,open\r\n1,2\r\n"))
     assert csv.to_pylist() == [{"ts": "1", "open": "2", ROW: 1}]
-    bare, _ = read(text_file(tmp_path / "b.csv", "\ufeff1,2\n"), "ts", "open")
-    assert bare.to_pylist() == [{"ts": "1", "open": "2", ROW: 1}]
+    bare, _ = read(text_file(tmp_path / "b.csv", "\ufeff1,2\n"))
+    assert bare.to_pylist() == [{"1": "1", "2": "2", ROW: 1}]
     lines, _ = read(text_file(tmp_path / "a.jsonl", '\ufeff{"ts":1}\n'))
     assert lines.to_pylist() == [{"ts": 1, ROW: 1}]
 
@@ -40,7 +41,7 @@ def test_drops_rows_of_the_wrong_length_without_renumbering_the_rest(tmp_path: P
     assert (table["a"].to_pylist(), table[ROW].to_pylist()) == (["1", "3", "5"], [1, 3, 5])
     (dropped,) = report.dropped.values()
     assert (dropped.rows, dropped.example) == (2, "row 2: 2")
-    table, report = read(text_file(tmp_path / "b.csv", "1,1\n2\n3,3\n"), "a", "b")
+    table, report = read(text_file(tmp_path / "b.csv", "1,1\n2\n3,3\n"))
     assert table[ROW].to_pylist() == [1, 3]
     assert next(iter(report.dropped.values())).example == "row 2: 2"
 
@@ -66,9 +67,9 @@ def test_reads_json_lines_and_json_arrays(tmp_path: Path, content: str) -> None:
 
 
 @pytest.mark.parametrize("content", ["[1,2]\n[3,4]\n", "[[1,2],[3,4]]", "[[1,2],\n[3,4]]"])
-def test_json_rows_without_names_take_them_from_the_option(tmp_path: Path, content: str) -> None:
-    table, _ = read(text_file(tmp_path / "a.json.gz" if "]\n[" in content else tmp_path / "a.json", content), "a", "b")
-    assert table.select(["a", "b"]).to_pylist() == [{"a": 1, "b": 2}, {"a": 3, "b": 4}]
+def test_json_rows_without_names_have_numbered_columns(tmp_path: Path, content: str) -> None:
+    table, _ = read(text_file(tmp_path / "a.json.gz" if "]\n[" in content else tmp_path / "a.json", content))
+    assert table.select(["1", "2"]).to_pylist() == [{"1": 1, "2": 2}, {"1": 3, "2": 4}]
 
 
 def test_counts_invalid_json_lines_and_quotes_a_printable_example(tmp_path: Path) -> None:
@@ -99,10 +100,3 @@ def test_reads_gzipped_and_dictionary_encoded_parquet(tmp_path: Path) -> None:
         found, _ = read(tmp_path / name)
         assert found["side"].to_pylist() == ["buy", "sell", "buy"]
         assert found[ROW].to_pylist() == [1, 2, 3]
-
-
-def test_progress_adds_up_to_the_size_of_the_file(tmp_path: Path) -> None:
-    path = text_file(tmp_path / "a.csv.gz", "a,b\n" + "1,2\n" * 10_000)
-    counts: list[int] = []
-    read_raw(path, (), Report(source="", path="", source_sha256="", kind="bars"), counts.append)
-    assert sum(counts) == path.stat().st_size

@@ -67,7 +67,7 @@ def test_imports_a_day_of_spy_trades(shared_data: Data, tmp_path: Path) -> None:
 
 def test_imports_futures_and_crypto_bars_from_lean(shared_data: Data, tmp_path: Path) -> None:
     path = shared_data("lean/future/cme/minute/es/20131007_trade.zip")
-    reports = imported(path, Settings(kind="bars", instrument="ES-{expiry}/USD@cme"), tmp_path, dry=True)
+    reports = imported(path, Settings(kind="bars", instrument="{symbol}/USD@cme"), tmp_path, dry=True)
     assert reports[0].keys == ["ES-201312/USD@cme"]
     path = shared_data("lean/crypto/coinbase/minute/btcusd/20180404_trade.zip")
     (report,) = imported(path, Settings(kind="bars", instrument="BTC/USD@coinbase"), tmp_path)

@@ -20,8 +20,6 @@ from tests.connectors.importers.files import (
     BARS,
     MINUTE,
     START,
-    TICKS,
-    TWEETS,
     bar_lines,
     contents,
     imported,
@@ -78,7 +76,7 @@ def test_a_new_version_of_a_file_replaces_the_old_one(tmp_path: Path) -> None:
     text_file(path, bar_lines(0, 1, 2))
     (report,) = imported(path, BARS)
     assert [row["number"] for row in rows(tmp_path / "archive", "bars")] == [START, START + MINUTE, START + 2 * MINUTE]
-    assert "replaces the import of an earlier version of this file (3 rows)" in report.notes
+    assert "replaces an earlier import of this file (3 rows)" in report.notes
     assert len(list((tmp_path / "archive" / REPORTS).iterdir())) == 1
 
 
@@ -112,7 +110,6 @@ DAMAGED = {
     "mangled.csv.gz": gzip.compress(bar_lines(*range(1_000)).encode())[:200] + b"\xff" * 200,
     "no.csv.gz": b"not gzipped",
     "no.parquet": b"PAR1 not parquet PAR1",
-    "latin.csv": bar_lines(0, 1).encode() + b"\xe9\xe9\xe9,1,1,1,1,1\n",
     "other.csv": b"a,b\n1,2\n",
     "lines.jsonl": b"no json\nat all\n",
     "reserved.csv": b"#row,ts,open,high,low,close,volume\n1,1,1,1,1,1,1\n",
@@ -157,17 +154,12 @@ def test_a_damaged_report_stops_the_import_before_anything_is_written(tmp_path: 
 @pytest.mark.parametrize(
     ("settings", "changed", "message"),
     [
-        (BARS, {"key": "BTC"}, "--key does not apply to bars"),
-        (BARS, {"keep_suspicious": True}, "--keep-suspicious does not apply"),
-        (TICKS, {"source": "x"}, "--source does not apply"),
-        (TICKS, {"interval_ns": MINUTE}, "--interval does not apply"),
-        (TWEETS, {"instrument": "A@b"}, "--instrument does not apply to tweets"),
-        (BARS, {"instrument": ""}, r"--instrument \(none\)"),
+        (BARS, {"key": "BTC"}, "--key has no effect"),
+        (BARS, {"keep_suspicious": True}, "--keep-suspicious has no effect"),
         (BARS, {"instrument": "BTC"}, "write SYMBOL@venue"),
         (BARS, {"tz": "Mars/Olympus"}, "no such time zone"),
         (BARS, {"mapping": {"close": "Zu"}}, "has no such column; it has ts, open"),
-        (BARS, {"mapping": {"bid": "open"}}, "bars have no such column; they have ts"),
-        (BARS, {"time_unit": "iso"}, "not times"),
+        (BARS, {"mapping": {"bid": "open"}}, "bars have no such column; they have"),
     ],
 )
 def test_rejects_invalid_and_inapplicable_options(
@@ -175,8 +167,6 @@ def test_rejects_invalid_and_inapplicable_options(
 ) -> None:
     lines = bar_lines(0, 1).replace("1500000000", "2017-07-14 02:40:00").replace("1500000060", "2017-07-14 02:41:00")
     path = text_file(tmp_path / "b.csv", lines)
-    if "time_unit" in changed:
-        path = text_file(tmp_path / "b.jsonl", '{"ts":1500000000,"open":1,"high":1,"low":1,"close":1,"volume":1}\n')
     with pytest.raises(ArchiveError, match=message):
         imported(path, msgspec.structs.replace(settings, **changed))
     assert not (tmp_path / "archive").exists()

@@ -10,9 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.importers.settings import TimeUnit
 from quorum.connectors.importers.values import booleans, floats, integers, sides, strings, times
-from quorum.schemas.errors import ArchiveError
 
 NS = 1_723_161_256_361_176_367
 """A time that no float represents exactly: floats of this size are 256 apart."""
@@ -51,42 +49,38 @@ def test_booleans_and_strings_are_converted() -> None:
     assert strings(column(1, None)).to_pylist() == ["1", None]
 
 
-@pytest.mark.parametrize(("unit", "scale"), [("s", 10**9), ("ms", 10**6), ("us", 10**3), ("ns", 1)])
-def test_the_unit_of_times_is_detected(unit: TimeUnit, scale: int) -> None:
+@pytest.mark.parametrize("scale", [10**9, 10**6, 10**3, 1])
+def test_the_unit_of_times_is_detected(scale: int) -> None:
     counts = [NS // scale, NS // scale + 1]
     for values in (column(*counts), column(*map(str, counts))):
-        for setting in (unit, "auto"):
-            assert times(values, setting, "").to_pylist() == [count * scale for count in counts]
+        assert times(values, "").to_pylist() == [count * scale for count in counts]
 
 
 def test_one_invalid_time_does_not_cost_the_others_precision() -> None:
-    assert times(column(str(NS), "soon", "1.5", None), "auto", "").to_pylist()[:2] == [NS, None]
-    read = times(column("2024-08-08T23:54:16.361176367Z", "2024-02-30T00:00:00Z", "never"), "auto", "").to_pylist()
+    assert times(column(str(NS), "soon", "1.5", None), "").to_pylist()[:2] == [NS, None]
+    read = times(column("2024-08-08T23:54:16.361176367Z", "2024-02-30T00:00:00Z", "never"), "").to_pylist()
     assert read == [NS, None, None]
 
 
 def test_fractions_of_a_second_are_kept() -> None:
-    assert times(column("1500000000.25", "1500000001"), "auto", "").to_pylist() == [
+    assert times(column("1500000000.25", "1500000001"), "").to_pylist() == [
         1_500_000_000_250_000_000,
         1_500_000_001 * 10**9,
     ]
 
 
-def test_rejects_times_without_a_recognizable_unit() -> None:
-    with pytest.raises(ArchiveError, match="set --time-unit"):
-        times(column(7, 8), "auto", "")
+def test_each_time_has_its_own_unit_and_one_without_any_is_null() -> None:
+    assert times(column(1_500_000_000, 1_500_000_000_000, 7), "").to_pylist() == [15 * 10**17, 15 * 10**17, None]
 
 
 def test_a_utc_offset_in_a_time_overrides_the_configured_zone() -> None:
-    read = times(
-        column("2013-10-07 04:00:00", "2013-10-07T04:00:00+02:00", "2013-10-07T04:00Z"), "auto", "America/New_York"
-    )
+    read = times(column("2013-10-07 04:00:00", "2013-10-07T04:00:00+02:00", "2013-10-07T04:00Z"), "America/New_York")
     hours = [int(at) // 3_600_000_000_000 % 24 for at in read.to_pylist()]
     assert hours == [8, 2, 4]
 
 
 def test_resolves_repeated_and_skipped_hours_of_daylight_saving_time() -> None:
-    read = times(column("2013-11-03 01:30:00", "2013-03-10 02:30:00"), "auto", "America/New_York").to_pylist()
+    read = times(column("2013-11-03 01:30:00", "2013-03-10 02:30:00"), "America/New_York").to_pylist()
     assert [datetime.fromtimestamp(at / 1e9, UTC).strftime("%H:%M") for at in read] == ["05:30", "07:00"]
 
 
@@ -94,7 +88,7 @@ def test_resolves_repeated_and_skipped_hours_of_daylight_saving_time() -> None:
 def test_iso_times_are_exact_to_the_microsecond(at: datetime) -> None:
     expected = (at - datetime(1970, 1, 1)) // timedelta(microseconds=1) * 1_000  # noqa: DTZ001
     for text in (at.isoformat(), at.isoformat(" ") + "Z", at.replace(tzinfo=UTC).isoformat()):
-        assert times(column(text), "auto", "UTC").to_pylist() == [expected]
+        assert times(column(text), "UTC").to_pylist() == [expected]
 
 
 @given(st.lists(st.text() | st.integers().map(str) | st.floats().map(str), min_size=1))
@@ -102,4 +96,4 @@ def test_parsers_accept_any_text(values: list[str]) -> None:
     texts = column(*values, kind=pa.string())
     for read in (floats, integers, sides, booleans):
         assert len(read(texts)) == len(values)
-    assert len(times(texts, "iso", "")) == len(times(texts, "ms", "")) == len(values)
+    assert len(times(texts, "")) == len(values)

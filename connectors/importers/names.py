@@ -1,0 +1,112 @@
+"""The names that files give their columns. To recognize another name, add it here."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+_TIME = """
+    ts_event unix unix_timestamp unix_time timestamp datetime date_time open_time opentime event_time event_ns time_utc
+    utc_time gmt_time local_time datetime_utc date_utc time_msc time date trade_date date1 traddt dtyyyymmdd day t
+    window_start start_time starttime start begin mts epoch candle_begin_time 日期 交易日期 时间 交易时间 日付 날짜 일자
+    datum fecha data дата tarih tanggal ngày zeit
+"""
+_RECEIVED = "observed_at recv_ns recv_time received_at local_timestamp ts_recv"
+_KEY = "key instrument symbol ticker"
+_SYMBOL = """
+    symbol ticker tckrsymb instrument key pair contract sym code ts_code stock_code order_book_id instrument_id tic
+    股票代码 证券代码 代码 secid isin permno security stock asset coin name
+"""
+_PRICES = {
+    "open": """open o open_price opening_price opnpric first 开盘 开盘价 今开 開盤價 始値 시가 eröffnung erster
+        eröffnungskurs apertura abertura ouverture ouv otwarcie откр открытие açılış pembukaan""",  # noqa: RUF001
+    "high": """high h high_price highest_price hghpric max 最高 最高价 最高價 高値 고가 hoch höchstkurs máximo
+        máxima máx massimo plus_haut haut najwyzszy макс максимум yüksek tertinggi""",
+    "low": """low l low_price lowest_price lwpric min 最低 最低价 最低價 安値 저가 tief tiefstkurs mínimo mínima
+        mín minimo plus_bas bas najnizszy мин минимум düşük terendah""",
+    "close": """close c close_price closing_price clspric close_last last last_price latest price settle 收盘
+        收盘价 收盤價 終値 종가 schluss schlusskurs zuletzt cierre último fechamento ultimo chiusura dernier
+        clôture zamkniecie цена закрытие şimdi terakhir""",
+}
+OHLC = tuple(_PRICES)
+_VOLUME = """
+    volume v tickvol tick_volume tickqty vol total_volume totalvolume volumefrom base_volume ttl_trd_qnty tottrdqty
+    ttltradgvol total_traded_quantity shares_traded no_of_shares 成交量 成交股數 出来高 거래량
+    volumen stück stücke wolumen объём объем hacim
+"""
+_MARKET = {"observed_at": _RECEIVED, "symbol": _SYMBOL}
+_BARS = {
+    "ts": f"ts timeopen {_TIME}",
+    "closed_at": "close_time closetime timeclose end_time endtime end eob",
+    **_PRICES,
+    **{f"adjusted_{p}": f"adj_{p} adj{p} adjusted_{p} {p}_adj {p}_adjusted {p}_qfq {p}_hfq" for p in OHLC},
+    **{
+        f"{side}_{p}": f"{side}_{p} {side}{p} {p}_{side} {p}{side} {side}_{p[0]} {side[0]}{p[0]}"
+        for side in ("bid", "ask")
+        for p in OHLC
+    },
+    "volume": _VOLUME,
+    "dividend": "dividends dividend dividend_amount divcash ex_dividend",
+    "capital_gain": "capital_gains",
+    "split": "stock_splits splits split split_coefficient splitfactor split_ratio",
+}
+_BARS["adjusted_close"] += " adjusted"
+_NAMES = {
+    "bars": _MARKET | _BARS,
+    "quotes": {
+        **_MARKET,
+        "ts": f"transaction_time ts {_TIME}",
+        "number": "number update_id id",
+        "bid": "bid bid_price bidprice bid_px best_bid best_bid_price bid_px_00 ratebid",
+        "ask": "ask ask_price askprice ask_px best_ask best_ask_price ask_px_00 rateask offer",
+        "bid_size": "bid_size bidsize bid_sz bid_qty bid_volume bidvolume bid_amount best_bid_qty bid_sz_00",
+        "ask_size": "ask_size asksize ask_sz ask_qty ask_volume askvolume ask_amount best_ask_qty ask_sz_00",
+    },
+    "trades": {
+        **_MARKET,
+        "ts": f"trade_ns trade_time transact_time ts {_TIME}",
+        "number": "number trade_id tradeid id agg_trade_id",
+        "price": "price px p last 成交价",
+        "size": "size qty quantity amount volume vol q 成交量",
+        "side": "side aggressor taker_side",
+        "is_buyer_maker": "is_buyer_maker isbuyermaker buyer_maker",
+    },
+    "funding": {
+        **_MARKET,
+        "ts": f"funding_time fundingtime calc_time ts {_TIME}",
+        "rate": "rate funding_rate fundingrate last_funding_rate",
+    },
+    "news": {
+        "ts": f"ts published_at published {_TIME}",
+        "observed_at": _RECEIVED,
+        "key": _KEY,
+        "id": "id",
+        "source": "source publisher site",
+        "title": "title headline",
+        "text": "text summary description body content",
+        "url": "url link",
+    },
+    "tweets": {
+        "ts": f"ts created_at {_TIME}",
+        "observed_at": _RECEIVED,
+        "key": _KEY,
+        "id": "id tweet_id id_str",
+        "author": "author user username screen_name user_id",
+        "text": "text full_text tweet content body",
+        "followers": "followers followers_count",
+        "retweets": "retweets retweet_count",
+        "is_retweet": "is_retweet retweeted",
+        "url": "url link",
+    },
+}
+SYNONYMS = {kind: {field: tuple(names.split()) for field, names in fields.items()} for kind, fields in _NAMES.items()}
+"""Known names of each column by kind, as `plain` writes them, most likely first. `ts` is the time of the event."""
+CLOCKS = tuple("time hour minute 时间 時刻 zeit uhrzeit hora время".split())
+"""Names of a column that may have the time of day."""
+KNOWN = frozenset(name for fields in SYNONYMS.values() for names in fields.values() for name in names)
+
+
+@lru_cache(4_096)
+def plain(name: str) -> str:
+    """Return a name in lower case with `_` between its words, without a number before it or a unit in brackets."""
+    return re.sub(r"[\W_]+", "_", re.sub(r"^\d\. |(?<=\w)\s*[(（\[].*", "", name).lower()).strip("_")  # noqa: RUF001

@@ -36,7 +36,7 @@ def main() -> None:
         folder, random = Path(name), np.random.default_rng(0)
         for given in sys.argv[1:]:
             print(dict(Counter(outcome(path, folder) for path in files_below(Path(given))[0])))
-        days = np.busday_offset("2019-01-02", np.arange(1_260)).tolist()
+        days = np.busday_offset("2019-01-02", np.arange(1_260), "forward").tolist()
         for n in range(500):
             bars = zip(days, (100 * np.exp(random.normal(0, 0.01, len(days)).cumsum())).tolist(), strict=True)
             lines = "".join(f"{day},{p:.2f},{p + 1:.2f},{p - 1:.2f},{p:.2f},{p:.6f},1000\n" for day, p in bars)

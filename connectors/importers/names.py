@@ -109,4 +109,5 @@ KNOWN = frozenset(name for fields in SYNONYMS.values() for names in fields.value
 @lru_cache(4_096)
 def plain(name: str) -> str:
     """Return a name in lower case with `_` between its words, without a number before it or a unit in brackets."""
+    name = "adjusted" if name.endswith(".Adjusted") else name  # R's quantmod puts the symbol first
     return re.sub(r"[\W_]+", "_", re.sub(r"^\d\. |(?<=\w)\s*[(（\[].*", "", name).lower()).strip("_")  # noqa: RUF001

@@ -139,7 +139,7 @@ def _from_dbn(data: bytes) -> bytes:
         raise ArchiveError(not_installed("databento-dbn", "databento")) from None
     text = io.BytesIO()
     try:
-        transcoder = dbn.Transcoder(text, dbn.Encoding.CSV, dbn.Compression.NONE, map_symbols=True)
+        transcoder = dbn.Transcoder(text, dbn.Encoding("csv"), dbn.Compression("none"), map_symbols=True)
         transcoder.write(data)
         transcoder.flush()
     except (dbn.DBNError, ValueError) as error:

@@ -132,7 +132,8 @@ def _new_report(path: Path, root: Path, settings: Settings) -> Report:
 def _read(path: Path, root: Path, settings: Settings) -> list[Batch]:
     """Return the batches of a file. Raises ArchiveError, which names the file."""
     named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
-    whole, batches = _new_report(path, root, settings), []
+    whole = _new_report(path, root, settings)
+    batches: list[Batch] = []
     try:
         found = list(members(path))
         for name, data in found:

@@ -47,7 +47,8 @@ def named_by_values(table: pa.Table) -> dict[str, str]:
         return {field: name for field, name in found.items() if field != "number"} | bars
     if flags := [name for name in rest if mostly(table[name], "^([Tt]rue|[Ff]alse)$")]:
         found["is_buyer_maker"] = flags[0]
-    return found | _ticks(numbers)
+    ticks = _ticks(numbers)
+    return found | (ticks if "bid" in ticks or "number" in found or len(numbers) < len(OHLC) else {})
 
 
 def _is_clock(column: pa.ChunkedArray, dates: pa.ChunkedArray) -> bool:
@@ -81,7 +82,7 @@ def _prices(numbers: dict[str, Floats], names: list[str]) -> dict[str, str]:
     values = np.array([numbers[name] for name in names])
     highest, lowest = (np.mean(values == each, axis=1) for each in (values.max(axis=0), values.min(axis=0)))
     high, low = max([(1, 2), *permutations(range(4), 2)], key=lambda pair: highest[pair[0]] + lowest[pair[1]])
-    is_close_together = np.mean(values[high] <= 2 * values[low]) > 1 / 2
+    is_close_together = np.mean(values[high] <= 5 * values[low]) > 1 / 2
     if min(highest[high], lowest[low]) < SHARE or not is_close_together:
         return {}
     first, last = (name for n, name in enumerate(names) if n not in (high, low))

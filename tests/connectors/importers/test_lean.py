@@ -69,7 +69,7 @@ def test_a_quote_bar_becomes_its_last_quote_at_the_end_of_the_minute(tmp_path: P
 @pytest.mark.parametrize(
     ("path", "content", "message"),
     [
-        (DAY, "34200000,1674100\n", "is not of the form ms,price,size"),
+        (DAY, "34200000,1674100\n", "is not of the form ts,price,size"),
         (DAY, "x,1,1,P,0,0,0\n", "is not of the form"),
         (Path("elsewhere/20131007_trade.zip"), "1,1,1,P,0,0\n", "not a LEAN path"),
         (Path("equity/usa/week/spy/20131007_trade.zip"), "1,1,1,P,0,0\n", "not a LEAN path"),

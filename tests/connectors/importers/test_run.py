@@ -159,7 +159,7 @@ def test_a_damaged_report_stops_the_import_before_anything_is_written(tmp_path: 
         (BARS, {"instrument": "BTC"}, "write SYMBOL@venue"),
         (BARS, {"tz": "Mars/Olympus"}, "no such time zone"),
         (BARS, {"mapping": {"close": "Zu"}}, "has no such column; it has ts, open"),
-        (BARS, {"mapping": {"bid": "open"}}, "bars have no such column; they have"),
+        (BARS, {"mapping": {"bid": "volume"}}, "bars have no such column; they have"),
     ],
 )
 def test_rejects_invalid_and_inapplicable_options(

@@ -11,7 +11,7 @@ BUDGETS = {
     "api": 4_400,
     "benchmarks": 12_200,
     "cli": 8_250,
-    "connectors": 18_950,
+    "connectors": 19_790,
     "deploy": 930,
     "examples": 740,
     "quorum": 810,

@@ -76,7 +76,7 @@ def test_drops_trades_and_quotes_with_invalid_prices_or_sizes(tmp_path: Path) ->
 
 def test_a_recording_of_several_symbols_requires_a_choice(tmp_path: Path) -> None:
     path = text_file(tmp_path / "r.raw", trade(1) + trade(9, symbol="ETHUSDT"))
-    with pytest.raises(ArchiveError, match="BTCUSDT, ETHUSDT.*choose one with --symbol"):
+    with pytest.raises(ArchiveError, match=r"BTCUSDT, ETHUSDT.*choose one with --symbol"):
         imported(path, TICKS)
     imported(path, msgspec.structs.replace(TICKS, symbol="ETHUSDT"))
     assert [row["number"] for row in rows(tmp_path / "archive", "trades")] == [9]

@@ -82,6 +82,7 @@ nav:
       - indicators.md
       - voters.md
       - simulated-exchange.md
+      - currencies.md
       - metrics.md
       - api.md
   - Explanation:

@@ -126,6 +126,7 @@ class Desk:
             limits=np.array(self.risk.loss_limits, np.float64),
             tripped=breakers.open_until,
             exposures=view.portfolio.exposures,
+            foreign=view.portfolio.foreign,
         )
         self._scan_rows, self._apply_row = Specialized(scan), Specialized(apply_one_row)
         off = self._modules_off()

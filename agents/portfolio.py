@@ -1,7 +1,8 @@
 """Keeps the book's accounts: cash, positions at average cost, realized and unrealized PnL, fees and exposure.
 
 All amounts are exact decimals. Cash always equals starting cash + realized PnL - fees - cost of open positions, to the
-last digit, because only the split of cost between the closed and the open part is ever rounded.
+last digit, because only the split of cost between the closed and the open part is ever rounded. That holds in each
+currency. The book's totals take PnL and fees at the rate of the moment at which they are booked.
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, add, multiply, negative, plain, subtract
 from quorum.agents.common.position import OpenTrade, Position, change_position
-from quorum.agents.common.snapshot import NEVER
+from quorum.agents.common.rates import converted
+from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.state.agent import Agent
-from quorum.agents.state.portfolio import Accounts, PortfolioState
+from quorum.agents.state.portfolio import Accounts, Balance, PortfolioState
 from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
@@ -49,6 +51,22 @@ class Portfolio(Agent[PortfolioState]):
         super().__init__(view, state)
         self.every = book.mark_every_min * NS_PER_MIN
         """Interval between equity marks, in ns."""
+        self._lay_out_currencies()
+
+    def restored(self, reindex: Reindex) -> None:
+        """Follow the current instruments."""
+        self._lay_out_currencies()
+
+    def _lay_out_currencies(self) -> None:
+        """Open a balance for each foreign currency, and describe them for the kernels."""
+        state, rates = self.state, self.view.rates
+        state.foreign = np.zeros((len(state.positions) if rates.foreign else 0, 3))
+        self._first_in: dict[str, int] = {}
+        for k, currency in rates.foreign.items():
+            if self._first_in.setdefault(currency, k) == k:
+                state.foreign[k, 0] = float(state.balances.setdefault(currency, Balance()).cash)
+            for column, (index, is_inverse) in enumerate(rates.legs[currency], 1):
+                state.foreign[k, column] = -1 - index if is_inverse else 1 + index
 
     def adapt(self, before: Book) -> None:
         """Deposit or withdraw the difference in `cash`, and mark at the current interval."""
@@ -59,34 +77,57 @@ class Portfolio(Agent[PortfolioState]):
 
     def on_order_filled(self, event: OrderFilled) -> tuple[Event]:
         """Book a fill and its fee."""
-        state = self.state
-        realised = self._trade(event, event.quantity if event.side == "buy" else negative(event.quantity))
-        state.cash, state.fees = subtract(state.cash, event.fee), add(state.fees, event.fee)
-        return (self._changed(event, event.order, realised, event.fee),)
+        paid, realised = self._trade(event, event.quantity if event.side == "buy" else negative(event.quantity))
+        return (self._changed(event, event.order, paid, realised, event.fee),)
 
     def on_position_adjusted(self, event: PositionAdjusted) -> tuple[Event]:
         """Book an adjustment as a trade without a fee."""
-        return (self._changed(event, event.order or event.id, self._trade(event, event.quantity), reason=event.reason),)
+        return (
+            self._changed(event, event.order or event.id, *self._trade(event, event.quantity), reason=event.reason),
+        )
 
     def on_funding_paid(self, event: FundingPaid) -> tuple[Event]:
         """Book funding as realized PnL, even if the position has been closed since."""
-        state = self.state
-        state.cash, state.realised = subtract(state.cash, event.amount), subtract(state.realised, event.amount)
-        return (self._changed(event, event.id, negative(event.amount), reason="funding"),)
+        return (self._changed(event, event.id, event.amount, negative(event.amount), reason="funding"),)
 
-    def _trade(self, event: OrderFilled | PositionAdjusted, change: Decimal) -> Decimal:
-        """Exchange cash for a signed quantity. Return the PnL that the closing part realizes at average cost."""
+    def _trade(self, event: OrderFilled | PositionAdjusted, change: Decimal) -> tuple[Decimal, Decimal]:
+        """Change a position. Return what that costs, and the PnL that the closing part realizes at average cost."""
         state, i = self.state, self.index_of[event.key]
         notional = multiply(multiply(change, event.price), self.book.instruments[i].multiplier)
-        realised = change_position(state.positions[i], change, notional)
-        state.cash, state.realised = subtract(state.cash, notional), add(state.realised, realised)
-        return realised
+        return notional, change_position(state.positions[i], change, notional)
+
+    def _pay_abroad(self, currency: str, event: Event, paid: Decimal, realised: Decimal, fee: Decimal) -> Decimal:
+        """Book amounts in a foreign currency, and return their rate. A fill in one of its pairs is the newest rate."""
+        state, rates = self.state, self.view.rates
+        prices = {index: self.view.price(index) for index, _ in rates.legs[currency]}
+        if type(event) is OrderFilled:
+            prices[self.index_of[event.key]] = float(event.price)
+        rate, before = rates.of(currency, prices), state.balances[currency]
+        after = state.balances[currency] = Balance(
+            cash=subtract(subtract(before.cash, paid), fee),
+            earned=add(before.earned, subtract(realised, fee)),
+            booked=add(before.booked, subtract(converted(realised, rate), converted(fee, rate))),
+        )
+        state.foreign[self._first_in[currency], 0] = float(after.cash)
+        return plain(rate)
 
     def _changed(
-        self, event: Event, order: str, realised: Decimal, fee: Decimal = ZERO, reason: Booked | None = None
+        self,
+        event: Event,
+        order: str,
+        paid: Decimal,
+        realised: Decimal,
+        fee: Decimal = ZERO,
+        reason: Booked | None = None,
     ) -> PositionChanged:
-        """Return the position and the accounts after `event` was booked."""
-        state, i = self.state, self.index_of[event.key]
+        """Book what an event has paid and realized, in the quote currency. Return the position and the accounts."""
+        state, i, rate = self.state, self.index_of[event.key], None
+        if currency := self.view.rates.foreign.get(i):
+            rate = self._pay_abroad(currency, event, paid, realised, fee)
+            realised, fee = converted(realised, rate), converted(fee, rate)
+        else:
+            state.cash = subtract(subtract(state.cash, paid), fee)
+        state.realised, state.fees = add(state.realised, realised), add(state.fees, fee)
         position, multiplier = state.positions[i], self.book.instruments[i].multiplier
         quantity = position.quantity
         state.cash_float, state.exposures[i] = float(state.cash), float(quantity) * float(multiplier)
@@ -108,6 +149,8 @@ class Portfolio(Agent[PortfolioState]):
             total_realised_pnl=plain(state.realised),
             total_fees=plain(state.fees),
         )
+        if state.balances:
+            changed = replace(changed, cash=plain(self.view.cash()), rate=rate, balances=self.view.balances())
         changed = self.derive(replace(changed, reason=reason) if reason else changed, event)
         state.side_before, state.trade_pnl = state.trades[i].side, state.trades[i].book(changed)
         return changed
@@ -130,7 +173,9 @@ class Portfolio(Agent[PortfolioState]):
         state, instruments = self.state, self.book.instruments
         positions = [(k, state.positions[k]) for k in sorted(state.held)]
         held = [(k, each.quantity, each.cost, instruments[k].multiplier) for k, each in positions]
-        return Accounts(self.book.name, self.author, plain(state.cash), plain(state.realised), plain(state.fees), held)
+        totals = plain(state.cash), plain(state.realised), plain(state.fees)
+        rates = self.view.rates if state.balances else None
+        return Accounts(self.book.name, self.author, *totals, held, rates, tuple(state.balances.items()))
 
     def on_trade_closed(self, event: TradeClosed) -> tuple[Event, ...]:
         """Count a win or a loss."""

@@ -31,6 +31,7 @@ from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
+from tests.simulation.money import with_currencies
 from tests.simulation.pretrade import with_checks
 
 SHOWN_SEEDS = 5
@@ -78,13 +79,21 @@ def described(event: Event) -> str:
 
 
 def check_seed(
-    seed: int, *, edits: bool, styles: bool = False, checks: bool = False, breakers: bool = False, exits: bool = False
+    seed: int,
+    *,
+    edits: bool,
+    styles: bool = False,
+    checks: bool = False,
+    breakers: bool = False,
+    exits: bool = False,
+    money: bool = False,
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     if styles or breakers:
         scenario = with_exits(styled_scenario_of(seed)) if exits else styled_scenario_of(seed)
     else:
         scenario = managed_scenario_of(seed) if exits else scenario_of(seed)
+    scenario = with_currencies(scenario) if money else scenario
     scenario = with_breakers(scenario) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
     try:
@@ -124,10 +133,13 @@ def main() -> None:
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
+    parser.add_argument("--money", action="store_true", help="add currencies and every kind of cost")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
-    if arguments.edits and (arguments.styles or arguments.breakers or arguments.exits or arguments.checks):
-        parser.error("--edits chooses its own settings; use it without --styles, --breakers, --exits and --checks")
+    if arguments.edits and (
+        arguments.styles or arguments.breakers or arguments.exits or arguments.checks or arguments.money
+    ):
+        parser.error("--edits chooses its own settings; leave out --styles, --breakers, --exits, --checks and --money")
     console = Console(width=120)
     counts: Counter[str] = Counter()
     broken: dict[str, list[tuple[int, Violation]]] = defaultdict(list)
@@ -141,6 +153,7 @@ def main() -> None:
             exits=arguments.exits,
             checks=arguments.checks,
             breakers=arguments.breakers,
+            money=arguments.money,
         )
         counts.update(counted(finished.events))
         if arguments.show:

@@ -172,7 +172,8 @@ before its `occurred_at`. [Producing events](producing.md) shows how to write an
 Each event's name links to its JSON Schema, which has the exact bounds of every field. On this page:
 
 - A `time` is an integer: nanoseconds since 1970, UTC. Other units end the field's name: `_ns`, `_ms`, `_pct`, `_usd`.
-- A `decimal` is a string (`"0.001"`), so money stays exact. Money is in the book's currency, and at most
+- A `decimal` is a string (`"0.001"`), so money stays exact. Money is in the book's currency unless a field says
+  otherwise, and at most
   {_bound(fields.MAX_AMOUNT)}.
 - Prices are in the instrument's quote currency, from {_bound(fields.MIN_PRICE)} to {_bound(fields.MAX_PRICE)}.
   Sizes are in its base units, from {_bound(fields.MIN_SIZE)} to {_bound(fields.MAX_SIZE)}.

@@ -83,6 +83,8 @@ class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
     """Last rejection since an entry was approved."""
     margin: Margin | None = None
     """Null if flat, and on spot."""
+    rate: Decimal = Decimal(1)
+    """What one unit of its currency is worth in the book's; 0 if that is not known."""
 
 
 class BookState(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,6 +99,8 @@ class BookState(msgspec.Struct, frozen=True, kw_only=True):
     """Why the book has stopped; empty if it has not."""
     currency: str
     cash: Decimal
+    balances: dict[str, Decimal] = {}
+    """Cash by currency, once a book that has several has traded."""
     equity: Decimal
     """At the last prices, or as last marked if the price of a position is unknown."""
     pnl: Decimal

@@ -1,8 +1,10 @@
-"""Tells from an instrument's name which currency its prices are in."""
+"""Tells from an instrument's name which currency its prices are in, and which pairs convert one into another."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from quorum.schemas.base import base_of, quote_of
 
@@ -46,4 +48,40 @@ def is_coin(instrument: str) -> bool:
 
 def is_same_money(one: str, other: str) -> bool:
     """Return whether amounts in two currencies need no conversion."""
-    return one == other or {one, other} <= DOLLARS or {one, other} == {"BTC", "XBT"}
+    return money_of(one) == money_of(other)
+
+
+def money_of(currency: str) -> str:
+    """Return the one name of all currencies that count as this one."""
+    name = currency.upper()
+    return "USD" if name in DOLLARS else "BTC" if name == "XBT" else name
+
+
+def pair_of(instrument: str) -> tuple[str, str]:
+    """Return what an instrument's name says is bought and what is paid: EUR and USD for `EURUSD=X`. May be empty."""
+    quote, base = currency_of(instrument), base_of(instrument).upper()
+    if not quote_of(instrument):
+        base = (base.removeprefix("C:").removeprefix("X:").rpartition(quote)[0].rstrip("-_.") or "USD") if quote else ""
+    return money_of(base), money_of(quote)
+
+
+class Leg(NamedTuple):
+    """A pair whose price converts a currency."""
+
+    place: int
+    """Index of the instrument."""
+    is_inverse: bool
+    """Whether an amount is divided by the price, as yen are by that of USD/JPY."""
+
+
+def conversion(source: str, target: str, pairs: Mapping[int, tuple[str, str]]) -> tuple[Leg, ...]:
+    """Return the first of `pairs` that converts a currency into another, else the first two that do, else nothing."""
+    legs: dict[tuple[str, str], Leg] = {}
+    for place, (base, quote) in pairs.items():
+        legs.setdefault((base, quote), Leg(place, is_inverse=False))
+        legs.setdefault((quote, base), Leg(place, is_inverse=True))
+    if direct := legs.get((source, target)):
+        return (direct,)
+    # A stock with the same ticker in two countries is no cross.
+    crosses = (via for start, via in legs if start == source and (via, target) in legs and via in NATIONAL | _COINS)
+    return next(((legs[source, via], legs[via, target]) for via in crosses), ())

@@ -75,6 +75,13 @@ def _money_refusal(before: Book, after: Book) -> str:
         return (
             f"currency: cash and positions are in {before.currency}; retire the book and begin one in {after.currency}"
         )
+    kept = _pairs(after)
+    for currency, pairs in _pairs(before).items():
+        if kept.get(currency) != pairs:
+            return (
+                f"instruments: the book's {currency} must still be converted by {' and '.join(pairs)}; keep that and"
+                f" an instrument in {currency}, with `traded: false` if you like"
+            )
     if bool(before.accounts) != bool(after.accounts):
         return "accounts: a book cannot switch between paper and real money; begin another under a new name"
     for venue, account in before.accounts.items():
@@ -84,6 +91,11 @@ def _money_refusal(before: Book, after: Book) -> str:
             if account.contracts.get(id, contract) != contract:
                 return f"accounts.{venue}.contracts: {id} cannot become another contract; add that under a new id"
     return ""
+
+
+def _pairs(book: Book) -> dict[str, list[str]]:
+    """Return the ids of the pairs that convert each foreign currency."""
+    return {currency: [book.instruments[k].id for k, _ in legs] for currency, legs in book.conversions.items() if legs}
 
 
 def sharing_refusal(book: Book, others: Iterable[Book]) -> str:
@@ -121,7 +133,7 @@ def _instrument_refusal(before: Instrument, after: Instrument | None, held: Held
         return f"cannot leave the book with {held}; {close_first} take it out"
     if before.multiplier != after.multiplier:
         return f"the multiplier cannot change with {held}; {close_first} change it"
-    for name in ("kind", "leverage", "margin_mode", "maintenance_margin_pct", "expiry"):
+    for name in ("currency", "kind", "leverage", "margin_mode", "maintenance_margin_pct", "expiry"):
         if getattr(before, name) != getattr(after, name):
             return f"`{name}` cannot change with {held}; {close_first} change it"
     sizes = [magnitude(held.quantity), *([before.lot_size] if held.orders else [])]  # working orders fill in old lots

@@ -4,14 +4,34 @@ from __future__ import annotations
 
 from math import inf
 
-from quorum.agents.common.kernels import inlined
+from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.records import DAILY_LOSS, DRAWDOWN, Limits
 from quorum.agents.frame import Floats, Ints
 
 
+@in_place
+def _converted(k: int, price: float, prices: Floats, exposures: Floats, foreign: Floats) -> float:
+    """Return what all positions and the cash in other currencies are worth in the book's."""
+    total = 0.0
+    for j in range(len(prices)):
+        amount = foreign[j, 0] + exposures[j] * (price if j == k else prices[j])
+        for column in range(1, 3):
+            leg = int(foreign[j, column])
+            if leg:
+                rate = price if abs(leg) - 1 == k else prices[abs(leg) - 1]
+                amount = 0.0 if rate <= 0.0 else amount * rate if leg > 0 else amount / rate
+        total += amount
+    return total
+
+
 @inlined
-def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: float) -> float:
-    """Return the book's equity with the `k`-th instrument at another price, summed in the order of instruments."""
+def equity_with(k: int, price: float, prices: Floats, exposures: Floats, cash: float, foreign: Floats) -> float:
+    """Return the book's equity with the `k`-th instrument at another price, summed in the order of instruments.
+
+    See `PortfolioState` for the last three.
+    """
+    if len(foreign):
+        return cash + _converted(k, price, prices, exposures, foreign)
     total = cash
     for j in range(len(prices)):
         if exposures[j] != 0.0:

@@ -32,6 +32,8 @@ class Holding(NamedTuple):
     quantity: Decimal
     cost: Decimal
     price: Decimal
+    rate: Decimal = ONE
+    """Converts the price into the currency of `cost`, which all amounts are in."""
 
     @property
     def is_cross(self) -> bool:
@@ -41,7 +43,8 @@ class Holding(NamedTuple):
     @property
     def value(self) -> Decimal:
         """Signed notional."""
-        return multiply(multiply(self.quantity, self.instrument.multiplier), self.price)
+        value = multiply(multiply(self.quantity, self.instrument.multiplier), self.price)
+        return value if self.rate is ONE else multiply(value, self.rate)
 
     @property
     def margin(self) -> Decimal:
@@ -78,7 +81,7 @@ def cushion(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decima
 
 def price_after(held: Holding, used: Decimal) -> Decimal:
     """Return the price at which a position has used up so much of its cushion. It may be negative."""
-    unit = held._replace(price=ONE)
+    unit = held._replace(price=ONE, rate=held.rate or ONE)
     return subtract(held.price, divide(used, subtract(unit.value, unit.maintenance)))
 
 

@@ -74,7 +74,7 @@ def on_position_changed(memory: Memory, event: PositionChanged) -> Iterable[Even
         state.approved.pop(order.approval, None)
     if entry:
         entry.opened_at = entry.opened_at or event.observed_at
-        entry.notional = max(entry.notional, magnitude(memory.view.portfolio.positions[k].cost))
+        entry.notional = max(entry.notional, magnitude(memory.view.holding(k).cost))
     return closed
 
 

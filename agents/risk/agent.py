@@ -92,8 +92,7 @@ class Risk(Agent[RiskState]):
 
     def _follow_settings(self) -> None:
         self.change_limits(permitted(self.book.risk, self.state.changes))
-        closing = [each.id for each in self.book.instruments if each.closing]
-        self.keep_flat("settings", dict.fromkeys(closing, "the instrument is closing"))
+        self.keep_flat("settings", {each.id: each.kept_flat for each in self.book.instruments if each.kept_flat})
         self.follow_contracts()
 
     def adapt(self, before: Book) -> None:

@@ -36,6 +36,7 @@ from quorum.agents.common.money import (
     total,
 )
 from quorum.agents.common.order import SIGN, Order
+from quorum.agents.common.rates import MAX_RATE_AGE_NS
 from quorum.agents.common.records import BARS, DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
 from quorum.agents.common.sizing import SCALINGS, SIDE_OF, WAITING_FOR_EXITS, Denial, Sizing, passed_level
 from quorum.agents.frame import BAR
@@ -79,7 +80,7 @@ class Checks:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
         view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
         instrument, equity = view.book.instruments[index], max(view.equity(), ZERO)
-        unit, calendar = multiply(price, instrument.multiplier), view.calendars[index]
+        unit, calendar = view.unit(index, price), view.calendars[index]
         entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity, calendar)
         if quantity := view.open_on(index, side):
             entry.adds_to, entry.held = quantity, multiply(quantity, unit)
@@ -99,7 +100,7 @@ class Checks:
                 return Denial(reason, limit, limit_value, value)
         if not failed:
             return entry
-        failed += _without_room(entry, self._bounds(entry)) if price else ()
+        failed += _without_room(entry, self._bounds(entry)) if unit > ZERO else ()
         return replace(first, checks=tuple(dict.fromkeys(failed)))
 
     def cut(self, entry: Entry, sizing: Sizing, notional: Decimal, own: OwnChecks | None) -> Denial | None:
@@ -117,7 +118,7 @@ class Checks:
             notional = _clamped(notional, every, sizing.clamps)
         quantity = floor_to_step(divide(notional, entry.unit), instrument.lot_size)
         size = multiply(quantity, entry.unit)
-        if not quantity or size < instrument.min_notional:
+        if not quantity or size < entry.min_notional:
             denial = _too_small(instrument, quantity, notional, sizing.clamps)
             return replace(denial, checks=tuple(_without_room(entry, bounds))) if self._logs else denial
         room = plain(min(map(_MOST, filter(_IS_NOTIONAL, every))))
@@ -129,11 +130,12 @@ class Checks:
                 return Denial("too small", "min_notional", str(instrument.min_notional), str(to_cent(worth)))
         sizing.closes_at = entry.calendar.closes_at(entry.now) if entry.calendar else 0
         if self._logs:
+            worth = multiply(quantity, multiply(entry.price, instrument.multiplier))
             sizing.checks = (
                 *entry.passed,
                 *map(_measured, bounds, repeat(size)),
                 Checked(limit="lot_size", limit_value=f"{instrument.lot_size:f}", value=f"{plain(quantity):f}"),
-                Checked(limit="min_notional", limit_value=f"{instrument.min_notional:f}", value=figure(size)),
+                Checked(limit="min_notional", limit_value=f"{instrument.min_notional:f}", value=figure(worth)),
             )
         return None
 
@@ -195,8 +197,8 @@ def _measured(bound: Bound, notional: Decimal, reason: str = "") -> Checked:
 
 def _without_room(entry: Entry, bounds: list[Bound]) -> Iterator[Checked]:
     """Yield the limits that even the smallest order would break, each with what it would measure."""
-    instrument, lot, unit = entry.instrument, entry.instrument.lot_size, entry.unit
-    smallest = multiply(level_on_tick(divide(instrument.min_notional, unit), lot, 1) or lot, unit)
+    lot, unit = entry.instrument.lot_size, entry.unit
+    smallest = multiply(level_on_tick(divide(entry.min_notional, unit), lot, 1) or lot, unit)
     return (_measured(bound, smallest, "too small") for bound in bounds if bound.most < smallest)
 
 
@@ -310,6 +312,16 @@ def price_age(entry: Entry) -> Reading:
     return Reading(age_s <= most, most, age_s)
 
 
+def exchange_rate(entry: Entry) -> Reading | None:
+    """Fail if a pair that converts the instrument's currency has no price, or has had none for too long."""
+    view = entry.view
+    oldest = entry.now - MAX_RATE_AGE_NS - view.book.features.bar_s * NS_PER_S
+    for index, _ in view.rates.legs.get(view.rates.currency(entry.index), ()):
+        if view.price(index) <= 0.0 or view.priced_at(index) < oldest:
+            return Reading(passed=False, limit=view.instruments[index])
+    return None
+
+
 def halt_elsewhere(entry: Entry) -> Reading | None:
     """Fail while a routed symbol is halted at another venue."""
     rule = _elsewhere(entry)
@@ -347,9 +359,11 @@ def open_orders(entry: Entry) -> Reading:
 def isolated_distance(entry: Entry) -> Reading | None:
     """Measure the move that liquidates an isolated position, in percent. Only its leverage matters, not its size."""
     instrument, price = entry.instrument, entry.price
-    if instrument.kind == "spot" or instrument.margin_mode == "cross" or not price:
+    if instrument.kind == "spot" or instrument.margin_mode == "cross" or entry.unit <= ZERO:
         return None
-    new = Holding(instrument, Decimal(entry.side), multiply(entry.unit, entry.side), price)
+    new = Holding(
+        instrument, Decimal(entry.side), multiply(entry.unit, entry.side), price, entry.view.rate(entry.index)
+    )
     parts = (part for part in (new, entry.view.holding(entry.index)) if multiply(part.quantity, entry.side) > ZERO)
     move = min(multiply(subtract(price, price_after(part, cushion(part, ZERO, ()))), entry.side) for part in parts)
     least, distance = entry.view.risk.exact["min_liquidation_distance_pct"], divide(multiply(move, 100), price)
@@ -600,7 +614,7 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
 
 def withdrawable(view: View) -> Decimal:
     """Return the cash that can be paid out. Contracts keep their initial margin, and the limits on margin hold."""
-    cash, equity, limits = view.portfolio.cash, view.equity(), view.risk.exact
+    cash, equity, limits = view.cash(), view.equity(), view.risk.exact
     if not view.total(_margin_of, _initial):
         return min(cash, equity)
     free = add(cash, view.total(_frees))  # an entry may fill before its cancel arrives
@@ -692,7 +706,7 @@ def _free(entry: Entry) -> Decimal:
     """Return the cash that no position or entry in flight needs as payment or initial margin."""
     view, k = entry.view, entry.index
     freed = view.total(_frees) if entry.held else add(view.total(_frees, but=(k,)), view.value(k))
-    return add(view.portfolio.cash, freed)
+    return add(view.cash(), freed)
 
 
 # The table
@@ -723,6 +737,7 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("the old position is still closing", "", old_position),
     Rejects("price below one tick", "tick_size", tick),
     Rejects("stale price", "max_price_age_s", price_age),
+    Rejects("no exchange rate", "", exchange_rate, lambda book: bool(book.conversions)),
     Rejects("breaker", "", halt_elsewhere, _routed),
     Rejects("the old position is still closing", "", held_elsewhere, _routed),
     Rejects("too many orders", "max_orders_per_day", orders_today),

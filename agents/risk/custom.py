@@ -59,7 +59,7 @@ def _account(risk: Risk, now: int) -> Account:
         for key, k in sorted(risk.index_of.items())
     }
     clock = time, hour_of(time), int(weekday_of(time))
-    return Account(equity, view.portfolio.cash_float, positions, state.peak, state.day_start, *clock)
+    return Account(equity, float(view.cash()), positions, state.peak, state.day_start, *clock)
 
 
 # Risk checks

@@ -11,7 +11,19 @@ from decimal import Decimal
 
 import msgspec
 
-from quorum.agents.common.money import CENT, ZERO, add, exact, multiply, plain, to_cent, to_tick
+from quorum.agents.common.money import (
+    CENT,
+    COST_STEP,
+    ZERO,
+    add,
+    divide,
+    exact,
+    multiply,
+    plain,
+    to_cent,
+    to_step,
+    to_tick,
+)
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, patience_s
 from quorum.agents.common.snapshot import NEVER
@@ -150,7 +162,7 @@ def _must_ask(risk: Risk, sizing: Sizing, price: Decimal) -> bool:
 
 
 def _notional(risk: Risk, sizing: Sizing, price: Decimal, held: Decimal = ZERO) -> Decimal:
-    return multiply(add(sizing.quantity, held), multiply(price, risk.book.instruments[sizing.index].multiplier))
+    return multiply(add(sizing.quantity, held), risk.view.unit(sizing.index, price))
 
 
 def _ask(risk: Risk, event: TradeProposed, sizing: Sizing, price: Decimal) -> Event:
@@ -263,6 +275,9 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
     if sizing.limit_price:
         lasts_s = max(lasts_s, book.strategy.limit_expiry_s)
     expires_at = min(risk.view.priced_at(sizing.index) + lasts_s * NS_PER_S, LATEST_NS)
+    most = sizing.max_notional
+    if sizing.index in risk.view.rates.foreign:  # the venue bounds the fill in its own currency
+        most = plain(to_step(divide(most, risk.view.rate(sizing.index)), COST_STEP))
     draft = TradeApproved(
         id="",
         key=key,
@@ -279,7 +294,7 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
         target_price=sizing.target_price,
         stop_distance=sizing.stop_distance,
         target_distance=sizing.target_distance,
-        max_notional=sizing.max_notional,
+        max_notional=most,
         place_by=cause.observed_at + limits.max_order_delay_s * NS_PER_S,
         expires_at=before_close(expires_at, sizing.closes_at),
         limit_price=sizing.limit_price,

@@ -205,7 +205,7 @@ def _unmeasured(view: View, sizing: Sizing, bars_needed: int, move: float) -> De
 def _probe(entry: Entry, full: Decimal, scalings: list[tuple[str, float, Decimal]]) -> Decimal:
     """Return Kelly's least notional: enough that the venue still takes it once it is scaled and rounded."""
     lot = multiply(entry.instrument.lot_size, entry.unit)
-    smallest = add(max(entry.instrument.min_notional, multiply(lot, _HALF)), lot)
+    smallest = add(max(entry.min_notional, multiply(lot, _HALF)), lot)
     for _, _, factor in scalings:
         smallest = divide(smallest, factor or ONE)
     return max(multiply(full, PROBE), smallest)

@@ -36,6 +36,8 @@ class Arrays(NamedTuple):
     """Risk: times until which the breakers on drawdown and daily loss are open. One row."""
     exposures: Floats
     """Portfolio: units held, times the multiplier."""
+    foreign: Floats
+    """Portfolio: see `PortfolioState.foreign`."""
 
 
 class Terms(NamedTuple):

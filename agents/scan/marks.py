@@ -41,6 +41,8 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
 
     def equities(self) -> Iterator[Decimal]:
         """Return the equity of each mark, without building its event."""
+        if self.accounts.rates:
+            return (marked.equity for _, marked in self.events())
         equities: Iterator[Decimal] = repeat(self.accounts.cash, len(self.times))
         for k, quantity, _, multiplier in self.accounts.held:
             prices = map(exact, self.prices[:, k].tolist())

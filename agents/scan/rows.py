@@ -40,6 +40,7 @@ def weigh(
     seen: Ints,
     exposures: Floats,
     cash: float,
+    foreign: Floats,
 ) -> tuple[float, float, int]:
     """Return the highest equity up to a row, the equity that was checked, and the bits of broken limits.
 
@@ -49,9 +50,9 @@ def weigh(
     equity, is_judged = 0.0, False
     if is_limited(terms.limits):
         if are_all_priced(k, now, seen, exposures):
-            equity, is_judged = equity_with(k, row.price, prices, exposures, cash), True
+            equity, is_judged = equity_with(k, row.price, prices, exposures, cash, foreign), True
         elif is_later(now, seen, last[1]):
-            equity, is_judged = equity_with(k, last[0], prices, exposures, cash), True
+            equity, is_judged = equity_with(k, last[0], prices, exposures, cash, foreign), True
     bits = FLASH_MOVE if row.closes != 0.0 and abs(row.closed.move) * 100.0 > terms.limits.move else 0
     if is_judged:
         peak = max(peak, equity)
@@ -73,12 +74,12 @@ def wakes(row: Row, terms: Terms) -> int:
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
     """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign = state
     k = instrument[i]
     terms = terms_of(k, state)
     row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings))
     now, last = observed_at[i], (prices[k], seen[k, 0])
-    peak, equity, broken = weigh(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash)
+    peak, equity, broken = weigh(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash, foreign)
     store_row(rows, k, row)
     store_seen(seen, k, observed_at[i], kind[i], number[i], int(values[i, 5]), occurred_at[i])
     marks[HIGHEST] = peak
@@ -97,14 +98,14 @@ def skip_rows(
     Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign = state
     fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
     terms = terms_of(k, state)
     row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
     last = prices[k], seen[k, 0]
     while i < hi and instrument[i] == k and observed_at[i] < before:
         after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
-        high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash)
+        high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
             break
@@ -115,7 +116,7 @@ def skip_rows(
             after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
             if after.closes != 0.0 or touches(kind[i], occurred_at[i], values, i, wake, bound):
                 break
-            high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash)
+            high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
             if broken:
                 break
             row, peak, last = Row(after.price, 0.0, row.closed, after.forming), high, (after.price, observed_at[i])
@@ -138,7 +139,7 @@ def note(notes: NoteBuffer, n: int, row: int, tick: int, rows: Floats) -> None:
 @inlined
 def begin_day(state: Arrays, cash: float) -> None:
     """Record the book's equity at midnight."""
-    state.marks[DAY_START] = equity_with(0, state.prices[0], state.prices, state.exposures, cash)
+    state.marks[DAY_START] = equity_with(0, state.prices[0], state.prices, state.exposures, cash, state.foreign)
 
 
 @in_place

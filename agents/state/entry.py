@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.common.money import ZERO
+from quorum.agents.common.money import ZERO, multiply
 from quorum.agents.common.order import Order
 from quorum.agents.common.sizing import Reason, Sizing
 from quorum.agents.state.view import View
@@ -31,7 +31,7 @@ class Entry(msgspec.Struct):
     side: int
     price: Decimal
     unit: Decimal
-    """Notional of one unit at that price."""
+    """Notional of one unit at that price, in the book's currency."""
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
     calendar: Calendar | None
@@ -39,6 +39,11 @@ class Entry(msgspec.Struct):
     """Quantity that is held or in flight on this side of the instrument. `held` is its notional."""
     held: Decimal = ZERO
     passed: list[Checked] = []
+
+    @property
+    def min_notional(self) -> Decimal:
+        """The venue's smallest order, in the book's currency."""
+        return multiply(self.instrument.min_notional, self.view.rate(self.index))
 
 
 class Bound(msgspec.Struct, frozen=True):

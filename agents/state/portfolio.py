@@ -9,8 +9,9 @@ from functools import cached_property
 import msgspec
 import numpy as np
 
-from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, plain, subtract
+from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, plain, subtract, total
 from quorum.agents.common.position import OpenTrade, Position
+from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import Timed
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.accounting import EquityMarked
@@ -28,18 +29,35 @@ class Totals(msgspec.Struct, kw_only=True):
     """Sum of the losers' returns, as a positive number."""
 
 
+class Balance(msgspec.Struct, frozen=True, gc=False):
+    """The account in a foreign currency. It begins empty, so a purchase borrows its price, and is never exchanged."""
+
+    cash: Decimal = ZERO
+    earned: Decimal = ZERO
+    """Realized PnL less fees, in this currency."""
+    booked: Decimal = ZERO
+    """The same in the book's currency, each amount at the rate of its time."""
+
+
 class PortfolioState(Timed, kw_only=True):
     """`due` is the time of the next equity mark."""
 
     by_instrument = ("positions", "trades", "exposures")
 
     cash: Decimal
+    """What is held of the book's own currency."""
     positions: list[Position]
+    """Their cost is in the quote currency."""
     trades: list[OpenTrade]
     """Current round trip, by instrument."""
     exposures: np.ndarray
     """float64[instruments]: quantity times multiplier, for the kernels that watch equity. So is `cash_float`."""
     cash_float: float
+    balances: dict[str, Balance] = {}
+    """By foreign currency."""
+    foreign: np.ndarray = msgspec.field(default_factory=lambda: np.zeros((0, 3)))
+    """float64[instruments, 3], for the same kernels; empty with one currency. A row has the cash in the instrument's
+    currency, if it is the first in it, and up to two pairs that convert it: index plus 1, negative if inverse."""
     realised: Decimal = ZERO
     fees: Decimal = ZERO
     totals: Totals = msgspec.field(default_factory=Totals)
@@ -68,13 +86,25 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
     fees: Decimal
     held: list[tuple[int, Decimal, Decimal, Decimal]]
     """Index, quantity, cost and multiplier of each open position."""
+    rates: Rates | None = None
+    """None if the book has one currency."""
+    balances: tuple[tuple[str, Balance], ...] = ()
 
     def marked(self, tick: ClockTicked, prices: Sequence[float]) -> EquityMarked:
         """Return the book's equity at a clock tick, given the last prices by then. It is the tick's only answer."""
-        equity, unrealised, gross = self.cash, ZERO, ZERO
+        cash, unrealised, gross, rates = self.cash, ZERO, ZERO, self.rates
+        if rates:
+            cash = plain(add(cash, rates.worth({currency: each.cash for currency, each in self.balances}, prices)))
+            # With the value of the foreign positions, this is all that these currencies have gained beyond `booked`.
+            unrealised = subtract(subtract(cash, self.cash), total(each.booked for _, each in self.balances))
+        equity = cash
         for k, quantity, cost, multiplier in self.held:
             notional = multiply(quantity, multiply(exact(prices[k]), multiplier))
-            gain, size = subtract(notional, cost), magnitude(notional)
+            if rates and k in rates.foreign:
+                gain = notional = converted(notional, rates.at(k, prices))
+            else:
+                gain = subtract(notional, cost)
+            size = magnitude(notional)
             equity = add(equity, notional)
             unrealised = add(unrealised, gain) if unrealised else gain
             gross = add(gross, size) if gross else size
@@ -87,7 +117,7 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
             seq=tick.seq,
             cause=tick.id,
             equity=plain(equity),
-            cash=self.cash,
+            cash=cash,
             unrealised_pnl=plain(unrealised),
             realised_pnl=self.realised,
             fees=self.fees,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from decimal import MAX_PREC, Context, Decimal
 
 import numpy as np
@@ -27,11 +27,13 @@ class RunningTotal:
         self.stale = set(range(count))
         """Instruments whose amount has to be worked out again."""
 
-    def follow(self, prices: Floats) -> None:
-        """Mark the instruments whose price has moved since the last call."""
+    def follow(self, prices: Floats, converted_by: Mapping[int, Collection[int]]) -> None:
+        """Mark the instruments whose price or rate has moved since the last call."""
         if moved := (prices != self._prices).nonzero()[0].tolist():
             self._prices[:] = prices
             self.stale.update(moved)
+            for k in moved if converted_by else ():
+                self.stale.update(converted_by.get(k, ()))
 
     def value(self, but: Collection[int] = ()) -> Decimal:
         """Return the sum over all instruments but these."""

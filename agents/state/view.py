@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
-from decimal import Decimal
+from decimal import Context, Decimal
 from math import fsum
 from typing import NamedTuple, get_args
 
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
-from quorum.agents.common.money import CONTEXT, ZERO, add, exact, multiply, negative, subtract, total
+from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
 from quorum.agents.common.order import SIGN
+from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import State
 from quorum.agents.frame import Floats
@@ -28,6 +29,8 @@ from quorum.schemas.events.verdicts import TextPart
 
 MARKET = "market"
 """Key of texts about the whole market. Any other key that is not the instrument's may be another company's."""
+_UNIT = Context(prec=20, rounding=CONTEXT.rounding)
+"""Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
 _FLAT_RANK = {source: rank for rank, source in enumerate(get_args(Source))}
 
 
@@ -66,6 +69,7 @@ class View:
             for key in (name, base_of(name)):
                 self._named.setdefault(key, {})[name] = k
         self.calendars = calendars(book)
+        self.rates = Rates(book)
         self.states: dict[str, State] = {}
         """Every agent's state by its name, also those of optional agents."""
         self.changed: set[int] = set()
@@ -99,7 +103,7 @@ class View:
         """Return the sum of `amount_of(view, index, *terms)` over the book's instruments.
 
         The instruments in `but` are left out. An amount may depend only on the settings and on that instrument's
-        position, orders and, if `is_priced`, price. It is worked out again only when one of these has changed.
+        position, orders and, if `is_priced`, price and rate. It is worked out again only when one has changed.
         It must be zero for an instrument without a position or orders.
         """
         if len(self.instruments) == 1:  # nothing stays the same between two orders, so a cache would only cost
@@ -112,7 +116,7 @@ class View:
                 len(self.instruments),
             )
         if is_priced:
-            running.follow(self.market.prices)
+            running.follow(self.market.prices, self.rates.converted_by)
         return running.value(but)
 
     def revalue(self, index: int) -> None:
@@ -132,22 +136,41 @@ class View:
         at: int = self.market.seen.item(index, SEEN_OCCURRED_AT)
         return at
 
-    def unit(self, index: int) -> Decimal:
-        """Return the notional of one unit at the last price; zero if no price is known."""
-        return multiply(exact(self.market.rows.item(index, PRICE)), self.book.instruments[index].multiplier)
+    def rate(self, index: int) -> Decimal:
+        """Return what a unit of an instrument's currency is worth in the book's; zero if that is not known."""
+        return self.rates.at(index, self.market.prices)
+
+    def unit(self, index: int, price: Decimal | None = None) -> Decimal:
+        """Return the notional of one unit in the book's currency, by default at the last price; zero if unknown."""
+        price = exact(self.market.rows.item(index, PRICE)) if price is None else price
+        unit = multiply(price, self.book.instruments[index].multiplier)
+        return _UNIT.multiply(unit, self.rate(index)) if index in self.rates.foreign else unit
+
+    def balances(self) -> dict[str, Decimal]:
+        """Return the cash in each currency."""
+        foreign = {currency: plain(each.cash) for currency, each in self.portfolio.balances.items()}
+        return dict(sorted({self.rates.home: plain(self.portfolio.cash), **foreign}.items()))
+
+    def cash(self) -> Decimal:
+        """Return the cash in all currencies, at the last rates."""
+        return self.rates.worth(self.balances(), self.market.prices) if self.rates.foreign else self.portfolio.cash
 
     def value(self, index: int) -> Decimal:
         """Return the signed notional of the position in an instrument, at its last price."""
-        return multiply(self.portfolio.positions[index].quantity, self.unit(index))
+        quantity = self.portfolio.positions[index].quantity
+        if index in self.rates.foreign:  # rounded as in an equity mark
+            return converted(self.holding(index)._replace(rate=ONE).value, self.rate(index))
+        return multiply(quantity, self.unit(index))
 
     def equity(self) -> Decimal:
         """Return cash plus all positions at the last prices."""
-        return add(self.portfolio.cash, self.total(View.value))
+        return add(self.cash(), self.total(View.value))
 
     def float_equity(self, prices: Floats | None = None) -> float:
         """Return equity as the scan sums it, in float64: at the last prices, or at these."""
         prices = self.market.prices if prices is None else prices
-        return equity_with(-1, 0.0, prices, self.portfolio.exposures, self.portfolio.cash_float)
+        held = self.portfolio
+        return equity_with(-1, 0.0, prices, held.exposures, held.cash_float, held.foreign)
 
     def loss_pct(self, mark: int) -> float:
         """Return the loss since a mark, HIGHEST or DAY_START. A mark is maintained only if its breaker is on."""
@@ -155,8 +178,8 @@ class View:
 
     def holding(self, index: int) -> Holding:
         """Return the position in an instrument at its last price."""
-        position = self.portfolio.positions[index]
-        return Holding(self.book.instruments[index], position.quantity, position.cost, exact(self.price(index)))
+        position, price, rate = self.portfolio.positions[index], exact(self.price(index)), self.rate(index)
+        return Holding(self.book.instruments[index], position.quantity, converted(position.cost, rate), price, rate)
 
     # Positions and orders. An order that is working or being canceled counts as possibly filled.
 

@@ -198,7 +198,7 @@ def on_kill_switch_pulled(strategy: Strategy, event: KillSwitchPulled) -> list[E
 
 def on_book_changed(strategy: Strategy, event: BookChanged) -> list[Event]:
     """Close positions in instruments that are leaving the book."""
-    closing = [k for k, instrument in enumerate(strategy.book.instruments) if instrument.closing]
+    closing = [k for k, instrument in enumerate(strategy.book.instruments) if instrument.kept_flat]
     return [answer for k in closing for answer in close_gap(strategy, k, event)]
 
 

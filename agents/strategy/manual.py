@@ -73,8 +73,10 @@ def _objection(strategy: Strategy, event: TradeRequested) -> str:
 def _entry_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
     row, settings = strategy.view.market.rows[k], strategy.book.strategy
     price, missing = row.item(PRICE), strategy.book.features.atr - int(row.item(BARS))
-    if strategy.book.instruments[k].closing:
-        return f"{event.instrument} is set to `closing`"
+    if strategy.book.instruments[k].kept_flat:
+        return (
+            f"{event.instrument} is set to `{'closing' if strategy.book.instruments[k].closing else 'traded: false'}`"
+        )
     if strategy.view.orders.sides[k] == SIDE_OF[event.target]:
         return f"the book is already {event.target} and cannot add to a position; request `flat` first"
     if not event.stop_price and not settings.stop_atr:

@@ -107,6 +107,8 @@ def _news_cooldown(voting: Voting) -> int:
 
 def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
     """Return one question's request to every voter, or only to the screening model if there is one."""
+    if not voting.book.instruments[index].traded:
+        return []
     state, settings, now = voting.state.questions, voting.book.analysts, cause.observed_at
     price = _price_part(voting, index, now)
     state.asked_at[index], state.asked_price[index] = price.observed_at, price.close

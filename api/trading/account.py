@@ -55,7 +55,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
 def _ticker(timeline: Timeline, state: BookState, terms: Instrument, held: InstrumentState, now: int | None) -> Ticker:
     sides: list[Target] = ["long", "short"] if terms.shortable else ["long"]
     halted = {each.key for each in state.breakers if each.action in HALTING}
-    is_halted = terms.closing or state.book in halted or terms.id in halted
+    is_halted = terms.kept_flat or state.book in halted or terms.id in halted
     if terms.expiry and not timeline.book_at(state.seq).is_current(terms, now or state.at):
         sides = []
     return Ticker(
@@ -88,7 +88,7 @@ def _position(held: InstrumentState, ticker: Ticker) -> Position:
         quantity=held.quantity,
         average_price=held.average_price,
         multiplier=ticker.multiplier,
-        notional=to_cent(held.quantity * price * ticker.multiplier),
+        notional=to_cent(held.quantity * price * ticker.multiplier * held.rate),
         unrealised_pnl=held.unrealised_pnl,
         is_stale=ticker.is_stale,
         margin=held.margin,

@@ -186,7 +186,7 @@ def rename(
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
     desk = running_desk(book)
-    cash = settings.cash if desk is None else desk.portfolio.state.cash
+    cash = settings.cash if desk is None else desk.view.cash()
     try:
         renamed = parse_book(msgspec.to_builtins(settings) | {"name": name, "cash": f"{cash:f}"})
     except BookError as error:

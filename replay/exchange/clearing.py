@@ -6,6 +6,7 @@ The last price stands in for the mark price. docs/orders.md lists the assumption
 from __future__ import annotations
 
 from decimal import Decimal
+from math import inf
 
 from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
 from quorum.agents.common.money import (
@@ -20,6 +21,7 @@ from quorum.agents.common.money import (
     subtract,
 )
 from quorum.agents.common.position import change_position
+from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
@@ -44,24 +46,47 @@ class Clearing:
         """Continue from `state`. Call `review` next."""
         self.book, self.costs, self.state, self.tape = book, costs, state, Tape(state.seen)
         self.latency_ns = book.venue.latency_ms * NS_PER_MS
+        self.rates = Rates(book)
         self.contracts = [k for k, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
         self.watched: dict[int, tuple[int, Bounds]] = {}
         """For each of them that is held: when it is settled, and the prices from which it may be liquidated."""
 
+    def balance(self, currency: str) -> Decimal:
+        """Return the cash in one currency."""
+        if currency == self.rates.home:
+            return subtract(self.book.cash, self.state.net_outflow)
+        return self.state.foreign_cash.get(currency, ZERO)
+
+    def pay(self, currency: str, amount: Decimal) -> None:
+        """Take an amount from the cash in one currency."""
+        if currency == self.rates.home:
+            self.state.net_outflow = add(self.state.net_outflow, amount)
+        else:
+            self.state.foreign_cash = self.state.foreign_cash | {currency: subtract(self.balance(currency), amount)}
+
     def _cash(self) -> Decimal:
-        return subtract(self.book.cash, self.state.net_outflow)
+        cash, foreign = self.balance(self.rates.home), self.state.foreign_cash
+        return add(cash, self.rates.worth(foreign, self.tape.read().last_price)) if foreign else cash
+
+    def _margined(self, k: int) -> Holding:
+        """Return a position in the book's currency, in which margin is reckoned."""
+        held = self._holding(k)
+        if k not in self.rates.foreign:
+            return held
+        rate = self.rates.at(k, self.tape.read().last_price)
+        return held._replace(cost=converted(held.cost, rate), rate=rate)
 
     def _holding(self, k: int) -> Holding:
         own, price = self.state.held[k], exact(self.tape.read().last_price.item(k))
         return Holding(self.book.instruments[k], own.quantity, own.cost, price)
 
     def _holdings(self) -> list[Holding]:
-        return [self._holding(k) for k, own in enumerate(self.state.held) if own.quantity]
+        return [self._margined(k) for k, own in enumerate(self.state.held) if own.quantity]
 
     def review(self) -> None:
         """Update `watched`. Each position may use an equal share of its cushion, since cross positions share one."""
-        positions = {k: self._holding(k) for k in self.contracts if self.state.held[k].quantity}
+        positions = {k: self._margined(k) for k in self.contracts if self.state.held[k].quantity}
         self.watched, shared = {}, None
         for k, held in positions.items():
             if not held.is_cross:
@@ -71,17 +96,19 @@ class Clearing:
                 share = divide(shared, len(positions)) if shared > ZERO else shared
             level, tick = float(price_after(held, share)), 2 * float(held.instrument.tick_size)  # for the rounding
             bound = {"sell_below": level + tick} if held.quantity > ZERO else {"buy_above": level - tick}
+            if self.rates.foreign and held.is_cross:  # any rate moves the level
+                bound = {"sell_below": inf}
             expires_at = self.costs[k].expires_at
             due = max(expires_at, self.state.held[k].known_at) + 1 if expires_at else NEVER
             self.watched[k] = due, UNBOUNDED._replace(**bound)
 
     def record(self, k: int, fill: OrderFilled, notional: Decimal) -> None:
         """Book a fill of this notional value in the `k`-th instrument."""
-        state, own, change = self.state, self.state.held[k], fill.quantity
+        own, change = self.state.held[k], fill.quantity
         if fill.side == "sell":
             change, notional = change.copy_negate(), notional.copy_negate()
         change_position(own, change, notional)
-        state.net_outflow = add(state.net_outflow, add(notional, fill.fee))
+        self.pay(self.rates.currency(k), add(notional, fill.fee))
         if self.book.instruments[k].kind != "spot":
             own.fills = (*own.fills[1 - REMEMBERED_FILLS :], (fill.occurred_at, change))
             own.last_fill, own.known_at = fill.id, fill.observed_at
@@ -110,7 +137,7 @@ class Clearing:
             cause=rate.id,
             amount=plain(quantize(multiply(held.value, exact(rate.rate)), FEE_STEP)),
         )
-        self.state.net_outflow = add(self.state.net_outflow, paid.amount)
+        self.pay(self.rates.currency(k), paid.amount)
         return [paid]
 
     def liquidate(self, k: int, moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
@@ -123,7 +150,8 @@ class Clearing:
         at_close = bool(hedges_at) or is_newer  # a low says nothing of a hedged account, or of a later position
         if (at_close and not is_last) or moment.starts_at in hedges_at:
             return []  # a hedged account is judged once all its instruments have closed this bar
-        level, side = liquidation_price(held, self._cash(), self._holdings()), 1 if held.quantity > ZERO else -1
+        level = liquidation_price(self._margined(k), self._cash(), self._holdings())
+        side = 1 if held.quantity > ZERO else -1
         first, last = (moment.values[1],) * 2 if side < 0 and moment.kind == QUOTE else (leg.start, leg.end)
         first = last if at_close else first
         if level is None or min(side * first, side * last) > side * float(level):

@@ -174,17 +174,17 @@ class Listing:
         return min(both, key=lambda way: self._try_way(orders, bar, way))
 
     def _try_way(self, orders: list[Working], bar: Moment, way: Iterable[Leg]) -> Decimal:
-        """Follow a way with a copy of the state, and return the position's value at the close less what it has cost."""
+        """Follow a way with a copy of the state, and return the cash plus the position's value at the close."""
         state = self._clearing.state
-        kept = self.held, self._traded, state.net_outflow
+        kept = self.held, self._traded, state.net_outflow, state.foreign_cash
         trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
         self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
         waiting = [trial.orders[order.request.id] for order in orders]
         for leg in way:
             self._follow(waiting, bar, leg, [])
         unit = multiply(exact(bar.values[3]), self._instrument.multiplier)
-        value = subtract(multiply(trial.quantity, unit), state.net_outflow)
-        self.held, self._traded, state.net_outflow = kept
+        value = add(multiply(trial.quantity, unit), self._clearing.balance(self._clearing.rates.currency(self.index)))
+        self.held, self._traded, state.net_outflow, state.foreign_cash = kept
         state.held[self.index] = self.held
         return value
 

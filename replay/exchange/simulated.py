@@ -71,8 +71,9 @@ class SimulatedExchange:
 
     @property
     def asked(self) -> frozenset[str]:
-        """Instruments of those orders and positions."""
-        return frozenset(self._state.instruments[k] for k in self._with_orders.union(self._clearing.watched))
+        """Instruments of those orders and positions, and the pairs that convert currencies."""
+        asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by)
+        return frozenset(self._state.instruments[k] for k in asked)
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""

@@ -96,7 +96,9 @@ class ExchangeState(msgspec.Struct):
     accepted: int = 0
     """Number of orders accepted so far."""
     net_outflow: Decimal = ZERO
-    """Cash paid for positions, fees and funding so far, less cash received."""
+    """Cash paid for positions, fees and funding so far, less cash received, in the book's own currency."""
+    foreign_cash: dict[str, Decimal] = {}
+    """Cash in the other currencies. It is replaced, never changed."""
 
     def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""

@@ -103,8 +103,9 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
         yield Obstacle("halt", f"The book has stopped: {state.failure}.")
     if state.halt:
         yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
-    if instrument.closing:
-        yield Obstacle("halt", "The instrument is leaving the book.", setting="instruments.closing")
+    if instrument.kept_flat:
+        why, name = ("leaving the book", "closing") if instrument.closing else ("not traded", "traded")
+        yield Obstacle("halt", f"The instrument is {why}.", setting=f"instruments.{name}")
     if instrument.expiry and not book.is_current(instrument, state.at):
         yield Obstacle(
             "halt", "The contract is about to expire, or its turn has not come.", setting="instruments.expiry"
@@ -254,6 +255,7 @@ NEEDS = {
     "paused": "an operator to resume the book",
     "kill switch": "an operator to resume the book",
     "stale price": "a newer price",
+    "no exchange rate": "a recent price of the pair that converts its currency",
     "volatility is not measured yet": "more bars",
     "the price stands still": "a price that moves",
     "waiting for the other venues' bars": "the same bar from every venue",

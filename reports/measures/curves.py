@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.rates import Rates
 from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
@@ -113,18 +114,25 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
     """Return the value, at each of `times`, of a book's cash split equally over its instruments and held.
 
     Each instrument is bought at its first price with one taker fee, and its share stays in cash until then. Its value
-    is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase.
+    is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, a
+    foreign currency is borrowed, so its rate acts on the gain only.
     """
     cash = float(book.cash)
-    share = cash / len(book.instruments)
+    share, rates = cash / sum(each.traded for each in book.instruments), Rates(book)
     worth = np.zeros(len(times))
-    for instrument in book.instruments:
+    for k, instrument in enumerate(book.instruments):
+        if not instrument.traded:
+            continue
         at, price = prices.get(instrument.id, (np.empty(0, np.int64), np.empty(0)))
         if len(at) == 0:
             worth += share
             continue
         index = np.searchsorted(at, times, side="right") - 1
         held = share / (1 + book.venue.taker_bps / 1e4) * price[np.maximum(index, 0)] / price[0]
+        for place, is_inverse in rates.legs.get(rates.currency(k), ()):
+            rate_at, rate = prices.get(book.instruments[place].id, (at[:1], np.ones(1)))
+            known = rate[np.maximum(rate_at.searchsorted(np.append(at[0], times), "right") - 1, 0)]
+            held = share + (held - share) * (known[0] / known[1:] if is_inverse else known[1:] / known[0])
         worth += np.where(index >= 0, held, share)
     worth[:1] = cash
     return worth

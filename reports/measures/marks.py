@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, subtract, total
+from quorum.agents.common.rates import Rates, converted
 from quorum.agents.frame import Floats, Ints
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
@@ -72,7 +73,7 @@ def marks_of(
             unmarked = None
     if unmarked:
         at = max(rows[-1][0], priced.last, start + 1)
-        rows.append((at, *_closing(rows[-1], unmarked, _notionals(book, positions, closes))))
+        rows.append((at, *_closing(rows[-1], unmarked, *_valued(book, unmarked, positions, closes))))
     times, *amounts = zip(*rows, strict=True)
     kept, columns = _columns(times, [map(float, each) for each in amounts], priced)
     return Marks(kept, *columns)
@@ -101,7 +102,7 @@ def marked_equity(
             unmarked = None
     if unmarked:
         times.append(max(times[-1], priced.last, start + 1))
-        equity.append(float(total((unmarked.cash, *_notionals(book, positions, closes)))))
+        equity.append(float(total(_valued(book, unmarked, positions, closes))))
     kept, (column,) = _columns(times, [equity], priced)
     return kept, column
 
@@ -116,23 +117,27 @@ def _columns(at: Sequence[int], amounts: Iterable[Iterable[float]], priced: Pric
     return times, [np.fromiter(column, np.float64)[is_last] for column in amounts]
 
 
-def _notionals(book: Book, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]) -> Iterator[Decimal]:
-    """Yield the signed notional of each position. One without a price is valued at cost."""
-    for instrument in book.instruments:
+def _valued(
+    book: Book, last: PositionChanged, positions: Mapping[str, PositionChanged], closes: Mapping[str, float]
+) -> Iterator[Decimal]:
+    """Yield the cash after the last booking, then each position's notional. One without a price is valued at cost."""
+    rates, prices = Rates(book), [closes.get(each.id, 0.0) for each in book.instruments]
+    yield rates.worth(last.balances, prices) if last.balances else last.cash
+    for k, instrument in enumerate(book.instruments):
         if held := positions.get(instrument.id):
             price = exact(closes[instrument.id]) if instrument.id in closes else held.average_price
-            yield multiply(held.quantity, multiply(price, instrument.multiplier))
+            yield converted(multiply(held.quantity, multiply(price, instrument.multiplier)), rates.at(k, prices))
 
 
-def _closing(mark: tuple[Any, ...], last: PositionChanged, notionals: Iterable[Decimal]) -> tuple[Decimal, ...]:
+def _closing(mark: tuple[Any, ...], last: PositionChanged, cash: Decimal, *notionals: Decimal) -> tuple[Decimal, ...]:
     """Return the amounts of `Marks` after the last booking. `mark` is the row before it."""
     _, marked, _, unrealised, realised, fees, _ = mark
-    equity, gross = last.cash, ZERO
+    equity, gross = cash, ZERO
     for notional in notionals:
         equity, gross = add(equity, notional), add(gross, magnitude(notional))
     booked = subtract(subtract(last.total_realised_pnl, realised), subtract(last.total_fees, fees))
     unrealised = add(unrealised, subtract(subtract(equity, marked), booked))
-    return equity, last.cash, unrealised, last.total_realised_pnl, last.total_fees, gross
+    return equity, cash, unrealised, last.total_realised_pnl, last.total_fees, gross
 
 
 def curve_of(book: Book, priced: Priced, times: Ints, values: Floats, end: int | None = None) -> Curve:

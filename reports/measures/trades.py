@@ -17,6 +17,8 @@ import numpy as np
 
 from quorum.agents.common.money import ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
+from quorum.agents.common.rates import Rates
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats
 from quorum.reports.resting import level_of
 from quorum.schemas.base import NS_PER_MS
@@ -61,6 +63,7 @@ class RoundTrip:
     side: Literal["long", "short"]
     opened_at: int
     multiplier: Decimal
+    """Value of one unit of quantity per unit of price, in the book's currency at the rate of the first fill."""
     closed_at: int | None = None
     quantity: Decimal = ZERO
     """Largest quantity held."""
@@ -134,6 +137,12 @@ def _covered_ns(spans: list[tuple[int, int]]) -> int:
     return covered
 
 
+def _sample(prices: Prices, instrument: str, at: int) -> float | None:
+    """Return an instrument's last sampled price up to a time, if there is one."""
+    index = int(prices[instrument][0].searchsorted(at, "right")) if instrument in prices else 0
+    return float(prices[instrument][1][index - 1]) if index else None
+
+
 class Trading:
     """Builds round trips and totals from a run's bookings, one at a time."""
 
@@ -143,6 +152,10 @@ class Trading:
         self.positions: dict[str, PositionChanged] = {}
         """The latest position, by instrument."""
         self.multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
+        self._rates, self._names = Rates(book), list(self.multiplier)
+        self._currency = {self._names[k]: currency for k, currency in self._rates.foreign.items()}
+        self._earned: dict[str, Decimal] = defaultdict(Decimal)
+        """Realized PnL less fees in each foreign currency, and in the book's the negative of what that counted as."""
         self.traded_notional = self.fees = self.funding = ZERO
         self.fills = self.maker_fills = 0
         self.stop_fills: Counter[str] = Counter()
@@ -175,9 +188,12 @@ class Trading:
         """Add a booking. The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
+        if position.rate:
+            self._earned[self._currency[name]] += (position.realised_pnl - position.fee) / position.rate
+            self._earned[self._rates.home] -= position.realised_pnl - position.fee
         trip, has_ended = self._open.get(name), self._trades[name].book(position) is not None
         if isinstance(event, FundingPaid):
-            self.funding += event.amount
+            self.funding -= position.realised_pnl
             if trip is None or at < trip.opened_at:  # funding that arrives late belongs to the round trip before
                 trip = next((x for x in reversed(self.closed) if x.instrument == name and x.opened_at <= at), trip)
             if trip:
@@ -188,7 +204,7 @@ class Trading:
             self.closed.append(self._open.pop(name))
             self.closed[-1].closed_at = at
         if held and name not in self._open:
-            self._open[name] = RoundTrip(name, "long" if held > 0 else "short", at, self.multiplier[name])
+            self._open[name] = RoundTrip(name, "long" if held > 0 else "short", at, self.point_value(position))
             if not isinstance(event, OrderFilled):  # an executor's mistake, which has tripped a breaker
                 self._open[name].quantity = abs(held)
                 self._open[name].entries = _Leg(abs(held), abs(held) * position.average_price)
@@ -197,7 +213,7 @@ class Trading:
 
     def _add_fill(self, fill: OrderFilled, position: PositionChanged, trip: RoundTrip) -> None:
         """Add a fill to `trip`, and what it leaves beyond flat to the next round trip."""
-        way, size = 1 if fill.side == "buy" else -1, fill.quantity * trip.multiplier
+        way, size = 1 if fill.side == "buy" else -1, fill.quantity * self.point_value(position)
         closing = min(max(ZERO, fill.quantity - way * position.quantity), fill.quantity)
         trip.fees += position.fee
         if closing:
@@ -223,15 +239,31 @@ class Trading:
         """Return the trigger of a stop or target. A distance is measured from the first fill of its entry."""
         return level_of(order, self._entered.get(order.protects)) if order.trigger_distance else order.trigger_price
 
+    def point_value(self, position: PositionChanged) -> Decimal:
+        """Return what one unit of quantity per unit of price was worth in the book's currency at a booking."""
+        return self.multiplier[position.instrument] * (position.rate or 1)
+
+    def rate(self, instrument: str, prices: Prices, at: int) -> Decimal:
+        """Return the rate of an instrument's currency at its last sample up to a time."""
+        return self._rates.of(self._currency.get(instrument, ""), self._pairs_at(prices, at))
+
+    def cash_results(self, prices: Prices) -> dict[str, Decimal]:
+        """Return the results that belong to no round trip, by their source."""
+        results = {"exchange rates": self._rates.worth(self._earned, self._pairs_at(prices, NEVER))}
+        return {source: amount for source, amount in results.items() if amount}
+
+    def _pairs_at(self, prices: Prices, at: int) -> dict[int, float]:
+        return {k: _sample(prices, self._names[k], at) or 0.0 for k in self._rates.converted_by}
+
     def _equity(self, fill: OrderFilled, position: PositionChanged, prices: Prices) -> Decimal:
-        equity = position.cash
+        at, balances = fill.occurred_at, position.balances
+        equity = self._rates.worth(balances, self._pairs_at(prices, at)) if balances else position.cash
         for name in self._open:
             held, price = self.positions[name], fill.price
             if held is not position:
-                times, values = prices[name]
-                index = int(np.searchsorted(times, fill.occurred_at, side="right")) - 1
-                price = exact(float(values[index])) if index >= 0 else held.average_price
-            equity += price * held.quantity * self.multiplier[name]
+                price = held.average_price if (sample := _sample(prices, name, at)) is None else exact(sample)
+            rate = self.rate(name, prices, at) if name in self._currency else 1
+            equity += price * held.quantity * self.multiplier[name] * rate
         return equity.quantize(EQUITY_STEP)
 
     def open(self) -> list[RoundTrip]:

@@ -1,6 +1,6 @@
 """Finds what a run's markets do that a replay does not model, and says so for each instrument.
 
-A replay knows one currency, no corporate actions and no cost of borrowing, and it takes a daily bar to last from
+A replay knows no corporate actions and no cost of borrowing, and it takes a daily bar to last from
 midnight to midnight. Most of that is right for crypto, so most checks apply only to markets that close.
 """
 
@@ -14,6 +14,7 @@ import numpy as np
 
 from quorum import formats
 from quorum.agents.common.calendar import Calendar, calendars, weekday_of
+from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
@@ -91,6 +92,8 @@ def unmodeled(
         market = _Market(book, instrument, calendar, at, price, watch.holdings[name], noted.get(name, {}), end, most_at)
         for kind, detail in _faults(market):
             found.setdefault(kind, {})[name] = detail
+    for kind, name, detail in _of_currencies(book, watch, prices, end) if end else ():
+        found.setdefault(kind, {})[name] = detail
     return {kind: f"{_listed(found[kind])}: {text}." for kind, text in _CONSEQUENCES.items() if kind in found}
 
 
@@ -126,6 +129,11 @@ _CONSEQUENCES = {
     ),
     "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
     "borrowed": f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost",
+    "rate": "the exchange rate is missing, so entries were refused and amounts kept the last rate; import its prices",
+    "loan": (
+        "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"
+        " their gains only; set venue.interest"
+    ),
     "untraded": "never traded, although buy and hold has an equal share of the cash in it",
     "expired": "entries expired while the market was closed; raise risk.max_price_age_s above the longest close",
     "early": "a position stayed open over an early close, which a rule cannot see and no setting flattens before",
@@ -156,8 +164,26 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
         yield from _of_sessions(market)
 
 
+def _of_currencies(
+    book: Book, watch: TradingWatch, prices: Mapping[str, tuple[Ints, Floats]], end: int
+) -> Iterator[tuple[str, str, str]]:
+    """Yield the pairs whose prices pause, begin late or end early, and the purchases in a borrowed currency."""
+    rates, start = Rates(book), min(int(at[0]) for at, _ in prices.values() if len(at))
+    longest = MAX_RATE_AGE_NS + max(book.features.bar_s * NS_PER_S, book.mark_every_min * NS_PER_MIN)
+    for name in (book.instruments[k].id for k in rates.converted_by):
+        at = np.concatenate(([start], prices.get(name, _NO_PRICES)[0], [end]))
+        if pauses := at[:-1][np.diff(at) > longest].tolist():
+            yield "rate", name, f"after {_days(pauses)}"
+    for k, currency in rates.foreign.items():
+        name = book.instruments[k].id
+        if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
+            yield "loan", name, currency
+
+
 def _why_untraded(market: _Market) -> str:
     """Return what kept the book from an instrument; empty if it may just not have wanted it."""
+    if not market.instrument.traded:
+        return ""
     if not len(market.at):
         return "the archive has no prices of it"
     if market.holdings.approved_at:

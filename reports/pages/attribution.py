@@ -16,6 +16,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.cents import in_cents
 from quorum.reports.measures.trades import RoundTrip
@@ -62,17 +63,21 @@ def attribute(results: Results) -> Attribution:
         trips = [*results.trading.closed, *results.trading.open()]
         pnls = [trip.net if trip.closed_at is not None else trip.net + _unrealised(results, trip) for trip in trips]
         profit = (exact(results.summary.end_equity) - results.book.cash).quantize(CENT)
-        by = {"source": _rounded(_sources(results, trips, total(pnls)), {}, profit)}
-        by |= {name: _grouped(trips, pnls, grouping, profit) for name, grouping in _groupings(results).items()}
+        cash = results.trading.cash_results(results.prices)
+        by = {"source": _rounded(_sources(results, trips, total(pnls)) | cash, {}, profit)}
+        by |= {name: _grouped(trips, pnls, grouping, cash, profit) for name, grouping in _groupings(results).items()}
     return Attribution(results.book.currency, profit, by, list(_notes(by)))
 
 
 def _unrealised(results: Results, trip: RoundTrip) -> Decimal:
     held = results.trading.positions[trip.instrument]
-    return held.quantity * (_last_price(results, trip) - held.average_price) * trip.multiplier
+    gain = held.quantity * (_last_price(results, trip) - held.average_price) * results.trading.multiplier[trip.instrument]
+    return gain * results.trading.rate(trip.instrument, results.prices, NEVER)
 
 
-def _grouped(trips: Sequence[RoundTrip], pnls: Sequence[Decimal], grouping: Grouping, profit: Decimal) -> list[Part]:
+def _grouped(
+    trips: Sequence[RoundTrip], pnls: Sequence[Decimal], grouping: Grouping, cash: dict[str, Decimal], profit: Decimal
+) -> list[Part]:
     sums: dict[str, Decimal] = defaultdict(Decimal)
     counts = Counter[str]()
     for trip, pnl in zip(trips, pnls, strict=True):
@@ -80,7 +85,7 @@ def _grouped(trips: Sequence[RoundTrip], pnls: Sequence[Decimal], grouping: Grou
         for group in groups:
             sums[group] += pnl / len(groups)
             counts[group] += 1
-    return _rounded({group: sums[group] for group in sorted(sums, key=_rank)}, counts, profit)
+    return _rounded({group: sums[group] for group in sorted(sums, key=_rank)} | cash, counts, profit)
 
 
 def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[Part]:
@@ -200,10 +205,8 @@ def _sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> d
         price = _intended_price(results, fill)
         intended.setdefault(fill.order, price)
         bought = fill.quantity if fill.side == "buy" else -fill.quantity
-        shortfall += bought * (price - fill.price) * results.trading.multiplier[position.instrument]
-        slippage += (
-            bought * (_market_price(results, fill) - fill.price) * results.trading.multiplier[position.instrument]
-        )
+        shortfall += bought * (price - fill.price) * results.trading.point_value(position)
+        slippage += bought * (_market_price(results, fill) - fill.price) * results.trading.point_value(position)
     costs = {
         "fees": -results.trading.fees,
         "slippage": slippage,

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -129,6 +130,15 @@ class Prices:
         )
 
 
+class Exposure(NamedTuple):
+    """Units of an instrument, or cash if that is empty."""
+
+    amount: float
+    instrument: str
+    pairs: tuple[tuple[str, bool], ...]
+    """The pairs that convert it into the book's currency, and whether each is inverse."""
+
+
 class Market(dict[str, Prices]):
     """Prices by instrument. An instrument without market data has no entry."""
 
@@ -153,30 +163,37 @@ class Market(dict[str, Prices]):
         """Return the journal position of the last market event observed up to a time, or 0."""
         return max((each.seqs.item(row) for each in self.values() if (row := each.row_by(at)) >= 0), default=0)
 
-    def highest_value(self, exposures: Mapping[str, float], after: int, until: int) -> float | None:
+    def highest_value(self, exposures: Sequence[Exposure], after: int, until: int) -> float | None:
         """Return the highest value of positions at the prices between two journal entries; None if there are none.
 
         It counts the values that the drawdown breaker checks; see `agents.scan.rows.weigh`.
         """
         spans = {name: (each.row_at(after) + 1, each.row_at(until) + 1) for name, each in self.items()}
-        if all(lo == hi for lo, hi in spans.values()) or not all(spans.get(name, (0, 0))[0] for name in exposures):
+        held = {each.instrument for each in exposures if each.instrument}
+        needed = held.union(pair for each in exposures for pair, _ in each.pairs)
+        if all(lo == hi for lo, hi in spans.values()) or not all(spans.get(name, (0, 0))[0] for name in needed):
             return None
         if not exposures:
             return 0.0
-        if len(self) == 1:
-            [(name, exposure)] = exposures.items()
+        if len(self) == 1 and not exposures[0].pairs:
+            [(exposure, name, _)] = exposures
             return float((exposure * self[name].prices[slice(*spans[name])]).max())
         seqs = np.concatenate([each.seqs[slice(*spans[name])] for name, each in self.items()])
         times = np.concatenate([each.times[slice(*spans[name])] for name, each in self.items()])
-        values, values_before = np.zeros((2, len(seqs)))
+        prices = {"": np.ones((2, len(seqs)))}  # with each row, and before it
         is_whole, is_later = np.ones((2, len(seqs)), bool)
         for name, each in self.items():
             before = each.seqs.searchsorted(seqs) - 1
             is_later &= (before < 0) | (each.times[before] < times)
-            if name in exposures:
+            if name in needed:
                 rows = each.seqs.searchsorted(seqs, "right") - 1
-                is_whole &= each.times[rows] == times
-                values += exposures[name] * each.prices[rows]
-                values_before += exposures[name] * each.prices[before]
-        checked = np.where(is_whole, values, values_before)[is_whole | is_later]
+                is_whole &= (each.times[rows] == times) | (name not in held)
+                prices[name] = each.prices[np.stack((rows, before))]
+        values = np.zeros((2, len(seqs)))
+        for amount, name, pairs in exposures:
+            value = amount * prices[name]
+            for pair, is_inverse in pairs:
+                value = value / prices[pair] if is_inverse else value * prices[pair]
+            values += value
+        checked = np.where(is_whole, values[0], values[1])[is_whole | is_later]
         return float(checked.max()) if len(checked) else None

@@ -10,12 +10,13 @@ from msgspec.structs import replace
 
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
-from quorum.agents.common.money import ZERO, add, exact, multiply, plain, subtract, to_cent
+from quorum.agents.common.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
+from quorum.agents.common.rates import Rates, converted
 from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import Projection
 from quorum.reports.state import BookState, InstrumentState, Margin, OpenQuestion, QuestionEnd
-from quorum.reports.timeline.market import Market
+from quorum.reports.timeline.market import Exposure, Market
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
@@ -35,6 +36,8 @@ class Valuation:
         self._projection.cash = self._marked = book.cash
         self._peak, self._peak_seq = float(book.cash), 0
         self._midnight, self._cost_usd = 0, ZERO
+        self._balances: dict[str, Decimal] = {}
+        self._follow_currencies()
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -56,19 +59,37 @@ class Valuation:
             self.track_peak(event.seq)
         if handler := _HANDLERS.get(type(event)):
             handler(self, event)
+        if isinstance(event, accounting.PositionChanged):
+            self._balances = dict(event.balances or {})
         self._projection.apply(event)
 
-    @property
-    def _cash(self) -> Decimal:
+    def _follow_currencies(self) -> None:
+        rates, names = Rates(self.book), [each.id for each in self.book.instruments]
+        self._rates, self._currency = rates, {names[k]: currency for k, currency in rates.foreign.items()}
+        self._pairs = {name: tuple((names[k], way) for k, way in legs) for name, legs in rates.legs.items()}
+
+    def _pairs_at(self, seq: int) -> dict[int, float]:
+        return {k: self._market.price(self.book.instruments[k].id, seq) or 0.0 for k in self._rates.converted_by}
+
+    def _rate(self, instrument: str, seq: int) -> Decimal:
+        return self._rates.of(self._currency[instrument], self._pairs_at(seq)) if instrument in self._currency else ONE
+
+    def _cash(self, seq: int) -> Decimal:
+        if self._balances:
+            return self._rates.worth(self._balances, self._pairs_at(seq))
         return self._projection.cash or ZERO
 
     def track_peak(self, seq: int) -> None:
         """Update the highest equity with the prices up to a journal entry."""
-        exposures = {name: float(self._units(name)) for name in self._projection.positions}
-        highest = self._market.highest_value(exposures, self._peak_seq, seq)
+        held = [
+            Exposure(float(self._units(name)), name, self._pairs.get(self._currency.get(name, ""), ()))
+            for name in self._projection.positions
+        ]
+        held += [Exposure(float(self._balances.get(name, 0)), "", pairs) for name, pairs in self._pairs.items()]
+        highest = self._market.highest_value([each for each in held if each.amount], self._peak_seq, seq)
         self._peak_seq = seq
         if highest is not None:
-            self._peak = max(self._peak, float(self._cash) + highest)
+            self._peak = max(self._peak, float(self._balances.get(self.book.currency, self._cash(seq))) + highest)
 
     def _begin_day(self, now: int) -> None:
         began = (now - 1) // NS_PER_DAY * NS_PER_DAY  # the bar that closes at midnight belongs to the day before
@@ -83,12 +104,14 @@ class Valuation:
         return multiply(self._projection.positions[instrument].quantity, multiplier)
 
     def _equity(self, seq: int) -> Decimal:
-        equity = self._cash
+        equity = self._cash(seq)
         for instrument in self._projection.positions:
             price = self._market.price(instrument, seq)
             if price is None:
                 return self._marked
-            equity = add(equity, multiply(self._units(instrument), exact(price)))
+            equity = add(
+                equity, converted(multiply(self._units(instrument), exact(price)), self._rate(instrument, seq))
+            )
         return equity
 
     def state(self, seq: int, now: int, clock: int) -> BookState:
@@ -111,7 +134,8 @@ class Valuation:
             halt=projection.halt,
             failure=projection.failure(processed),
             currency=book.currency,
-            cash=plain(self._cash),
+            cash=plain(self._cash(seq)),
+            balances=dict(self._balances),
             equity=plain(equity),
             pnl=plain(pnl),
             pnl_today=projection.profit_today(pnl) or ZERO,
@@ -144,7 +168,8 @@ class Valuation:
             priced_at=last.occurred_at if last else None,
             quantity=held.quantity if held else ZERO,
             average_price=held.average_price if held else None,
-            unrealised_pnl=None if gain is None else plain(gain),
+            unrealised_pnl=None if gain is None else plain(converted(gain, self._rate(name, seq))),
+            rate=plain(self._rate(name, seq)),
             position_event=held.id if held else "",
             last_vote=self._votes.get(name),
             signal=signal,
@@ -166,14 +191,15 @@ class Valuation:
             leverage=rules.leverage,
             initial=to_cent(held.margin),
             maintenance=to_cent(held.maintenance),
-            liquidation_price=liquidation_price(held, self._cash, list(holdings.values())),
+            liquidation_price=liquidation_price(held, self._cash(seq), list(holdings.values())),
             expires_at=rules.expires_at or None,
         )
 
     def _holding(self, instrument: Instrument, seq: int) -> Holding:
         held, price = self._projection.positions[instrument.id], self._market.price(instrument.id, seq)
-        cost = multiply(self._units(instrument.id), held.average_price)
-        return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price)
+        rate = self._rate(instrument.id, seq)
+        cost = converted(multiply(self._units(instrument.id), held.average_price), rate)
+        return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price, rate)
 
     # Settings and commands
 
@@ -181,9 +207,12 @@ class Valuation:
         before, equity = self.book, float(self._equity(event.seq))
         self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
         self.book = decoded_book(event.settings)
+        self._follow_currencies()
         self._expire_signals(event.observed_at)
         paid = subtract(self.book.cash, before.cash)
-        self._projection.cash, self._marked = add(self._cash, paid), add(self._marked, paid)
+        self._projection.cash, self._marked = add(self._cash(event.seq), paid), add(self._marked, paid)
+        if self._balances:
+            self._balances[before.currency] = add(self._balances[before.currency], paid)
         if before.breakers.max_drawdown_pct is None and self.book.breakers.max_drawdown_pct is not None:
             self._peak = equity
         if equity > 0.0:

@@ -111,6 +111,8 @@ class Session:
         self.books = {change.seq: book_of(change.settings) for change in changes} or {0: newest}
         """All versions of the settings, by the journal entry from which they applied."""
         self.first_seq, self.book = next(iter(self.books.items()))
+        if any(book.conversions for book in self.books.values()):
+            raise ArchiveError(f"{folder}: a session in several currencies cannot be compared with its backtest")
         self.instruments = {each.id: each for book in self.books.values() for each in book.instruments}
         self.entries: list[Event] = []
         """The journal without its market data."""

@@ -62,8 +62,8 @@ class Observer:
         instrument = desk.view.instruments[0]
         count, tone = desk.view.tone(instrument, now)
         news = "\n".join(" ".join(part.text.split()) for part in self._voting.view.text_parts(instrument, now))
-        held = portfolio.exposures.item(0) * desk.view.price(0)
-        amounts = held, held - float(portfolio.positions[0].cost), held + portfolio.cash_float
+        held, rate = portfolio.exposures.item(0) * desk.view.price(0), float(desk.view.rate(0))
+        amounts = rate * held, rate * (held - float(portfolio.positions[0].cost)), rate * held + float(desk.view.cash())
         return {
             "candles": candles,
             "sentiment": np.array((tone, count)),

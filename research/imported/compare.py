@@ -75,6 +75,8 @@ def compare_trades(
     `names` maps the file's instruments to the run's, where their symbols differ.
     """
     run = Finished.read(folder)
+    if run.book.conversions:
+        raise ArchiveError(f"{folder}: a run in several currencies cannot be compared with another engine's")
     ours = list(read_csv(folder / TRIPS, _own_trade, "replay the book again"))
     other, currency = _read(path, run, strategy, names or {}), run.book.currency
     if other.currency != currency and not {other.currency, currency} <= DOLLARS:

@@ -48,6 +48,7 @@ from quorum.schemas.book.settings import (
 )
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.book.voters import ModelSettings as ModelSettings  # noqa: PLC0414 # part of a book
+from quorum.schemas.currencies import Leg, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
@@ -249,7 +250,7 @@ class Book(Section, frozen=True, kw_only=True):
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
     currency: str = "USD"
-    """Currency of cash, fees and profit."""
+    """Currency of the starting cash, of equity, profit and limits. Others are converted into it."""
     cash: Capital = Decimal(100000)
     """Starting cash, in the book's currency."""
     periods_per_year: Literal[252, 365] = 365
@@ -286,6 +287,18 @@ class Book(Section, frozen=True, kw_only=True):
     def has_derivatives(self) -> bool:
         """Whether the book trades a perpetual or a future."""
         return any(instrument.kind != "spot" for instrument in self.instruments)
+
+    @property
+    def conversions(self) -> dict[str, tuple[Leg, ...]]:
+        """The pairs that convert each foreign currency of the instruments; none if the book lacks them.
+
+        A pair that is listed only for its prices comes first. A future gives no rate, because it expires.
+        """
+        home = money_of(self.currency)
+        foreign = sorted({each.quoted_in for each in self.instruments} - {"", home})
+        ranked = sorted(enumerate(self.instruments), key=lambda each: each[1].traded) if foreign else ()
+        pairs = {k: pair_of(each.id) for k, each in ranked if each.kind != "future"}
+        return {currency: conversion(currency, home, pairs) for currency in foreign}
 
     @property
     def keeps_trades(self) -> bool:

@@ -37,9 +37,10 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
     yield from _exit_contradictions(book)
+    yield from _cost_contradictions(book)
     yield from _routing_contradictions(book)
     yield from _lesson_contradictions(book)
-    yield from _foreign_quotes(book)
+    yield from _currency_contradictions(book)
     yield from _account_contradictions(book)
     for i, instrument in enumerate(book.instruments):
         for field, wrong in (*_margin_contradictions(instrument), *_expiry_contradictions(instrument, book)):
@@ -105,12 +106,15 @@ def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
                 yield field, f"all its conditions must hold at once; give each `{kind}` a list of its own"
 
 
-def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for name, fees in book.venue.fees.items():
         if all(venue_of(instrument.id) != name for instrument in book.instruments):
             yield f"venue.fees.{name}", f"no instrument ends in @{name}; correct the name or remove it"
         if fees.maker_bps + fees.taker_bps < 0:
             yield f"venue.fees.{name}.maker_bps", "the maker rebate is larger than the taker fee"
+
+
+def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     if not book.execution.route:
         return
     if all(len(listings) == 1 for listings in book.listings):
@@ -121,6 +125,8 @@ def _routing_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         own, first = book.instruments[i], book.instruments[listings[0]]
         if (own.multiplier, own.kind) != (first.multiplier, first.kind):
             yield f"instruments[{i}]", f"must have the kind and the multiplier of {first.id} to be routed with it"
+        if (own.quoted_in, own.traded) != (first.quoted_in, first.traded):
+            yield f"instruments[{i}]", f"must have the same `currency` and `traded` as {first.id} to be routed with it"
         if own.expiry and own is not first:
             yield f"instruments[{i}]", "a future cannot be routed, because it is closed and rolled at one venue"
 
@@ -164,13 +170,21 @@ def _account_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield "accounts", f"{instrument} has no account, and a book cannot mix paper with real money; add one"
 
 
-def _foreign_quotes(book: Book) -> Iterator[tuple[str, str]]:
-    """Yield instruments that are not quoted in the book's currency: every size and limit would be wrong."""
+def _currency_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    """Yield instruments whose currency cannot be converted: every size and limit would be wrong."""
+    conversions = book.conversions
     for i, instrument in enumerate(book.instruments):
-        quote = currency_of(instrument.id)
-        if quote and not is_same_money(quote, book.currency.upper()):
-            wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
-            yield f"instruments[{i}].id", f"{wrong}; nothing is converted, so use a book with `currency: {quote}`"
+        quote, field = instrument.quoted_in, f"instruments[{i}]"
+        wrong = f"{instrument.id} is quoted in {quote}, but the book is kept in {book.currency}"
+        if quote_of(instrument.id) and not is_same_money(currency_of(instrument.id) or quote, quote):
+            yield f"{field}.currency", f"is not the one that {instrument.id} names; remove it"
+        elif quote in conversions and book.accounts:
+            yield f"{field}.id", f"{wrong}; a real account converts nothing, so use a book with `currency: {quote}`"
+        elif conversions.get(quote) == ():
+            pairs = f"{quote}/{book.currency} or {book.currency}/{quote}"
+            yield f"{field}.id", f"{wrong}; add the pair {pairs} to `instruments`, with `traded: false`"
+    if not any(instrument.traded for instrument in book.instruments):
+        yield "instruments", "none is traded; remove `traded: false` from one"
 
 
 def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:

@@ -11,6 +11,7 @@ from msgspec import Meta
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.settings import Amount, Minutes, Section, Step, within
+from quorum.schemas.currencies import currency_of, money_of
 from quorum.schemas.zones import unix_time
 
 
@@ -19,12 +20,16 @@ class Instrument(Section, frozen=True, kw_only=True):
 
     id: Annotated[str, Meta(min_length=1, max_length=100)]
     """`SYMBOL@venue`, as in the archive or the feed."""
+    currency: Annotated[str, Meta(pattern=r"^([A-Z]{3,5})?$(?!\n)")] = ""
+    """Currency of its prices and fees. Empty is the one that the id shows, as in `USD/JPY`, or else the book's."""
+    traded: bool = True
+    """With false, the book only reads its prices, such as those of a pair that converts a currency."""
     lot_size: Step = Decimal("0.0001")
     """Quantity step, in units of the instrument."""
     tick_size: Step = Decimal("0.01")
     """Price step, in the quote currency."""
     min_notional: Amount = Decimal(10)
-    """Smallest order, in the book's currency."""
+    """Smallest order, in the quote currency."""
     multiplier: Annotated[Decimal, within(1e-9, 1e9)] = Decimal(1)
     """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
     shortable: bool = True
@@ -33,7 +38,7 @@ class Instrument(Section, frozen=True, kw_only=True):
     """Close the position and open nothing new, so that the instrument can be removed from the book."""
     kind: Literal["spot", "perpetual", "future"] = "spot"
     """Kind of instrument. A ccxt symbol such as `BTC/USDT:USDT` implies it. Perpetuals and futures are linear: they
-    settle in the book's currency."""
+    settle in the quote currency."""
     leverage: Annotated[int, within(1, 200)] = 1
     """Notional per unit of initial margin of a perpetual or future. It does not size a trade; `risk` does."""
     margin_mode: Literal["cross", "isolated"] = "cross"
@@ -48,6 +53,16 @@ class Instrument(Section, frozen=True, kw_only=True):
     roll_to: Annotated[str, Meta(max_length=100)] = ""
     """Id of the book's future that takes over the position when this one is closed for expiry. That future is not
     traded before."""
+
+    @property
+    def quoted_in(self) -> str:
+        """The currency of its prices; empty if neither `currency` nor the id names one."""
+        return money_of(self.currency or currency_of(self.id))
+
+    @property
+    def kept_flat(self) -> str:
+        """Why these settings allow no position; empty if they do."""
+        return "the instrument is closing" if self.closing else "" if self.traded else "the instrument is not traded"
 
     @property
     def expires_at(self) -> int:

@@ -36,6 +36,10 @@ class PositionChanged(Event, frozen=True, kw_only=True):
     total_fees: Decimal
     reason: Literal["funding", "fee", "dust", "write_off"] | None = None
     """What was booked, if it was not a fill."""
+    rate: Amount | None = None
+    """What one unit of the instrument's currency was worth in the book's; null if they are the same."""
+    balances: dict[Name, Decimal] | None = None
+    """Cash by currency, if the book has several. `cash` is their sum at the last rates."""
 
 
 class EquityMarked(Event, frozen=True, kw_only=True):
@@ -44,6 +48,7 @@ class EquityMarked(Event, frozen=True, kw_only=True):
     equity: Decimal
     cash: Decimal
     unrealised_pnl: Decimal
+    """Includes what profits in other currencies have gained or lost since they were realized."""
     realised_pnl: Decimal
     fees: Decimal
     gross_exposure: Amount

@@ -64,7 +64,7 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     protects: Label = ""
     """Id of the entry whose position this stop or target closes."""
     max_notional: Notional | None = None
-    """Set on entries: maximum notional of the position, at the price of any of its fills."""
+    """Set on entries: maximum notional of the position in the quote currency, at the price of any of its fills."""
     reduce_only: bool = False
     place_by: TimeOrZero = 0
     """Latest time to send the order to the venue; after it, the order expires unsent. 0 means no limit."""
@@ -134,11 +134,11 @@ class OrderFilled(Event, frozen=True, kw_only=True):
     quantity: DecimalSize
     price: DecimalPrice
     fee: Decimal
-    """In the book's currency; a negative fee is a rebate."""
+    """In the quote currency; a negative fee is a rebate."""
     leaves_quantity: DecimalSizeOrZero
     liquidity: Literal["maker", "taker"] = _TAKER
     fee_currency: Label = ""
-    """Set if the venue took the fee from a third currency, such as BNB. `fee` is still its value in the book's."""
+    """Set if the venue took the fee from a third currency, such as BNB. `fee` is its value in the quote currency."""
 
     def __post_init__(self) -> None:
         """Replace an equal string with the default object: msgspec leaves defaults off the wire by identity."""
@@ -163,7 +163,7 @@ class FundingPaid(Event, frozen=True, kw_only=True):
     """The account paid or received funding on the perpetual `key`. It changes cash and realized PnL, not fees."""
 
     amount: Decimal
-    """In the book's currency; negative if the account received it."""
+    """In the quote currency; negative if the account received it."""
 
 
 class PositionAdjusted(Event, frozen=True, kw_only=True):

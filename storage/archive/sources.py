@@ -191,13 +191,19 @@ class Archive:
         return [self._input(kind, [file for file in files if file.kind == kind]) for kind in kinds]
 
     def require_instruments(self) -> None:
-        """Raise ArchiveError unless the archive has a row of at least one of the book's instruments."""
+        """Raise ArchiveError unless the archive has rows of one of the book's instruments, and of all its rates."""
         found: set[str] = set()
+        pairs = {self.instruments[k]: currency for currency, legs in self._book.conversions.items() for k, _ in legs}
         self._first_files = prefetch(self._market_files(), self._row_filter)
         for file in self._first_files:
             found |= keys(file)
-            if not found.isdisjoint(self.instruments):
+            if not found.isdisjoint(self.instruments) and found.issuperset(pairs):
                 return
+        for pair in () if found.isdisjoint(self.instruments) else sorted(pairs.keys() - found):
+            raise NoMarketDataError(
+                f"{self.root}: has no prices of {pair} in this time span, so {pairs[pair]} cannot be converted into"
+                f" {self._book.currency}; import them"
+            )
         held = f", only for {', '.join(sorted(found))}" if found else ""
         raise NoMarketDataError(
             f"{self.root}: has no market data for {', '.join(self.instruments)} in this time span{held}"

@@ -33,6 +33,7 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     book, orders, accounts = desk.book, desk.view.orders, desk.view.portfolio
     state = empty_state([instrument.id for instrument in book.instruments])
     state.net_outflow, state.known = subtract(book.cash, accounts.cash), dict.fromkeys(orders.done | orders.working)
+    state.foreign_cash = {currency: each.cash for currency, each in accounts.balances.items()}
     state.seen.last_price[:] = np.nan_to_num(desk.view.market.prices)
     for name, held, position in zip(state.instruments, state.held, accounts.positions, strict=True):
         held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{name}/{now}"

@@ -45,9 +45,9 @@ def test_an_order_values_no_position_that_has_not_changed(
     scene.send(bar(2, 110.0, key=names[5]))
     valued, unit = set(), View.unit
 
-    def noted(view: View, k: int) -> Decimal:
+    def noted(view: View, k: int, price: Decimal | None = None) -> Decimal:
         valued.add(k)
-        return unit(view, k)
+        return unit(view, k, price)
 
     monkeypatch.setattr(View, "unit", noted)
     scene.desk.apply(proposal(2, "short", 100.0, names[0]))

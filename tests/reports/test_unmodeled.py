@@ -32,9 +32,9 @@ def caveat(book: Path, words: str, *options: str) -> str:
 
 @pytest.mark.parametrize(
     "symbol",
-    "USDJPY USD/JPY USD/MXN EUR_GBP USDCHF.m JPY=X ETHBTC A/SOL USD.JPY DE30_EUR XETHXXBT 1INCHBTC tETHBTC".split(),
+    "EURJPY EUR_GBP GBPCHF.m ETHBTC A/SOL EUR.JPY DE30_EUR XETHXXBT 1INCHBTC tETHBTC".split(),
 )
-def test_a_price_in_another_currency_is_refused(tmp_path: Path, symbol: str) -> None:
+def test_a_price_in_another_currency_is_refused_without_a_rate(tmp_path: Path, symbol: str) -> None:
     assert f"{symbol}@fx is quoted in" in refusal("replay", write_book(tmp_path, [f"{symbol}@fx"]))
 
 

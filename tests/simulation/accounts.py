@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -12,6 +13,12 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 
 ZERO = Decimal(0)
 MARKET = (BarClosed, TradeTicked, QuoteTicked)
+RATES: dict[str, Callable[[Mapping[str, Decimal]], Decimal]] = {
+    "EUR": lambda price: price["EUR/USD@x"],
+    "CHF": lambda price: 1 / price["USD/CHF@x"],
+    "GBP": lambda price: price["EUR/USD@x"] / price["EUR/GBP@x"],
+}
+"""The currencies of `money.with_currencies`."""
 
 
 class Violation(NamedTuple):
@@ -45,16 +52,45 @@ class Accounts:
         self.price: dict[str, Decimal] = {}
         self.cash = book.cash
         self.realised = self.fees = ZERO
+        is_mixed = "EUR/GBP@x" in self.units
+        self.currency = {each.id: each.currency or each.id[-5:-2] for each in book.instruments if is_mixed}
+        self.foreign = dict.fromkeys(RATES, ZERO)
+        """Cash in other currencies than the dollar."""
+        self.converted = ZERO
+        """Sum of the sizes of all PnL and fees that were converted."""
+
+    def rate(self, name: str, prices: Mapping[str, Decimal] | None = None) -> Decimal:
+        """Return the dollars per unit of a currency, or of an instrument's; by default at the last prices."""
+        formula = RATES.get(self.currency.get(name, name))
+        return formula(prices or self.price) if formula else Decimal(1)
+
+    def all_cash(self) -> Decimal:
+        """Return the cash in all currencies, at the last rates."""
+        return self.cash + sum(amount * self.rate(name) for name, amount in self.foreign.items() if amount)
+
+    def rounding(self) -> Decimal:
+        """Return the error that rates of 12 digits may cause; none in a book with one currency."""
+        cash = sum(abs(amount) * self.rate(name) for name, amount in self.foreign.items() if amount)
+        return (cash + self.exposure() + self.converted + 1000) * Decimal("1e-11") if self.currency else ZERO
+
+    def _book(self, name: str, paid: Decimal, realised: Decimal, fee: Decimal, rate: Decimal) -> Decimal:
+        if (currency := self.currency.get(name, name)) in RATES:
+            self.foreign[currency] -= paid + fee
+            self.converted += (abs(realised) + abs(fee)) * rate
+        else:
+            self.cash -= paid + fee
+        self.realised += realised * rate
+        self.fees += fee * rate
+        return realised * rate
 
     def fill(self, instrument: str, fill: OrderFilled) -> Decimal:
         """Apply a fill and return its realised PnL before the fee."""
         signed = fill.quantity if fill.side == "buy" else -fill.quantity
         return self.trade(instrument, signed, fill.price, fill.fee)
 
-    def fund(self, paid: FundingPaid) -> None:
-        """Apply a payment of funding."""
-        self.cash -= paid.amount
-        self.realised -= paid.amount
+    def fund(self, paid: FundingPaid) -> Decimal:
+        """Apply a payment and return its realised PnL."""
+        return self._book(paid.key, paid.amount, -paid.amount, ZERO, self.rate(paid.key))
 
     def trade(self, instrument: str, signed: Decimal, price: Decimal, fee: Decimal = ZERO) -> Decimal:
         """Apply a fill or an adjustment and return its realised PnL before the fee."""
@@ -70,19 +106,16 @@ class Accounts:
             cost += worth
         self.quantity[instrument] = held + signed
         self.cost[instrument] = cost if held + signed else ZERO
-        self.cash -= worth + fee
-        self.realised += realised
-        self.fees += fee
-        return realised
+        return self._book(instrument, worth, realised, fee, self.rate(instrument, self.price | {instrument: price}))
 
     def worth(self, instrument: str) -> Decimal:
         """Return the market value of a position at the last price; negative for a short position."""
         held = self.quantity[instrument]
-        return held * self.price[instrument] * self.units[instrument] if held else ZERO
+        return held * self.price[instrument] * self.units[instrument] * self.rate(instrument) if held else ZERO
 
     def equity(self) -> Decimal:
         """Return the equity of the book at the last prices."""
-        return self.cash + sum(map(self.worth, self.units), ZERO)
+        return self.all_cash() + sum(map(self.worth, self.units), ZERO)
 
     def exposure(self) -> Decimal:
         """Return the gross notional of all positions at the last prices."""

@@ -10,6 +10,7 @@ Limits, checked at each fill that opens or increases a position:
   price known at that approval, or at the price of its own later fill if that is lower. So a position whose price has
   doubled since breaks nothing, but the next approval must count it at its new price. The order's own approval may
   stand in for the latest, and so may a later one whose position is held.
+- In another currency, a position counts at the rate known at the approval.
 
 Other modules: `protection` checks stops, `intents` missing proposals, `freshness` old prices, `entries` child orders
 and routing. This one also checks breakers, orders and accounts.
@@ -230,6 +231,7 @@ class Checker:
         held = self.accounts.quantity[approval.instrument]
         opened = approval.quantity - (abs(held) if held * (1 if approval.side == "buy" else -1) < 0 else ZERO)
         notional = opened * approval.price * self.accounts.units[approval.instrument]
+        notional *= self.accounts.rate(approval.instrument)
         asked = self.limits["confirm_above_notional"]
         if asked is not None and notional > asked * SLACK and approval.cause not in self._confirmed:
             self._report("unconfirmed", approval, approval.instrument, f"nobody confirmed a trade of {notional:.2f}")
@@ -309,7 +311,7 @@ class Checker:
 
     def _check_limits(self, decision: Decision, latest: Decision, fill: OrderFilled, name: str, worth: Decimal) -> None:
         most = decision.most("max_position_pct")
-        if worth > most * SLACK:
+        if worth * self.accounts.rate(name, decision.prices) > most * SLACK:
             text = f"worth {worth:.2f}, {worth / decision.equity:.1%} of equity; the limit is {most:.2f}"
             self._report("position limit", fill, name, text)
         # Prices move, so the sum must have fitted when this order was sized, or when a later one was.
@@ -327,7 +329,7 @@ class Checker:
 
     def _exposure(self, decision: Decision, name: str, worth: Decimal) -> Decimal:
         """Return the gross exposure at the prices of a decision, with `worth` as the value of instrument `name`."""
-        total = worth
+        total = worth * self.accounts.rate(name, decision.prices)
         for other, quantity in self.accounts.quantity.items():
             if other == name or not quantity:
                 continue
@@ -335,7 +337,8 @@ class Checker:
             price = decision.prices.get(other, paid)
             if seq > decision.approval.seq:
                 price = min(price, paid)
-            total += abs(quantity) * price * self.accounts.units[other]
+            rate = self.accounts.rate(other, self.accounts.price | decision.prices)
+            total += abs(quantity) * price * self.accounts.units[other] * rate
         return total
 
     def _check_halts(self, order: Order, fill: OrderFilled) -> None:
@@ -358,8 +361,7 @@ class Checker:
     # Accounts
 
     def _on_funding(self, paid: FundingPaid) -> None:
-        self.accounts.fund(paid)
-        self._realised = -paid.amount
+        self._realised = self.accounts.fund(paid)
 
     def _on_adjusted(self, event: PositionAdjusted) -> None:
         self._realised = self.accounts.trade(event.key, event.quantity, event.price)
@@ -369,7 +371,7 @@ class Checker:
         held = accounts.quantity[name]
         average = accounts.cost[name] / held / accounts.units[name] if held else ZERO
         self._compare(change, name, "quantity", change.quantity, held)
-        self._compare(change, name, "cash", change.cash, accounts.cash)
+        self._compare(change, name, "cash", change.cash, accounts.all_cash())
         self._compare(change, name, "total fees", change.total_fees, accounts.fees)
         slack = AVERAGE_STEP * self._fills
         self._compare(change, name, "realised PnL", change.realised_pnl, self._realised, slack)
@@ -381,7 +383,7 @@ class Checker:
     def _on_marked(self, mark: EquityMarked) -> None:
         accounts = self.accounts
         self._compare(mark, "", "equity", mark.equity, accounts.equity())
-        self._compare(mark, "", "cash", mark.cash, accounts.cash)
+        self._compare(mark, "", "cash", mark.cash, accounts.all_cash())
         self._compare(mark, "", "fees", mark.fees, accounts.fees)
         self._compare(mark, "", "gross exposure", mark.gross_exposure, accounts.exposure())
         earned = mark.unrealised_pnl + mark.realised_pnl - mark.fees
@@ -390,5 +392,5 @@ class Checker:
     def _compare(
         self, event: Event, instrument: str, what: str, reported: Decimal, expected: Decimal, slack: Decimal = ZERO
     ) -> None:
-        if abs(reported - expected) > slack:
+        if abs(reported - expected) > slack + (ZERO if what == "quantity" else self.accounts.rounding()):
             self._report("accounts", event, instrument, f"{what} is said to be {reported}, and is {expected}")

@@ -62,7 +62,7 @@ class Intents:
     def __init__(self, book: Book) -> None:
         self.found: list[Violation] = []
         self._book = book
-        self._calls = {instrument.id: Call(followed=not book.execution.route) for instrument in book.instruments}
+        self._calls = {each.id: Call(followed=each.traded and not book.execution.route) for each in book.instruments}
         self._accepted: set[str] = set()
         """Proposals that were approved, or left to a person, whose decision is final."""
         self._shortable = {instrument.id: instrument.shortable for instrument in book.instruments}

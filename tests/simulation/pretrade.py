@@ -75,7 +75,11 @@ def _of_approval(entry: TradeApproved, checker: Checker) -> Iterator[str]:
     held[entry.key] = max(held[entry.key], Decimal(0)) + entry.quantity
     for order in working:
         held[order.request.instrument] += order.left if order.sign == side else 0
-    worth = {name: size * accounts.price[name] * accounts.units[name] for name, size in held.items() if size}
+    worth = {
+        name: size * accounts.price[name] * accounts.units[name] * accounts.rate(name)
+        for name, size in held.items()
+        if size
+    }
     percent = accounts.equity() * (1 + ROUNDING) / 100
     if risk.max_net_exposure_pct and sum(worth.values()) > percent * Decimal(risk.max_net_exposure_pct):
         yield "beyond the net exposure"

@@ -73,10 +73,17 @@ def implausible(fill: OrderFilled, view: View) -> str:
 
 
 def is_conserved(view: View) -> bool:
-    """Return whether cash equals starting cash plus realized PnL, less fees and the cost of open positions."""
-    accounts, cost = view.portfolio, view.total(_cost, is_priced=False)
+    """Return whether cash equals starting cash plus realized PnL, less fees and the cost of open positions.
+
+    Each currency must add up on its own.
+    """
+    accounts, cost = view.portfolio, view.total(_cost, None, is_priced=False)
+    for currency, balance in accounts.balances.items():
+        if balance.cash != subtract(balance.earned, view.total(_cost, currency, is_priced=False)):
+            return False
+        cost = add(cost, balance.booked)  # a part of the totals, but not of this cash
     return accounts.cash == subtract(subtract(add(view.book.cash, accounts.realised), accounts.fees), cost)
 
 
-def _cost(view: View, k: int) -> Decimal:
-    return view.portfolio.positions[k].cost
+def _cost(view: View, k: int, currency: str | None) -> Decimal:
+    return view.portfolio.positions[k].cost if view.rates.foreign.get(k) == currency else ZERO

@@ -135,6 +135,5 @@ def _measure(risk: Risk, frame: Frame, lo: int, hi: int, windows: Windows) -> in
     found.is_open.fill(0)
     for cell, _ in _open(risk):
         found.is_open[cell] = 1
-    return risk.search.measure.call(
-        frame.columns, lo, hi, windows, risk.search.slot_ns, portfolio.exposures, portfolio.cash_float, found
-    )
+    held = portfolio.exposures, portfolio.cash_float, portfolio.foreign
+    return risk.search.measure.call(frame.columns, lo, hi, windows, risk.search.slot_ns, held, found)

@@ -110,7 +110,13 @@ def is_new_breach(breaches: Breaches, k: int, column: int, now: int, value: floa
 
 @kernel
 def measure(
-    frame: Columns, lo: int, hi: int, windows: Windows, slot_ns: int, exposures: Floats, cash: float, found: Breaches
+    frame: Columns,
+    lo: int,
+    hi: int,
+    windows: Windows,
+    slot_ns: int,
+    held: tuple[Floats, float, Floats],
+    found: Breaches,
 ) -> int:
     """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does.
 
@@ -119,6 +125,7 @@ def measure(
     """
     kind, instrument, _, occurred_at, observed_at, values = frame
     moves, prices, seen, equities, last = windows
+    exposures, cash, foreign = held
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
     bounds = full((len(prices), 3), inf)  # the slot from which they hold, the high and the low
     peak_from, peak = NEVER, inf
@@ -145,7 +152,7 @@ def measure(
             remember(moves, k, slot, close, close)
         whole = max_loss < inf and are_all_priced(k, now, seen, exposures)
         if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
-            equity = equity_with(k, price if whole else prices[k], prices, exposures, cash)
+            equity = equity_with(k, price if whole else prices[k], prices, exposures, cash, foreign)
             priced_at = now if whole else latest(seen)
             if not whole and are_all_priced(-1, priced_at, seen, exposures):
                 last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since

@@ -15,7 +15,7 @@ from quorum.reports.state import BookState
 def assert_equal(state: BookState, desk: Desk) -> None:
     risk, consensus = desk.view.risk, desk.view.voting.consensus
     portfolio, breakers, name = desk.portfolio, desk.risk.state.breakers, desk.book.name
-    assert (state.cash, state.equity) == (portfolio.state.cash, desk.view.equity())
+    assert (state.cash, state.equity) == (desk.view.cash(), desk.view.equity())
     assert [each.quantity for each in state.instruments] == [each.quantity for each in portfolio.state.positions]
     assert {each.order.id: (each.filled, each.is_canceling) for each in state.orders} == {
         id: (order.filled, order.canceling) for id, order in desk.orders.state.working.items()

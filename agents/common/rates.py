@@ -1,0 +1,65 @@
+"""Converts amounts into the book's currency, at the last prices of the pairs among its instruments.
+
+A rate is therefore never newer than the journal entry that uses it. docs/currencies.md describes the accounts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from decimal import ROUND_DOWN, Context, Decimal
+
+from quorum.agents.common.money import COST_STEP, ONE, ZERO, divide, exact, multiply, to_step, total
+from quorum.agents.frame import Floats
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.book import Book
+
+MAX_RATE_AGE_NS = 5 * NS_PER_DAY
+"""Age, beyond one bar, from which a rate counts as missing. Daily fixings pause for five days over Easter."""
+LastPrices = Sequence[float] | Mapping[int, float] | Floats
+"""By the instrument's index; 0 if none is known."""
+_RATE = Context(prec=12, rounding=ROUND_DOWN)
+"""Rounding down keeps a unit of USD/JPY from being worth more than a dollar, which would cost a round order a lot."""
+
+
+class Rates:
+    """How a book converts its foreign currencies. It holds no prices."""
+
+    def __init__(self, book: Book) -> None:
+        """Find the pairs."""
+        self.home = book.currency
+        self.legs = {currency: legs for currency, legs in book.conversions.items() if legs}
+        """The one or two pairs that convert each foreign currency."""
+        quoted = enumerate(each.quoted_in for each in book.instruments) if self.legs else ()
+        self.foreign = {k: currency for k, currency in quoted if currency in self.legs}
+        """The currency of each instrument that is not quoted in the book's, by its index."""
+        self.converted_by: dict[int, list[int]] = {}
+        """The instruments whose worth follows each pair."""
+        for k, currency in self.foreign.items():
+            for index, _ in self.legs[currency]:
+                self.converted_by.setdefault(index, []).append(k)
+
+    def currency(self, index: int) -> str:
+        """Return the currency in which an instrument is paid."""
+        return self.foreign.get(index, self.home)
+
+    def of(self, currency: str, prices: LastPrices) -> Decimal:
+        """Return what one unit of a currency is worth in the book's; 0 until its pairs have a price."""
+        rate = ONE
+        for index, is_inverse in self.legs.get(currency, ()):
+            if (price := float(prices[index])) <= 0.0:
+                return ZERO
+            rate = (divide if is_inverse else multiply)(rate, exact(price))
+        return _RATE.plus(rate)
+
+    def at(self, index: int, prices: LastPrices) -> Decimal:
+        """Return the rate of an instrument's currency."""
+        return self.of(self.foreign[index], prices) if index in self.foreign else ONE
+
+    def worth(self, balances: Mapping[str, Decimal], prices: LastPrices) -> Decimal:
+        """Return the sum of amounts by currency."""
+        return total(converted(amount, self.of(currency, prices)) for currency, amount in balances.items())
+
+
+def converted(amount: Decimal, rate: Decimal) -> Decimal:
+    """Return an amount in the book's currency. It is rounded to 1e-10, so that sums of such amounts are exact."""
+    return amount if rate == ONE else to_step(multiply(amount, rate), COST_STEP)

@@ -1,0 +1,145 @@
+"""Books in several currencies, from the import to the report."""
+
+from __future__ import annotations
+
+import csv
+import zipfile
+from collections import defaultdict
+from collections.abc import Callable
+from datetime import date, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.agents.common.changes import _money_refusal
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.currencies import pair_of
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
+from quorum.schemas.events.execution import OrderFilled, forced_by
+from quorum.storage.rundir import RunDir
+from tests.cli.commands import quorum, refusal
+from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+
+DAYS = dates("2024-01-01", 20)
+YEN, SONY = {"id": "USD/JPY@fx", "traded": False}, {"id": "SONY@x", "currency": "JPY", "lot_size": 1}
+
+
+def logged(folder: Path, topic: str, kind: Any) -> list[Any]:
+    return list(RunDir(folder / "run").events(topic, kind))
+
+
+def in_yen(folder: Path, rates: list[float], prices: list[float], wants: str = "LONG", **changes: Any) -> Path:
+    import_bars(folder, "USD/JPY@fx", DAYS, rates)
+    import_bars(folder, "SONY@x", DAYS, prices)
+    return write_book(folder, [], wants, **({"instruments": [YEN, SONY]} | changes))
+
+
+@pytest.mark.parametrize(
+    ("pair", "price", "quantity", "profit"), [("USD/MXN@fx", 20, 1000, 2000 / 22), ("USDJPY@fx", 150, 500, 7500 / 165)]
+)
+def test_a_pair_converts_its_own_profit(tmp_path: Path, pair: str, price: int, quantity: int, profit: float) -> None:
+    import_bars(tmp_path, pair, DAYS, [price] * 3 + [price * 11 / 10] * 2)
+    summary = summary_of(write_book(tmp_path, [pair], risk={"order_quantity": quantity}))
+    assert summary["end_equity"] == pytest.approx(100_000 + profit, abs=0.005)
+
+
+def test_limits_and_fees_are_converted_and_a_profit_stays_in_its_currency(tmp_path: Path) -> None:
+    terms: dict[str, Any] = {"risk": {"max_order_notional": 10_000}, "venue": {"taker_bps": 10}}
+    book = in_yen(
+        tmp_path, [100] * 4 + [200], [1000, 1000, 2000, 2000, 2000], "LONG if bar.close == 1000 else FLAT", **terms
+    )
+    assert summary_of(book)["end_equity"] == 100_000 + 997_000 / 200
+    bought, sold = logged(tmp_path, "portfolio", PositionChanged)
+    assert (bought.quantity, bought.fee, sold.fee, sold.realised_pnl) == (1000, 10, 20, 10_000)
+    assert sold.balances == {"JPY": 997_000, "USD": 100_000}
+    explained = quorum("explain", tmp_path / "run").out
+    assert "exchange rates" in explained
+    assert "do not add up" not in explained
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
+
+
+def test_a_rate_alone_trips_a_breaker(tmp_path: Path) -> None:
+    summary_of(in_yen(tmp_path, [100] * 4 + [200] * 2, [1000] * 2 + [2000] * 4, breakers={"max_drawdown_pct": 20}))
+    assert logged(tmp_path, "risk-decisions", BreakerTripped)[0].value == pytest.approx(25)
+
+
+def test_a_rate_alone_liquidates_a_losing_contract(tmp_path: Path) -> None:
+    contract = SONY | {"kind": "perpetual", "leverage": 2}
+    summary_of(in_yen(tmp_path, [100] * 4 + [50] * 2, [1000] * 2 + [500] * 4, instruments=[YEN, contract]))
+    opened, closed = logged(tmp_path, "journal", OrderFilled)
+    assert (forced_by(closed.order), closed.price) == ("liquidation", 500)
+    assert closed.occurred_at - opened.occurred_at == 3 * 86_400 * 10**9
+
+
+def test_a_missing_rate_names_the_pair(tmp_path: Path) -> None:
+    import_bars(tmp_path, "SONY@x", DAYS, [1000] * 20)
+    assert "add the pair JPY/USD or USD/JPY" in refusal("replay", write_book(tmp_path, [], instruments=[SONY]))
+    book = write_book(tmp_path, [], instruments=[YEN, SONY])
+    assert "has no prices of USD/JPY@fx" in refusal("replay", book, "--out", tmp_path / "run")
+
+
+def test_an_old_rate_opens_nothing_and_is_said(tmp_path: Path) -> None:
+    book = in_yen(tmp_path, [100] * 3, [1000] * 15 + [1001] * 5, "LONG if bar.close > 1000 else FLAT")
+    assert "USD/JPY@fx (after 2024-01-03): the exchange rate is missing" in str(summary_of(book)["caveats"])
+    refused = {(each.reason, each.limit) for each in logged(tmp_path, "risk-decisions", TradeRejected)}
+    assert (refused, logged(tmp_path, "journal", OrderFilled)) == ({("no exchange rate", "USD/JPY@fx")}, [])
+
+
+def test_a_running_book_keeps_its_rates_and_a_real_account_has_one_currency() -> None:
+    book = parse_book({"name": "b", "instruments": [YEN, SONY]})
+    assert "converted by USD/JPY@fx" in _money_refusal(book, parse_book({"name": "b", "instruments": [{"id": "A@x"}]}))
+    limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss", "max_orders_per_day"), 1)
+    with pytest.raises(BookError, match="a real account converts nothing"):
+        parse_book({"name": "b", "instruments": [YEN, SONY], "accounts": {"x": {"kind": "ccxt", **limits}}})
+
+
+def test_a_pair_is_known_by_its_usual_names() -> None:
+    names = "USD/JPY USDJPY USD_JPY USD.JPY USDJPY.m usdjpy JPY=X USDJPY=X C:USDJPY USDT/JPY".split()
+    assert {pair_of(f"{name}@x") for name in names} == {("USD", "JPY")}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("home", "pairs"), [("USD", "EURUSD GBPUSD EURGBP"), ("USD", "EURUSD EURGBP"), ("EUR", "EURUSD GBPUSD EURGBP")]
+)
+def test_twelve_years_of_real_rates_agree_with_a_plain_cash_book(
+    tmp_path: Path, shared_data: Callable[[str], Path], home: str, pairs: str
+) -> None:
+    """The cash book reads only the fills and Oanda's files, and shares no code with the accounts."""
+    closes: dict[str, dict[str, float]] = defaultdict(dict)
+    for pair in pairs.split():
+        with zipfile.ZipFile(shared_data(f"lean/forex/oanda/daily/{pair.lower()}.zip")) as packed:
+            rows = list(csv.reader(packed.read(packed.namelist()[0]).decode().splitlines()))
+        bars = {f"{row[0][:4]}-{row[0][4:6]}-{row[0][6:8]}": row[1:5] for row in rows if "2007" < row[0] < "2019"}
+        lines = "".join(f"{day},{','.join(prices)},1e9\n" for day, prices in bars.items())
+        import_text(tmp_path, f"{pair}@fx", f"date,open,high,low,close,volume\n{lines}")
+        for day, prices in bars.items():
+            closes[day][pair] = float(prices[3])
+    instruments = [{"id": f"{pair}@fx", "tick_size": 0.00001, "lot_size": 1} for pair in pairs.split()]
+    terms: dict[str, Any] = {"currency": home, "risk": {"order_pct": 25}, "venue": {"taker_bps": 1}}
+    summary_of(write_book(tmp_path, [], "LONG if up > 0 else SHORT", "up=roc(40)", instruments=instruments, **terms))
+    fills, marks = logged(tmp_path, "journal", OrderFilled), logged(tmp_path, "portfolio", EquityMarked)
+    cash, held, last, worst = (
+        defaultdict(float, {home: 100_000.0}),
+        defaultdict[str, float](float),
+        dict[str, float](),
+        0.0,
+    )
+    for event in sorted(fills + marks, key=lambda each: each.seq):
+        if isinstance(event, OrderFilled):
+            bought = float(event.quantity) * (1 if event.side == "buy" else -1)
+            held[event.key[:6]] += bought
+            cash[event.key[3:6]] -= (bought + abs(bought) / 10_000) * float(event.price)
+            continue
+        last |= closes[str(date(1970, 1, 1) + timedelta(seconds=event.observed_at // 10**9 - 1))]
+        rate = {"EUR": 1.0, "USD": 1 / last["EURUSD"], "GBP": 1 / last["EURGBP"]}
+        if home == "USD":
+            rate = {"USD": 1.0, "GBP": last.get("GBPUSD", last["EURUSD"] / last["EURGBP"])}
+        equity = sum(cash[name] * rate[name] for name in cash) + sum(held[x] * last[x] * rate[x[3:]] for x in held)
+        worst = max(worst, abs(equity - float(event.equity)))
+    print(f"{len(fills)} fills, {len(marks)} marks, largest difference {worst:.1e} {home}")  # noqa: T201
+    assert (len(fills) > 500, len(marks) > 4000, worst < 1e-5) == (True, True, True)
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0

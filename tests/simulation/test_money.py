@@ -1,0 +1,42 @@
+"""Limits and accounts hold in several currencies. `python -m benchmarks.hostile --money` tries more seeds."""
+
+from __future__ import annotations
+
+import pytest
+
+from benchmarks.hostile import check_seed
+from quorum.agents.desk import Desk
+from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.timeline import Timeline
+from quorum.strategies.runtime import REPLAY
+from tests.reports.timeline.truth import assert_equal
+from tests.simulation.accounts import MARKET
+from tests.simulation.hostile import INPUTS
+from tests.tiers import sampled
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.mark.parametrize("seed", sampled(range(30), 10))
+def test_no_rate_or_cost_breaks_an_invariant(seed: int) -> None:
+    is_rich = seed % 2 == 1
+    finished, found = check_seed(seed, edits=False, styles=is_rich, checks=is_rich, breakers=is_rich, money=True)
+    assert found == []
+    assert not [each for each in finished.events if "do not add up" in getattr(each, "text", "")]
+
+
+@pytest.mark.parametrize("seed", sampled(range(8), 3))
+def test_single_events_restarts_kernels_and_the_timeline_agree_with_the_scan(seed: int) -> None:
+    finished, _ = check_seed(seed, edits=False, money=True)
+    book, events = finished.scenario.book, [each for each in finished.events if each.book]
+    desk, timeline, again = Desk(book, REPLAY), Timeline(book), []
+    timeline.last_seq = events[-1].seq
+    add_events(timeline, events)
+    for entry in (each for each in events if type(each) in INPUTS or isinstance(each, MARKET)):
+        again += [entry, *desk.apply(entry)]
+        if entry.seq % 50 == 0:
+            saved, desk = desk.snapshot(), Desk(book, REPLAY)
+            desk.restore(saved)
+            assert_equal(timeline.state_at(entry.seq), desk)
+        assert desk.view.float_equity() == pytest.approx(float(desk.view.equity()), abs=1e-4)
+    assert again == events

@@ -8,7 +8,6 @@ currency. The book's totals take PnL and fees at the rate of the moment at which
 from __future__ import annotations
 
 from decimal import Context, Decimal
-from typing import Literal
 
 import numpy as np
 from msgspec.structs import replace
@@ -22,12 +21,11 @@ from quorum.agents.state.portfolio import Accounts, Balance, PortfolioState
 from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.accounting import Booked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.trades import TradeClosed
 
-Booked = Literal["funding", "fee", "dust", "write_off"]
 AVERAGE = Context(prec=20, rounding=CONTEXT.rounding)
 """Context for average prices: 20 significant digits, so that average price times quantity gives the cost to the
 cent."""
@@ -87,8 +85,8 @@ class Portfolio(Agent[PortfolioState]):
         )
 
     def on_funding_paid(self, event: FundingPaid) -> tuple[Event]:
-        """Book funding as realized PnL, even if the position has been closed since."""
-        return (self._changed(event, event.id, event.amount, negative(event.amount), reason="funding"),)
+        """Book a payment as realized PnL, even if the position has been closed since."""
+        return (self._changed(event, event.id, event.amount, negative(event.amount), reason=event.reason or "funding"),)
 
     def _trade(self, event: OrderFilled | PositionAdjusted, change: Decimal) -> tuple[Decimal, Decimal]:
         """Change a position. Return what that costs, and the PnL that the closing part realizes at average cost."""
@@ -122,7 +120,8 @@ class Portfolio(Agent[PortfolioState]):
     ) -> PositionChanged:
         """Book what an event has paid and realized, in the quote currency. Return the position and the accounts."""
         state, i, rate = self.state, self.index_of[event.key], None
-        if currency := self.view.rates.foreign.get(i):
+        currency = (type(event) is FundingPaid and event.currency) or self.view.rates.foreign.get(i, "")
+        if currency in state.balances:
             rate = self._pay_abroad(currency, event, paid, realised, fee)
             realised, fee = converted(realised, rate), converted(fee, rate)
         else:

@@ -31,7 +31,7 @@ from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
-from tests.simulation.money import with_currencies
+from tests.simulation.money import with_costs, with_currencies, wrong_fees
 from tests.simulation.pretrade import with_checks
 
 SHOWN_SEEDS = 5
@@ -93,7 +93,7 @@ def check_seed(
         scenario = with_exits(styled_scenario_of(seed)) if exits else styled_scenario_of(seed)
     else:
         scenario = managed_scenario_of(seed) if exits else scenario_of(seed)
-    scenario = with_currencies(scenario) if money else scenario
+    scenario = with_costs(with_currencies(scenario)) if money else scenario
     scenario = with_breakers(scenario) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
     try:
@@ -106,7 +106,11 @@ def check_seed(
         market_run = run(scenario)
     except Exception as error:  # noqa: BLE001 # the other seeds must run after any failure
         return Run(scenario, []), [Violation("raised", 0, "", f"{type(error).__name__}: {error}")]
-    return market_run, [*violations(scenario.book, market_run.events), *ignored_actions(market_run)]
+    return market_run, [
+        *violations(scenario.book, market_run.events),
+        *ignored_actions(market_run),
+        *wrong_fees(market_run),
+    ]
 
 
 def show(finished: Run, found: Sequence[Violation]) -> None:

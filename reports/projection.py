@@ -20,6 +20,7 @@ from quorum.reports.resting import Placed, level_of, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
+from quorum.schemas.events.execution import PAYMENTS
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 
 Halt = control.BookPaused | control.KillSwitchPulled
@@ -231,7 +232,7 @@ class Projection:
 
     def on_position_changed(self, event: accounting.PositionChanged) -> None:
         self.cash = event.cash
-        if event.reason != "funding" or event.instrument not in self.positions:  # keep the link to its order
+        if event.reason not in PAYMENTS or event.instrument not in self.positions:  # keep the link to its order
             self.positions[event.instrument] = event
         if not event.quantity:
             del self.positions[event.instrument]

@@ -8,6 +8,7 @@ import msgspec
 
 from quorum.agents.common.money import COST_STEP, ZERO, add, divide, magnitude, multiply, negative, quantize, subtract
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import PAYMENTS
 
 
 class Position(msgspec.Struct, kw_only=True):
@@ -49,7 +50,7 @@ class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
 
     def book(self, event: PositionChanged) -> Decimal | None:
         """Add a change of the position. If that ends the trade, return its PnL and begin the next."""
-        if event.reason == "funding" and not self.side:  # its trade has been counted
+        if event.reason in PAYMENTS and (event.reason == "interest" or not self.side):  # no part of this trade
             return None
         pnl = subtract(add(self.pnl, event.realised_pnl), event.fee)
         side = sign(event.quantity)

@@ -536,8 +536,8 @@ def order_notional(entry: Entry, name: str) -> Iterable[Bound]:
 
 def leverage(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional per unit of the margin that is free after the fee."""
-    instrument, free, fee = entry.instrument, _free(entry), _fee(entry.view, entry.index)
-    most = largest_entry(instrument, free, entry.view.book.venue.at(instrument.id).taker_bps)
+    instrument, free, fee = entry.instrument, _free(entry), _fee(entry.view, entry.index, entry.side)
+    most = largest_entry(instrument, free, entry.view.fee_bps(entry.index, entry.side))
 
     def after(notional: Decimal) -> Decimal | None:
         left = subtract(free, multiply(notional, fee))
@@ -551,7 +551,7 @@ def leverage(entry: Entry, name: str) -> Iterable[Bound]:
 def free_cash(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound what the entry and its fee take from free cash. A short sale on spot ties up its whole notional."""
     least, free = entry.view.risk.exact[name], subtract(_free(entry), _fees_due(entry))
-    rate = add(_initial(entry.instrument), _fee(entry.view, entry.index))
+    rate = add(_initial(entry.instrument), _fee(entry.view, entry.index, entry.side))
     most = floor_to_step(divide(subtract(free, percent_of(entry.equity, least)), rate), COST_STEP)
 
     def after(size: Decimal) -> Decimal | None:
@@ -601,7 +601,9 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
     spare = total((free, view.total(_cross_spare, but=own), _cross_spare(view, entry.index, entry.held)))
     at_risk = add(view.total(_cross_risk, but=own), _cross_risk(view, entry.index, entry.held))
     is_cross = view.holding(entry.index).is_cross
-    takes = add(_maintenance(instrument) if is_cross else _initial(instrument), _fee(entry.view, entry.index))
+    takes = add(
+        _maintenance(instrument) if is_cross else _initial(instrument), _fee(entry.view, entry.index, entry.side)
+    )
     risks = _loss(instrument, entry.side) if is_cross else ZERO
 
     def after(size: Decimal) -> Decimal | None:
@@ -674,9 +676,18 @@ def _used(entry: Entry, amount_of: Callable[..., Decimal], *terms: object) -> De
     return add(entry.view.total(amount_of, *terms, but=entry.view.listings[entry.index]), entry.held)
 
 
-def _fee(view: View, k: int) -> Decimal:
+def _fee(view: View, k: int, side: int) -> Decimal:
     """Return the taker fee of the `k`-th instrument per unit of notional."""
-    return divide(exact(view.book.venue.at(view.instruments[k]).taker_bps), 10_000)
+    return divide(exact(view.fee_bps(k, side)), 10_000)
+
+
+def _min_fee(view: View, k: int) -> Decimal:
+    return multiply(view.book.venue.at(view.instruments[k]).min_fee, view.rate(k))
+
+
+def _order_fee(view: View, k: int, side: int, notional: Decimal) -> Decimal:
+    """Return the most that an order pays. The minimum counts on top, since it does not cover taxes."""
+    return add(multiply(notional, _fee(view, k, side)), _min_fee(view, k)) if notional else ZERO
 
 
 def _unfilled(view: View, k: int) -> Decimal:
@@ -685,7 +696,7 @@ def _unfilled(view: View, k: int) -> Decimal:
 
 
 def _fees_in_flight(view: View, k: int) -> Decimal:
-    return multiply(_unfilled(view, k), _fee(view, k))
+    return _order_fee(view, k, 1 if view.open_on(k, 1) > view.open_on(k, -1) else -1, _unfilled(view, k))
 
 
 def _fees_due(entry: Entry) -> Decimal:
@@ -693,7 +704,7 @@ def _fees_due(entry: Entry) -> Decimal:
     view, k = entry.view, entry.index
     if entry.held:
         return view.total(_fees_in_flight)
-    return add(view.total(_fees_in_flight, but=(k,)), multiply(magnitude(view.value(k)), _fee(view, k)))
+    return add(view.total(_fees_in_flight, but=(k,)), _order_fee(view, k, entry.side, magnitude(view.value(k))))
 
 
 def _frees(view: View, k: int) -> Decimal:
@@ -703,10 +714,10 @@ def _frees(view: View, k: int) -> Decimal:
 
 
 def _free(entry: Entry) -> Decimal:
-    """Return the cash that no position or entry in flight needs as payment or initial margin."""
+    """Return the cash that no position or entry in flight needs as payment or initial margin, less `min_fee`."""
     view, k = entry.view, entry.index
     freed = view.total(_frees) if entry.held else add(view.total(_frees, but=(k,)), view.value(k))
-    return add(view.cash(), freed)
+    return subtract(add(view.cash(), freed), _min_fee(view, k))
 
 
 # The table

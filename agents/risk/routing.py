@@ -44,7 +44,6 @@ def _denial(risk: Risk, event: TradeProposed, k: int) -> Denial | None:
 
 def _route(risk: Risk, k: int, side: int, denial: Denial | None) -> Route:
     name, price = risk.book.instruments[k].id, last_price(risk, k)
-    fees = risk.book.venue.at(name)
-    fee_bps = fees.maker_bps if risk.book.execution.rests else fees.taker_bps
+    fee_bps = risk.view.fee_bps(k, side, rests=risk.book.execution.rests)
     net, excluded = moved_by_bps(price, side * fee_bps), denial.reason if denial else ""
     return Route(instrument=name, price=plain(price), fee_bps=fee_bps, net_price=plain(net), excluded=excluded)

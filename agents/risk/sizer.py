@@ -188,7 +188,7 @@ def _loss_at_stop(view: View, sizing: Sizing) -> float | Denial:
     else:
         limit = float(sizing.limit_price) if sizing.limit_price else None
         distance = side * (entry_price(price, limit, side) - float(sizing.stop_price))
-    costs = 2 * (book.venue.at(book.instruments[sizing.index].id).taker_bps + book.venue.slippage_bps) / 10_000
+    costs = (view.fee_bps(sizing.index, 1) + view.fee_bps(sizing.index, -1) + 2 * book.venue.slippage_bps) / 10_000
     return _unmeasured(view, sizing, book.features.atr, atr) or max(distance, NEAREST_STOP_ATR * atr) / price + costs
 
 

@@ -146,6 +146,11 @@ class View:
         unit = multiply(price, self.book.instruments[index].multiplier)
         return _UNIT.multiply(unit, self.rate(index)) if index in self.rates.foreign else unit
 
+    def fee_bps(self, index: int, side: int, *, rests: bool = False) -> float:
+        """Return what a buy (1) or a sale (-1) at the last price is expected to pay, except for a minimum fee."""
+        instrument = self.book.instruments[index]
+        return self.book.venue.at(instrument.id).in_bps(instrument, self.price(index), side, rests=rests)
+
     def balances(self) -> dict[str, Decimal]:
         """Return the cash in each currency."""
         foreign = {currency: plain(each.cash) for currency, each in self.portfolio.balances.items()}

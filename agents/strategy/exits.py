@@ -336,8 +336,9 @@ def _price(strategy: Strategy, position: Managed) -> float:
 def _describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPosition:
     k, side = position.index, position.side
     instrument, held, lead = strategy.book.instruments[k], strategy.view.portfolio.positions[k], strategy.listings[k][0]
-    fee = side * exact(strategy.book.venue.at(instrument.id).taker_bps) / Decimal(10_000)
-    break_even = held.cost / abs(held.quantity) / instrument.multiplier * (1 + fee) / (1 - fee)
+    fees, first = strategy.book.venue.at(instrument.id), float(position.first_price)
+    paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))
+    break_even = held.cost / abs(held.quantity) / instrument.multiplier * (1 + paid) / (1 - due)
     wanted = strategy.wanted(lead) if _follows_rule(strategy) and not strategy.view.is_manual(lead) else None
     followed = wanted if wanted and wanted.position * side > 0.0 else None
     price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at

@@ -66,6 +66,8 @@ def _print_summary(summary: Summary | Unlogged) -> None:
         say(f"equity {equity}; {summary.orders:,} orders, {summary.fills:,} fills")
     else:
         print_table(("", "this book", "buy and hold"), _rows(summary))
+    for reason, amount in (summary.overnight or {}).items():
+        say(f"{reason} {'received' if amount < 0 else 'paid'}: {abs(amount):,.2f} {summary.currency}")
     if totals := summary.derivatives:
         paid = f"{totals.funding_paid:,.2f} {summary.currency} in {totals.funding_payments:,} payments"
         say(f"funding paid: {paid}; liquidations: {totals.liquidations:,}")

@@ -25,7 +25,7 @@ from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
-from quorum.replay.exchange.costs import FEE_STEP, Costs
+from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.path import Leg, Moment
 from quorum.replay.exchange.state import ExchangeState, Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event, derived_id
@@ -71,13 +71,14 @@ class Clearing:
 
     def _margined(self, k: int) -> Holding:
         """Return a position in the book's currency, in which margin is reckoned."""
-        held = self._holding(k)
+        held = self.holding(k)
         if k not in self.rates.foreign:
             return held
         rate = self.rates.at(k, self.tape.read().last_price)
         return held._replace(cost=converted(held.cost, rate), rate=rate)
 
-    def _holding(self, k: int) -> Holding:
+    def holding(self, k: int) -> Holding:
+        """Return a position at its last price, in its quote currency."""
         own, price = self.state.held[k], exact(self.tape.read().last_price.item(k))
         return Holding(self.book.instruments[k], own.quantity, own.cost, price)
 
@@ -119,7 +120,7 @@ class Clearing:
         """Charge a rate on the position that was held at its time. A rate that is repeated is ignored."""
         if self.book.instruments[k].kind != "perpetual":
             return []
-        own, held = self.state.held[k], self._holding(k)
+        own, held = self.state.held[k], self.holding(k)
         if rate.occurred_at < own.funded_at + SAME_RATE_NS:
             return []
         own.funded_at = rate.occurred_at
@@ -144,7 +145,7 @@ class Clearing:
         """Liquidate a contract if a leg reaches its liquidation price. `is_last` says that nothing follows in a bar."""
         if not self.state.held[k].quantity:
             return []
-        held = self._holding(k)
+        held = self.holding(k)
         hedges_at = self._hedges_priced_at(held) if moment.kind == BAR else []
         is_newer = moment.kind == BAR and self.state.held[k].entered_at > moment.starts_at
         at_close = bool(hedges_at) or is_newer  # a low says nothing of a hedged account, or of a later position
@@ -164,7 +165,7 @@ class Clearing:
     def _hedges_priced_at(self, held: Holding) -> list[int]:
         """Return the times of the last prices of the positions on the other side that share this one's margin."""
         opposite = (k for k in self.contracts if held.is_cross and self.state.held[k].quantity * held.quantity < ZERO)
-        return [self.tape.read().last_at.item(k) for k in opposite if self._holding(k).is_cross]
+        return [self.tape.read().last_at.item(k) for k in opposite if self.holding(k).is_cross]
 
     def _penalty(self, k: int, held: Holding) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""
@@ -173,14 +174,16 @@ class Clearing:
         return held.maintenance if held.instrument.kind == "perpetual" else self._taker_fee(k, held)
 
     def _taker_fee(self, k: int, held: Holding) -> Decimal:
-        return self.costs[k].fee(_notional(held), "taker")
+        return self.costs[k].fee(
+            Deal("sell" if held.quantity > ZERO else "buy", magnitude(held.quantity), _notional(held))
+        )
 
     def settle(self, now: int) -> dict[int, Event]:
         """Close the futures that are known by `now` to have expired, at their last price. Return the fills by index."""
         fills = {}
         for k, (due, _) in self.watched.items():
             if due + self.latency_ns <= now:
-                held = self._holding(k)
+                held = self.holding(k)
                 fills[k] = self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
         return fills
 

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 from decimal import Decimal
 
+import msgspec
+
 from quorum.agents.common.money import (
     ONE,
     ZERO,
@@ -33,13 +35,31 @@ FEE_STEP = Decimal("1E-8")
 _PRICE_FIELD: dict[OrderType, str] = {"limit": "limit_price", "stop": "trigger_price", "take_profit": "trigger_price"}
 
 
+class Deal(msgspec.Struct, frozen=True, gc=False):
+    """What the fee of a fill depends on."""
+
+    side: Side
+    quantity: Decimal
+    notional: Decimal
+    liquidity: Liquidity = "taker"
+    is_quoted: bool = False
+    """Whether the price is a bid or an ask, which has paid the spread."""
+
+
+def _share(bps: float) -> Decimal:
+    return divide(exact(bps), 10_000)
+
+
 class Costs:
     """The terms on which an instrument trades: its trading filters, fees, slippage, stop overrun and volume cap."""
 
     def __init__(self, venue: VenueSettings, instrument: Instrument) -> None:
         """Convert basis points into exact factors."""
-        self.instrument, self.expires_at, venue = instrument, instrument.expires_at, venue.at(instrument.id)
-        slip, maker, taker = (divide(exact(x), 10_000) for x in (venue.slippage_bps, venue.maker_bps, venue.taker_bps))
+        self.instrument, self.expires_at = instrument, instrument.expires_at
+        self.fees = fees = venue.at(instrument.id)
+        slip, maker, taker = map(_share, (venue.slippage_bps, fees.maker_bps, fees.taker_bps))
+        self._tax: dict[Side, Decimal] = {"buy": _share(fees.buy_tax_bps), "sell": _share(fees.sell_tax_bps)}
+        self._per_unit, self._half_spread = fees.per_unit(instrument), _share(fees.spread_bps / 2)
         self._factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
         self._overrun = percent_of(ONE, exact(venue.stop_overrun_pct))
@@ -68,13 +88,27 @@ class Costs:
         price = exact(hit.price)
         return price if hit.worst is None else add(price, multiply(subtract(exact(hit.worst), price), self._overrun))
 
-    def fee_of_fill(self, _order: Working, hit: Hit, _at: int, notional: Decimal, /) -> Decimal:
+    def fee_of_fill(self, order: Working, deal: Deal, _at: int, /) -> Decimal:
         """Return the fee of an order's next fill."""
-        return self.fee(notional, hit.liquidity)
+        return self.fee(deal, order)
 
-    def fee(self, notional: Decimal, liquidity: Liquidity) -> Decimal:
-        """Return the fee on a notional value, in the book's currency."""
-        return plain(quantize(multiply(notional, self._rate[liquidity]), FEE_STEP))
+    def fee(self, deal: Deal, order: Working | None = None) -> Decimal:
+        """Return commission, tax and spread, in the quote currency. An order's first fill pays its minimum."""
+        notional = deal.notional.copy_abs()
+        fee = multiply(notional, self._rate[deal.liquidity])
+        if self._per_unit:
+            fee = add(fee, multiply(deal.quantity, self._per_unit))
+        if least := self.fees.min_fee:
+            before = order.commission if order else None
+            whole = add(fee, before or ZERO)
+            fee = subtract(max(whole, least), ZERO if before is None else max(before, least))
+            if order:
+                order.commission = whole
+        if tax := self._tax[deal.side]:
+            fee = add(fee, multiply(notional, tax))
+        if self._half_spread and deal.liquidity == "taker" and not deal.is_quoted:
+            fee = add(fee, multiply(notional, self._half_spread))  # in the price, it would be rounded up to a tick
+        return plain(quantize(fee, FEE_STEP))
 
     def capped(self, quantity: Decimal, side: Side, moment: Moment, traded: Decimal) -> Decimal:
         """Limit a quantity to the book's share of a row, less what it has `traded`, in whole lots.

@@ -14,9 +14,10 @@ from msgspec.structs import replace
 from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import BAR
+from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED
 from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.costs import Deal
 from quorum.replay.exchange.matching import (
     Hit,
     Prices,
@@ -240,7 +241,9 @@ class Listing:
             quantity = self._costs.capped(allowed, request.side, moment, traded)
             self._traded[request.side] = add(traded, quantity)
         if quantity:
-            events.append(self._fill(order, hit, price, quantity, at, observed_at))
+            notional = multiply(multiply(price, quantity), self._instrument.multiplier)
+            deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
+            events.append(self._fill(order, deal, price, at, observed_at))
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed:
@@ -265,11 +268,10 @@ class Listing:
         allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
-    def _fill(self, order: Working, hit: Hit, price: Decimal, quantity: Decimal, at: int, observed_at: int) -> Event:
+    def _fill(self, order: Working, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
         """Book a fill and return its event. The first fill of an entry activates the orders that protect it."""
         request, held, price = order.request, self.held, plain(price)
-        notional = multiply(multiply(price, quantity), self._instrument.multiplier)
-        fee = self._costs.fee_of_fill(order, hit, at, notional)
+        quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)
         if request.role == "entry" and order.open == request.quantity:
             held.entry, held.entry_price = request.id, price
             for guard in held.orders.values():
@@ -293,10 +295,10 @@ class Listing:
             price=price,
             fee=fee,
             leaves_quantity=order.open,
-            liquidity=hit.liquidity,
+            liquidity=deal.liquidity,
         )
         order.answers += 1
-        self._clearing.record(self.index, fill, notional)
+        self._clearing.record(self.index, fill, deal.notional)
         return fill
 
     def expire(self, order: Working, known_at: int = 0) -> Event:

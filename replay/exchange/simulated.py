@@ -16,6 +16,7 @@ from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.frame import BAR, Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
+from quorum.replay.exchange.carry import Carry
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.listing import Listing, ending
@@ -53,16 +54,21 @@ class SimulatedExchange:
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
         self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
+        self._carry = Carry(self._clearing)
         self._with_orders: set[int] = set()
         self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
         """Times and prices from which a row may affect a working order."""
         self._dues: list[tuple[int, int]] = []
         """Heap of the listings' `due` and index. An outdated entry is dropped when it comes to the top."""
-        self.due = NEVER
-        """Time by which `on_time` must be called; NEVER if no order ends by itself."""
+        self.due = state.carry_at
+        """Time by which `on_time` must be called; NEVER if nothing happens by itself."""
+        self._start_watching()
+
+    def _start_watching(self) -> None:
         self._clearing.review()
         for listing in self._listings:
             self._refresh(listing)
+        self._look_ahead()
 
     @property
     def working(self) -> int:
@@ -71,7 +77,9 @@ class SimulatedExchange:
 
     @property
     def asked(self) -> frozenset[str]:
-        """Instruments of those orders and positions, and the pairs that convert currencies."""
+        """Instruments of those orders and positions, and the pairs that convert currencies; all if nights cost."""
+        if self._carry.is_on:
+            return frozenset(self._state.instruments)
         asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by)
         return frozenset(self._state.instruments[k] for k in asked)
 
@@ -89,7 +97,7 @@ class SimulatedExchange:
 
     def _refresh(self, listing: Listing) -> None:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
-        index, orders, wake_at = listing.index, listing.held.orders, NEVER
+        index, orders, wake_at = listing.index, listing.held.orders, 0 if self._carry.awaits_row else NEVER
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
         for order in orders.values():
             if order.ends_at < due and not order.awaits_row:
@@ -114,7 +122,10 @@ class SimulatedExchange:
             heappush(dues, (due, listing.index))
         while dues and dues[0][0] != self._listings[dues[0][1]].due:
             heappop(dues)
-        self.due = dues[0][0] + self._latency_ns if dues else NEVER
+        self._look_ahead()
+
+    def _look_ahead(self) -> None:
+        self.due = min(self._dues[0][0] + self._latency_ns if self._dues else NEVER, self._state.carry_at)
 
     def _review(self) -> None:
         """Recompute the same for perpetuals and futures that are or were held, when the margin may have changed."""
@@ -170,7 +181,7 @@ class SimulatedExchange:
 
     def next_touch(self, frame: Frame, lo: int, hi: int) -> int:
         """Return the index of the first row in [lo, hi) that may affect a working order, or `hi`. Changes no state."""
-        if not (self._with_orders or self._clearing.watched):
+        if not (self._with_orders or self._clearing.watched or self._carry.awaits_row):
             return hi
         return first_touch(frame.kind, frame.instrument, frame.occurred_at, frame.values, *self.watch, lo, hi)
 
@@ -181,6 +192,9 @@ class SimulatedExchange:
     def on_row(self, frame: Frame, row: int) -> list[Event]:
         """Process one row and return the fills and cancels that it causes."""
         index = frame.instrument.item(row)
+        if self._carry.awaits_row:
+            self._carry.begin_day(frame.observed_at.item(row))
+            self._start_watching()
         if index not in self._with_orders and index not in self._clearing.watched:
             self._tape.add(frame, row, row + 1)
             return []
@@ -202,7 +216,7 @@ class SimulatedExchange:
         return events
 
     def on_time(self, now: int) -> list[Event]:
-        """Return the cancels and expiries that are known by `now`, in order of time, and then the settlements."""
+        """Return the cancels and expiries that are known by `now`, in order of time, then payments and settlements."""
         due = {k: self._listings[k] for at, k in self._dues if at + self._latency_ns <= now}
         ended = [
             (order.ends_at, order.arrival, order, listing)
@@ -211,6 +225,9 @@ class SimulatedExchange:
             if order.ends_at + self._latency_ns <= now and not order.awaits_row
         ]
         events = [listing.expire(order) for _, _, order, listing in sorted(ended)]
+        while self._state.carry_at <= now:
+            events += self._carry.charge()
+            self._look_ahead()
         if self._clearing.watched:
             for index, fill in self._clearing.settle(now).items():
                 listing = self._listings[index]

@@ -15,7 +15,7 @@ import numpy as np
 from quorum.agents.common.kernels import Specialized, in_place
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.position import Position
-from quorum.agents.common.snapshot import Reindex
+from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.frame import BAR, QUOTE, Columns, Frame
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested
@@ -51,6 +51,8 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """Set if `ends_at` is the time of a cancel, not the order's own expiry."""
     awaits_row: bool = False
     """Whether only a row can show if the order filled before `ends_at`."""
+    commission: Decimal | None = None
+    """What its fills would have paid without the minimum fee, if there are both."""
 
 
 class Held(Position, kw_only=True):
@@ -99,6 +101,8 @@ class ExchangeState(msgspec.Struct):
     """Cash paid for positions, fees and funding so far, less cash received, in the book's own currency."""
     foreign_cash: dict[str, Decimal] = {}
     """Cash in the other currencies. It is replaced, never changed."""
+    carry_at: int = NEVER
+    """When the next night is booked."""
 
     def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""

@@ -217,7 +217,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderFilled: _fill,
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
     execution.FundingPaid: lambda e: (
-        f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))} of funding on {e.key}"
+        f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))}"
+        f" of {e.reason or 'funding'} on {e.currency or e.key}"
     ),
     placements.PlacementStarted: lambda e: f"The executor sends a {e.order_type} order for {e.quantity:f} {e.key}",
     placements.PlacementChanged: lambda e: f"The order at the venue is {e.status}",

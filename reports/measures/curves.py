@@ -128,7 +128,8 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
             worth += share
             continue
         index = np.searchsorted(at, times, side="right") - 1
-        held = share / (1 + book.venue.taker_bps / 1e4) * price[np.maximum(index, 0)] / price[0]
+        fee = book.venue.at(instrument.id).in_bps(instrument, price[0], 1) / 1e4
+        held = share / (1 + fee) * price[np.maximum(index, 0)] / price[0]
         for place, is_inverse in rates.legs.get(rates.currency(k), ()):
             rate_at, rate = prices.get(book.instruments[place].id, (at[:1], np.ones(1)))
             known = rate[np.maximum(rate_at.searchsorted(np.append(at[0], times), "right") - 1, 0)]

@@ -71,7 +71,7 @@ class RoundTrip:
     """Realized result of the prices, before fees and funding."""
     fees: Decimal = ZERO
     funding: Decimal = ZERO
-    """Funding paid; negative if more was received."""
+    """Funding, swaps and fees for borrowing; negative if more was received."""
     fills: int = 0
     entries: _Leg = field(default_factory=_Leg)
     exits: _Leg = field(default_factory=_Leg)
@@ -156,7 +156,7 @@ class Trading:
         self._currency = {self._names[k]: currency for k, currency in self._rates.foreign.items()}
         self._earned: dict[str, Decimal] = defaultdict(Decimal)
         """Realized PnL less fees in each foreign currency, and in the book's the negative of what that counted as."""
-        self.traded_notional = self.fees = self.funding = ZERO
+        self.traded_notional = self.fees = self.funding = self._interest = ZERO
         self.fills = self.maker_fills = 0
         self.stop_fills: Counter[str] = Counter()
         """Number of fills by the kind of stop."""
@@ -185,12 +185,20 @@ class Trading:
                 yield Fill(event, position, self._equity(event, position, prices))
 
     def add(self, event: Booking, position: PositionChanged) -> None:
-        """Add a booking. The fee of a fill that reverses a position belongs to the round trip that it ends."""
+        """Add a booking."""
+        if position.rate:
+            currency = (isinstance(event, FundingPaid) and event.currency) or self._currency[position.instrument]
+            self._earned[currency] += (position.realised_pnl - position.fee) / position.rate
+            self._earned[self._rates.home] -= position.realised_pnl - position.fee
+        if position.reason == "interest":
+            self._interest += position.realised_pnl
+        else:
+            self._add_to_trip(event, position)
+
+    def _add_to_trip(self, event: Booking, position: PositionChanged) -> None:
+        """The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
-        if position.rate:
-            self._earned[self._currency[name]] += (position.realised_pnl - position.fee) / position.rate
-            self._earned[self._rates.home] -= position.realised_pnl - position.fee
         trip, has_ended = self._open.get(name), self._trades[name].book(position) is not None
         if isinstance(event, FundingPaid):
             self.funding -= position.realised_pnl
@@ -249,7 +257,10 @@ class Trading:
 
     def cash_results(self, prices: Prices) -> dict[str, Decimal]:
         """Return the results that belong to no round trip, by their source."""
-        results = {"exchange rates": self._rates.worth(self._earned, self._pairs_at(prices, NEVER))}
+        results = {
+            "interest": self._interest,
+            "exchange rates": self._rates.worth(self._earned, self._pairs_at(prices, NEVER)),
+        }
         return {source: amount for source, amount in results.items() if amount}
 
     def _pairs_at(self, prices: Prices, at: int) -> dict[int, float]:

@@ -1,6 +1,6 @@
 """Finds what a run's markets do that a replay does not model, and says so for each instrument.
 
-A replay knows no corporate actions and no cost of borrowing, and it takes a daily bar to last from
+A replay knows no corporate actions, and it takes a daily bar to last from
 midnight to midnight. Most of that is right for crypto, so most checks apply only to markets that close.
 """
 
@@ -19,6 +19,7 @@ from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.currencies import money_of
 
 Noted = Mapping[str, Mapping[str, list[int]]]
 """What imports have noted, by instrument; see `Report.unmodeled`."""
@@ -128,11 +129,14 @@ _CONSEQUENCES = {
         " share of the limits, and a rule that compares instruments decides a bar late"
     ),
     "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
-    "borrowed": f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost",
+    "borrowed": (
+        f"short positions paid nothing for borrowing; the amount is what {BORROW_RATE:.0%} a year would cost;"
+        " set venue.borrow_pct"
+    ),
     "rate": "the exchange rate is missing, so entries were refused and amounts kept the last rate; import its prices",
     "loan": (
         "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"
-        " their gains only; set venue.interest"
+        " their gains only; set venue.interest or swaps"
     ),
     "untraded": "never traded, although buy and hold has an equal share of the cash in it",
     "expired": "entries expired while the market was closed; raise risk.max_price_age_s above the longest close",
@@ -176,6 +180,8 @@ def _of_currencies(
             yield "rate", name, f"after {_days(pauses)}"
     for k, currency in rates.foreign.items():
         name = book.instruments[k].id
+        if currency in map(money_of, book.venue.interest) or book.venue.at(name).has_swaps:
+            continue
         if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
             yield "loan", name, currency
 
@@ -233,8 +239,10 @@ def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
     owed = sum(-each.cost * (until - each.since) for until, each in shorts) * float(market.instrument.multiplier)
     fee = BORROW_RATE * owed / (365 * NS_PER_DAY)
     is_overnight = any(until // NS_PER_DAY > each.since // NS_PER_DAY for until, each in shorts)
-    if (closes and is_overnight) or fee >= NOTABLE_SHARE * float(market.book.cash):
-        yield "borrowed", f"{fee:,.2f} {market.book.currency}"
+    fees = market.book.venue.at(market.instrument.id)
+    is_notable = (closes and is_overnight) or fee >= NOTABLE_SHARE * float(market.book.cash)
+    if is_notable and not (fees.borrow_pct or fees.swap_short_pct):
+        yield "borrowed", f"{fee:,.2f} {market.instrument.quoted_in or market.book.currency}"
 
 
 def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:

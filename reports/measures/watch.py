@@ -34,7 +34,7 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
     TradeRejected,
 )
-from quorum.schemas.events.execution import PASSED, OrderCanceled, OrderExpired, forced_by
+from quorum.schemas.events.execution import PASSED, PAYMENTS, OrderCanceled, OrderExpired, forced_by
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import LATEST_NS
 from quorum.storage.log import JOURNAL
@@ -153,6 +153,8 @@ class TradingWatch:
         self._last_fill = self._longest_pause = 0
         self._projection = Projection()
         self._forced: list[PositionChanged] = []
+        self.overnight: dict[str, float] = {}
+        """What nights have cost, by the reason."""
         self._funding: list[PositionChanged] = []
 
     @classmethod
@@ -182,6 +184,8 @@ class TradingWatch:
     def on_position_changed(self, event: PositionChanged) -> None:
         if event.reason == "funding":
             self._funding.append(event)
+        elif event.reason and event.reason in PAYMENTS:
+            self.overnight[event.reason] = self.overnight.get(event.reason, 0.0) - float(event.realised_pnl)
         else:
             if not event.quantity and forced_by(event.order):
                 self._forced.append(event)

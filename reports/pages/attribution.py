@@ -71,7 +71,9 @@ def attribute(results: Results) -> Attribution:
 
 def _unrealised(results: Results, trip: RoundTrip) -> Decimal:
     held = results.trading.positions[trip.instrument]
-    gain = held.quantity * (_last_price(results, trip) - held.average_price) * results.trading.multiplier[trip.instrument]
+    gain = (
+        held.quantity * (_last_price(results, trip) - held.average_price) * results.trading.multiplier[trip.instrument]
+    )
     return gain * results.trading.rate(trip.instrument, results.prices, NEVER)
 
 

@@ -35,6 +35,7 @@ from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.costs import Fees
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import InstructionPart, PricePart
@@ -310,6 +311,10 @@ def _costs(results: Results) -> str:
         f"Simulated fills: {venue.taker_bps:g} bps taker fee, {maker}, {venue.slippage_bps:g} bps slippage,"
         f" {venue.latency_ms} ms latency each way, {share}."
     )
+    if others := [f"{name} {value:g}" for name in Fees.__struct_fields__[2:] if (value := getattr(venue, name))]:
+        text += f" Other costs: {', '.join(others)}."
+    if venue.fees:
+        text += " venue.fees sets other costs for some instruments."
     kinds, cost, slippage = trading.stop_fills, float(trading.stop_cost), float(trading.stop_slippage)
     if not kinds:
         return text

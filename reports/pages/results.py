@@ -70,6 +70,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """What to know before quoting a figure: why trading stopped or never began, what the account owes."""
     stopped: Stop | None = None
     """Null if the book could trade to the end, or never traded."""
+    overnight: dict[str, float] | msgspec.UnsetType = msgspec.UNSET
+    """Paid for `borrowing`, `swap` and `interest`; negative if received."""
     derivatives: Derivatives | msgspec.UnsetType = msgspec.UNSET
     """Left out if the book trades only spot."""
 
@@ -144,7 +146,8 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     orders, traded_to = run.counts("orders").get("OrderRequested", 0), int(curve.times[-1])
     traded = marks.times <= traded_to
     activity = trading.activity(marks.equity[traded], marks.gross_exposure[traded], orders, start, traded_to)
-    debts = caveats.debt_caveats(marks, book.currency, has_margin=book.has_derivatives)
+    is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
+    debts = caveats.debt_caveats(marks, book.currency, has_margin=is_financed)
     fall = deepest_drawdown(curve.times, curve.values)
     summary = Summary(
         **_ended(book, watch, prices, (start, end), orders, votes, facts, debts),
@@ -204,6 +207,7 @@ def _ended(
             *caveats.of_lake(facts),
         ),
         "stopped": watch.stop(start, end),
+        "overnight": watch.overnight or msgspec.UNSET,
         "derivatives": watch.derivatives(book),
         "run": {name: fact for name, fact in facts.items() if name not in ("interrupted", "log_sha256", "timing")},
         "timing": dict(sorted(facts.get("timing", {}).items())),

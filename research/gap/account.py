@@ -99,7 +99,7 @@ class Account:
 
     def _traded(self, entry: Booking) -> Traded:
         if not isinstance(entry, OrderFilled):
-            what = "funding" if isinstance(entry, FundingPaid) else f"{entry.reason} in coins"
+            what = entry.reason or "funding" if isinstance(entry, FundingPaid) else f"{entry.reason} in coins"
         elif order := self.orders.get(entry.order):
             traded = Traded(order.id, entry.occurred_at, entry.key, f"{order.side} {order.purpose}")
             return self.traded.setdefault(order.id, traded)

@@ -155,7 +155,7 @@ class Host:
         is_real = self._session.has_real_funding and self._step >= Step.FUNDING
         if isinstance(entry, FundingSettled):
             self._report([] if is_real else self._venue.on_funding(entry))
-        elif is_real and (k := self._desk.view.index_of.get(entry.key)) is not None:
+        elif is_real and not entry.reason and (k := self._desk.view.index_of.get(entry.key)) is not None:
             return self._venue.charge(entry, self._desk.portfolio.state.quantity(k))
         return entry
 

@@ -123,7 +123,7 @@ class Session:
             raise ArchiveError(f"{folder}: {NOT_LIVE}")
         self.orders = self.derived(OrderRequested)
         rates = {rate.id for rate in self.journaled(FundingSettled)}
-        self.has_real_funding = any(paid.cause not in rates for paid in self.journaled(FundingPaid))
+        self.has_real_funding = any(x.cause not in rates and not x.reason for x in self.journaled(FundingPaid))
         """Whether a real venue charged funding. The simulated one names a rate as the cause of each payment."""
         self.confirmations = {each.id: each for each in self.derived(ConfirmationRequested)}
 

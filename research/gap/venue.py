@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import ZERO, plain, quantize
 from quorum.agents.common.order import PROTECTIVE
 from quorum.replay.engine import FILLS_RANK
-from quorum.replay.exchange.costs import FEE_STEP, Costs
+from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.listing import WOULD_TAKE, Listing
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
@@ -178,13 +178,15 @@ class _SessionCosts(Costs):
             return super().price(order, hit, at)
         return quantize(_value(fills) / sum(fill.quantity for fill in fills), self.instrument.tick_size * FEE_STEP)
 
-    def fee_of_fill(self, order: Working, hit: Hit, at: int, notional: Decimal) -> Decimal:
+    def fee_of_fill(self, order: Working, deal: Deal, at: int) -> Decimal:
+        modeled, multiplier = self.fee(deal, order), self.instrument.multiplier
         if self._step >= Step.FEE_RATES:
-            fills = self._fills(order, at) or self._reports.nearest_fill(self.instrument.id, hit.liquidity, at)
-            multiplier = self.instrument.multiplier
-            if any(x.fee != self.fee(x.price * x.quantity * multiplier, hit.liquidity) for x in fills):
-                return plain(quantize(sum(x.fee for x in fills) * notional / (_value(fills) * multiplier), FEE_STEP))
-        return self.fee(notional, hit.liquidity)
+            fills = self._fills(order, at) or self._reports.nearest_fill(self.instrument.id, deal.liquidity, at)
+            deals = (replace(deal, side=x.side, quantity=x.quantity, notional=_value([x]) * multiplier) for x in fills)
+            if [x.fee for x in fills] != list(map(self.fee, deals)):
+                paid = sum(x.fee for x in fills)
+                return plain(quantize(paid * deal.notional / (_value(fills) * multiplier), FEE_STEP))
+        return modeled
 
     def _fills(self, order: Working, at: int) -> list[OrderFilled]:
         """Return the session's fills that stand for this one. Many trades can share one time."""

@@ -16,7 +16,8 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code, code_in
-from quorum.schemas.book.execution import ExecutionSettings, Fees
+from quorum.schemas.book.costs import Fees, Interest
+from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
@@ -32,7 +33,6 @@ from quorum.schemas.book.settings import (
     HalfLife,
     Hours,
     Likeness,
-    MakerFee,
     MarkMinutes,
     Minutes,
     MinutesOrNone,
@@ -214,13 +214,9 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     """How long a rule's limit entry rests, in seconds. It rests at least as long as a market entry may take to fill."""
 
 
-class VenueSettings(Section, frozen=True, kw_only=True):
+class VenueSettings(Fees, frozen=True, kw_only=True):
     """Costs and behavior of the simulated exchange."""
 
-    maker_bps: MakerFee = 10.0
-    """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
-    taker_bps: Costs = 10.0
-    """Fee of an order that takes liquidity, in basis points."""
     slippage_bps: Costs = 1.0
     """How much worse than the market price an order that takes liquidity fills, in basis points."""
     latency_ms: Delay = 100
@@ -230,14 +226,15 @@ class VenueSettings(Section, frozen=True, kw_only=True):
     """Most that the book can fill, in percent of a bar's or trade's volume. Null fills every order completely."""
     stop_overrun_pct: PercentOfAll = 50.0
     """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price."""
-    fees: dict[str, Fees] = {}
-    """Fees of venues that differ from `maker_bps` and `taker_bps`, by the name after `@`. `execution.route` compares
-    them, also with real money."""
+    fees: Annotated[dict[str, Fees], MANY] = {}
+    """Costs that differ, by the venue's name after `@` or by an instrument's id. What an entry leaves out is as at its
+    venue, or as above. Risk and `execution.route` reckon with them, also with real money."""
+    interest: dict[str, Interest] = {}
+    """Interest on cash, by currency."""
 
-    def at(self, instrument: str) -> VenueSettings:
-        """Return the settings with the fees of an instrument's venue."""
-        fees = self.fees.get(venue_of(instrument))
-        return msgspec.structs.replace(self, **msgspec.structs.asdict(fees)) if fees else self
+    def at(self, instrument: str) -> Fees:
+        """Return the costs of an instrument."""
+        return self.fees.get(instrument) or self.fees.get(venue_of(instrument)) or self
 
 
 class Book(Section, frozen=True, kw_only=True):

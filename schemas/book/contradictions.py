@@ -107,9 +107,21 @@ def _lesson_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 
 def _cost_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    for each in book.instruments:
+        fees = book.venue.at(each.id)
+        if each.traded and (fees.fee_per_share or fees.fee_per_contract) and not fees.in_bps(each, 1.0, 1):
+            missing = "fee_per_share" if each.kind == "spot" else "fee_per_contract"
+            yield f"venue.{missing}", f"{each.id} has `kind: {each.kind}` and would trade for free; set its fee"
+    for name in book.venue.interest:
+        if not any(is_same_money(name, held) for held in (book.currency, *book.conversions)):
+            yield f"venue.interest.{name}", f"the book has no {name}; correct the name or remove it"
+    named = {name for each in book.instruments for name in (each.id, venue_of(each.id))}
     for name, fees in book.venue.fees.items():
-        if all(venue_of(instrument.id) != name for instrument in book.instruments):
-            yield f"venue.fees.{name}", f"no instrument ends in @{name}; correct the name or remove it"
+        if name not in named:
+            yield (
+                f"venue.fees.{name}",
+                f"no instrument {'is ' if '@' in name else 'ends in @'}{name}; correct the name or remove it",
+            )
         if fees.maker_bps + fees.taker_bps < 0:
             yield f"venue.fees.{name}.maker_bps", "the maker rebate is larger than the taker fee"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from quorum.schemas.book.settings import Costs, MakerFee, Seconds, Section, within
+from quorum.schemas.book.settings import Costs, Seconds, Section, within
 
 Style = Literal["market", "limit", "post_only", "chase", "twap"]
 
@@ -33,12 +33,3 @@ class ExecutionSettings(Section, frozen=True, kw_only=True):
     def rests(self) -> bool:
         """Return whether entries wait in the venue's order book."""
         return self.style not in ("market", "twap")
-
-
-class Fees(Section, frozen=True, kw_only=True):
-    """The fees of one venue."""
-
-    maker_bps: MakerFee
-    """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
-    taker_bps: Costs
-    """Fee of an order that takes liquidity, in basis points."""

@@ -8,8 +8,10 @@ from typing import Any
 
 import msgspec
 
+from quorum.schemas.base import venue_of
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.book.contradictions import contradictions
+from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.book.settings import Section, bounded
@@ -117,7 +119,25 @@ def _completed(data: object) -> object:
         strategy["with"] = {name: float(x) if isinstance(x, bool) else x for name, x in settings.items()}
     if isinstance(instruments := data.get("instruments"), list):
         data = data | {"instruments": [_with_kind(each) for each in instruments]}
+    if isinstance(venue := data.get("venue"), dict):
+        data = data | {"venue": _with_fees(venue)}
     return data | {"strategy": strategy}
+
+
+def _with_fees(venue: dict[str, Any]) -> dict[str, Any]:
+    """Return the section `venue` with what each entry of `fees` inherits."""
+    fees = venue.get("fees", {})
+    if not isinstance(fees, dict) or not all(isinstance(each, dict) for each in fees.values()):
+        return venue
+    general = {name: value for name, value in venue.items() if name in Fees.__struct_fields__}
+    whole = {name: general | _alone(fees.get(venue_of(str(name)), {}) | own) for name, own in fees.items()}
+    return _alone(venue) | {"fees": {name: _alone(each) for name, each in whole.items()}}
+
+
+def _alone(fees: dict[str, Any]) -> dict[str, Any]:
+    """Return costs in which a fee per share or contract replaces the basis points that they do not state."""
+    is_per_unit = any(fees.get(name) for name in ("fee_per_share", "fee_per_contract"))
+    return {"maker_bps": 0.0, "taker_bps": 0.0} | fees if is_per_unit else fees
 
 
 def _with_kind(instrument: object) -> object:

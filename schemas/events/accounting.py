@@ -12,6 +12,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.verdicts import Action
 from quorum.schemas.fields import Amount, Name, NonNegativeFloat, NonPositiveFloat, PositiveInt, Regime, Share, Time
 
+Booked = Literal["funding", "borrowing", "swap", "interest", "fee", "dust", "write_off"]
 VOTE_NAME = "consensus"
 """The `model` of an outcome that measures the vote as a whole."""
 Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
@@ -34,10 +35,10 @@ class PositionChanged(Event, frozen=True, kw_only=True):
     total_realised_pnl: Decimal
     """Profit or loss of the whole book since its start, before fees."""
     total_fees: Decimal
-    reason: Literal["funding", "fee", "dust", "write_off"] | None = None
+    reason: Booked | None = None
     """What was booked, if it was not a fill."""
     rate: Amount | None = None
-    """What one unit of the instrument's currency was worth in the book's; null if they are the same."""
+    """What one unit of the currency that was paid was worth in the book's; null if they are the same."""
     balances: dict[Name, Decimal] | None = None
     """Cash by currency, if the book has several. `cash` is their sum at the last rates."""
 

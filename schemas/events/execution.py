@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import Literal
+from typing import Literal, get_args
 
 import msgspec
 
@@ -33,6 +33,9 @@ ExitKind = Literal[
     "trailing_stop", "break_even_stop", "rule_stop", "time_exit", "early_exit", "partial_take_profit", "scale_out"
 ]
 PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
+Overnight = Literal["borrowing", "swap", "interest"]
+PAYMENTS = ("funding", *get_args(Overnight))
+"""Reasons of a `PositionChanged` that follows a `FundingPaid`."""
 EXTERNAL = "external/"
 """How the `order` of a fill begins if someone else has closed the book's position, or a part of it."""
 LIQUIDATION, SETTLEMENT = f"{EXTERNAL}liquidation", f"{EXTERNAL}settlement"
@@ -160,10 +163,14 @@ class OrderExpired(Event, frozen=True, kw_only=True):
 
 
 class FundingPaid(Event, frozen=True, kw_only=True):
-    """The account paid or received funding on the perpetual `key`. It changes cash and realized PnL, not fees."""
+    """The account paid or was paid for holding `key`, or cash. It changes cash and realized PnL, not fees."""
 
     amount: Decimal
     """In the quote currency; negative if the account received it."""
+    reason: Overnight | None = None
+    """Null for the funding of a perpetual."""
+    currency: Label = ""
+    """Set on interest: the currency of the cash and of `amount`. `key` is then any of the book's instruments."""
 
 
 class PositionAdjusted(Event, frozen=True, kw_only=True):

@@ -304,7 +304,7 @@ class PaperBook:
     def _queue_answers(self, answers: Iterable[Event]) -> None:
         """Hold answers back until their time, except those already produced."""
         for answer in cast("Iterable[Answer]", answers):
-            if self._is_new(answer):
+            if not self._is_real and self._is_new(answer):  # a real account earns no simulated interest
                 self._answer_count += 1
                 heappush(self._pending_answers, (answer.observed_at, self._answer_count, answer))
 

@@ -90,7 +90,8 @@ class Accounts:
 
     def fund(self, paid: FundingPaid) -> Decimal:
         """Apply a payment and return its realised PnL."""
-        return self._book(paid.key, paid.amount, -paid.amount, ZERO, self.rate(paid.key))
+        name = paid.currency or paid.key
+        return self._book(name, paid.amount, -paid.amount, ZERO, self.rate(name))
 
     def trade(self, instrument: str, signed: Decimal, price: Decimal, fee: Decimal = ZERO) -> Decimal:
         """Apply a fill or an adjustment and return its realised PnL before the fee."""

@@ -22,7 +22,8 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Gateway
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.execution import ExecutionSettings, Fees, Style
+from quorum.schemas.book.costs import Fees
+from quorum.schemas.book.execution import ExecutionSettings, Style
 from quorum.schemas.book.exits import ExitSettings, TakeProfit
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import (

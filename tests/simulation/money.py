@@ -1,7 +1,9 @@
-"""Moves a hostile scenario into other currencies, whose rates jump, pause and begin late."""
+"""Moves a hostile scenario into other currencies, whose rates jump, pause and begin late, and adds every cost."""
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Iterator
 from decimal import Decimal
 from random import Random
 
@@ -9,7 +11,11 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Instrument
-from tests.simulation.hostile import START, Row, Scenario, Walk, _rows, frame_of
+from quorum.schemas.book.costs import Interest
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.market import QuoteTicked
+from tests.simulation.accounts import Violation
+from tests.simulation.hostile import START, Row, Run, Scenario, Walk, _rows, frame_of
 
 PAIRS = {"EUR/USD@x": 1.1, "USD/CHF@x": 0.9, "EUR/GBP@x": 0.8}
 
@@ -34,3 +40,38 @@ def with_currencies(scenario: Scenario) -> Scenario:
         instruments.append(Instrument(id=name, tick_size=Decimal("0.00001"), traded=random.random() < 0.3))
     frame = frame_of(rows, tuple(each.id for each in instruments))
     return scenario._replace(book=replace(book, instruments=tuple(instruments)), frame=frame)
+
+
+def with_costs(scenario: Scenario) -> Scenario:
+    """Return a scenario with about half of the costs."""
+    random, book = Random(f"{scenario.seed}/costs"), scenario.book
+    costs = {
+        "fee_per_share": min(each.tick_size for each in book.instruments),
+        "min_fee": Decimal(random.choice((1, 40))),
+        **dict.fromkeys(("buy_tax_bps", "sell_tax_bps", "spread_bps"), random.choice((3.0, 50.0))),
+        "borrow_pct": 300.0,
+        "swap_long_pct": -20.0,
+        "swap_short_pct": 5.0,
+        "interest": dict.fromkeys(("USD", *book.conversions), Interest(credit_pct=4.0, debit_pct=30.0)),
+    }
+    chosen = {name: value for name, value in costs.items() if random.random() < 0.5}
+    return scenario._replace(book=replace(book, venue=replace(book.venue, **chosen)))
+
+
+def wrong_fees(run: Run) -> Iterator[Violation]:
+    """Yield the orders whose fills together did not pay what the book's costs say."""
+    book, orders = run.scenario.book, defaultdict(list)
+    multiplier = {each.id: each.multiplier for each in book.instruments}
+    quotes = {(each.key, each.occurred_at) for each in run.events if isinstance(each, QuoteTicked)}
+    for fill in (each for each in run.events if isinstance(each, OrderFilled)):
+        orders[fill.key, fill.order].append(fill)
+    for (name, _), fills in orders.items():
+        fees, commission, others = book.venue.at(name), 0.0, 0.0
+        for fill in fills:
+            point = float(abs(fill.price) * fill.quantity * multiplier[name]) / 10_000
+            crosses = fill.liquidity == "taker" and (name, fill.occurred_at) not in quotes
+            commission += point * getattr(fees, f"{fill.liquidity}_bps") + float(fill.quantity * fees.fee_per_share)
+            others += point * (getattr(fees, f"{fill.side}_tax_bps") + crosses * fees.spread_bps / 2)
+        due, paid = others + max(commission, float(fees.min_fee) or commission), sum(fill.fee for fill in fills)
+        if abs(due - float(paid)) > 1e-5:
+            yield Violation("fees", fills[-1].observed_at, name, f"an order paid {paid} instead of {due}")

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from benchmarks.hostile import check_seed
 from quorum.agents.desk import Desk
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.strategies.runtime import REPLAY
+from quorum.streams.paper.account import Offsets, Order, PaperBook
 from tests.reports.timeline.truth import assert_equal
+from tests.simulation import hostile
 from tests.simulation.accounts import MARKET
 from tests.simulation.hostile import INPUTS
+from tests.streams.papers import LiveOrder, progress_of
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
@@ -40,3 +45,26 @@ def test_single_events_restarts_kernels_and_the_timeline_agree_with_the_scan(see
             assert_equal(timeline.state_at(entry.seq), desk)
         assert desk.view.float_equity() == pytest.approx(float(desk.view.equity()), abs=1e-4)
     assert again == events
+
+
+@pytest.mark.parametrize("seed", [1, 31])
+def test_a_paper_account_pays_what_a_replay_does_across_restarts(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(hostile, "Engine", LiveOrder)
+    finished, _ = check_seed(seed, edits=False, money=True)
+    book, events = finished.scenario.book, [each for each in finished.events if each.book]
+    journal = [each for each in events if type(each) in INPUTS or isinstance(each, MARKET)]
+    orders, paper = [each for each in events if isinstance(each, Order)], PaperBook(book.name, book)
+    for entry, progress in zip(journal, progress_of(book, journal, orders), strict=True):
+        paper.add_entry(entry.seq, entry)
+        for order in (each for each in orders if each.seq == entry.seq):
+            paper.add_order(0, order, 0)
+        paper.update_progress(progress)
+        paper.advance()
+        if entry.seq % 97 == 0:
+            saved, paper = paper.saved(Offsets()), PaperBook(book.name)
+            assert paper.restore(saved)
+    booked = {replace(each, seq=0) for each in journal if isinstance(each, FundingPaid | OrderFilled)}
+    assert {type(each) for each in booked} == {FundingPaid, OrderFilled}
+    assert booked == {
+        each for each in paper.release(journal[-1].observed_at) if isinstance(each, FundingPaid | OrderFilled)
+    }

@@ -17,7 +17,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.decisions import Breaker, RuleFailed
-from quorum.schemas.events.execution import Booking, OrderFilled, PositionAdjusted
+from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged
 
@@ -96,6 +96,8 @@ def unbookable(risk: Risk, event: Booking) -> list[Event] | None:
     if event.occurred_at <= seen.forgotten_at and not (fill and view.orders.known(fill.order)):
         return _unbooked(risk, event, "that is older than all fills that the book remembers; compare the position")
     seen.add(event)
+    if type(event) is FundingPaid and event.currency not in ("", view.rates.home, *view.rates.legs):
+        return _unbooked(risk, event, f"the book has no rate for {event.currency}")
     if fill and is_owners(fill, view.portfolio.positions[risk.index_of[fill.key]].quantity):
         return _unbooked(risk, event, "the book owns only what it has traded itself; compare the position")
     return None

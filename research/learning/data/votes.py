@@ -84,4 +84,4 @@ def _example(
 def round_trip_bps(book: Book, instrument: str) -> float:
     """Return the fees and slippage of entering and leaving a position with market orders."""
     venue = book.venue.at(instrument)
-    return 2 * (venue.taker_bps + venue.slippage_bps)
+    return 2 * (venue.taker_bps + book.venue.slippage_bps) + venue.spread_bps + venue.buy_tax_bps + venue.sell_tax_bps

@@ -1,0 +1,117 @@
+"""Each kind of cost, against an amount that can be worked out by hand."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import FundingPaid, OrderFilled
+from tests.cli.commands import quorum
+from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
+from tests.replay.test_currencies import in_yen, logged
+
+STOCK = {"id": "S/USD@us", "lot_size": 1}
+CONTRACT = STOCK | {"kind": "perpetual"}
+DAYS = dates("2024-01-01", 11)
+ROUND_TRIP = "LONG if bar.time < 1704300000 else FLAT"
+
+
+def at_five(folder: Path, wants: str, instrument: object = STOCK, days: list[str] = DAYS, **changes: Any) -> Any:
+    import_bars(folder, "S/USD@us", days, [5] * len(days))
+    return summary_of(write_book(folder, [], wants, instruments=[instrument], **changes))
+
+
+@pytest.mark.parametrize(
+    ("instrument", "venue", "fees"),
+    [
+        (STOCK, {"fee_per_share": 0.005, "min_fee": 1}, [100, 100]),
+        (STOCK, {"fee_per_share": 0.005, "min_fee": 150, "buy_tax_bps": 50}, [650, 150]),
+        (CONTRACT | {"leverage": 2}, {"fee_per_share": 9, "fee_per_contract": 0.01}, [200, 200]),
+        (STOCK, {"sell_tax_bps": 5}, [0, 50]),
+        (STOCK, {"spread_bps": 4, "taker_bps": 1}, [30, 30]),
+        (STOCK, {"taker_bps": 1, "fees": {"us": {"buy_tax_bps": 2}, "S/USD@us": {"sell_tax_bps": 4}}}, [30, 50]),
+    ],
+)
+def test_the_fees_of_a_round_trip(tmp_path: Path, instrument: object, venue: object, fees: list[int]) -> None:
+    assert at_five(tmp_path, ROUND_TRIP, instrument, venue=venue)["end_equity"] == 100_000 - sum(fees)
+    assert [fill.fee for fill in logged(tmp_path, "journal", OrderFilled)] == fees
+
+
+def test_an_order_pays_its_minimum_once(tmp_path: Path) -> None:
+    import_text(tmp_path, "S@x", "date,open,high,low,close,volume\n" + "".join(f"{x},5,5,5,5,800\n" for x in DAYS))
+    summary_of(
+        write_book(tmp_path, ["S@x"], risk={"order_quantity": 320}, venue={"fee_per_share": 0.005, "min_fee": 1})
+    )
+    assert [str(fill.fee) for fill in logged(tmp_path, "journal", OrderFilled)] == ["1", "0", "0.2", "0.4"]
+
+
+@pytest.mark.parametrize("venue", [{"fee_per_share": 0.05}, {"min_fee": 900}, {"buy_tax_bps": 50, "spread_bps": 20}])
+def test_an_entry_leaves_cash_for_its_costs(tmp_path: Path, venue: object) -> None:
+    at_five(tmp_path, "LONG", venue=venue, risk={"min_cash_pct": 0})
+    assert 0 <= logged(tmp_path, "portfolio", PositionChanged)[0].cash < 6
+
+
+def test_a_fee_per_share_replaces_the_default_in_basis_points() -> None:
+    book = parse_book(
+        {"name": "b", "instruments": [STOCK, {"id": "B@x"}], "venue": {"fees": {"us": {"fee_per_share": 1}}}}
+    )
+    assert [book.venue.at(each.id).taker_bps for each in book.instruments] == [0, 10]
+
+
+@pytest.mark.parametrize(
+    ("venue", "words"),
+    [
+        ({"interest": {"EUR": {"credit_pct": 1}}}, "the book has no EUR"),
+        ({"fee_per_contract": 2}, "would trade for free"),
+        ({"fees": {"T@us": {}}}, "correct the name"),
+    ],
+)
+def test_a_cost_that_would_have_no_effect_is_refused(venue: object, words: str) -> None:
+    with pytest.raises(BookError, match=words):
+        parse_book({"name": "b", "instruments": [STOCK], "venue": venue})
+
+
+def test_a_short_pays_for_every_night_even_without_prices(tmp_path: Path) -> None:
+    summary = at_five(tmp_path, "SHORT", days=[*DAYS[1:4], "2024-12-31"], venue={"borrow_pct": 3})
+    assert summary["end_equity"] == pytest.approx(100_000 - 3000 * 363 / 365, abs=0.005)
+    assert summary["overnight"] == {"borrowing": pytest.approx(3000 * 363 / 365)}
+    assert "paid nothing for borrowing" not in str(summary["caveats"])
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
+
+
+INTEREST = {"interest": {"USD": {"credit_pct": 3.65, "debit_pct": 7.3}}}
+SWAPS = {"swap_long_pct": -7.3, "swap_short_pct": 3.65}
+
+
+@pytest.mark.parametrize(
+    ("wants", "instrument", "venue", "first_night"),
+    [
+        ("FLAT", STOCK, INTEREST, {"interest": -10}),
+        ("LONG", STOCK, INTEREST, {"interest": 20}),
+        ("SHORT", STOCK, INTEREST, {"interest": -10}),
+        ("LONG", CONTRACT | {"leverage": 5}, INTEREST, {"interest": -10}),
+        ("LONG", STOCK, INTEREST | SWAPS, {"swap": 40, "interest": -10}),
+        ("SHORT", STOCK, SWAPS | {"borrow_pct": 36.5}, {"swap": -20, "borrowing": 200}),
+    ],
+)
+def test_a_night_with_twice_the_equity(
+    tmp_path: Path, wants: str, instrument: object, venue: object, first_night: dict[str, int]
+) -> None:
+    risk = dict.fromkeys(("order_pct", "max_position_pct", "max_exposure_pct"), 200)
+    at_five(tmp_path, wants, instrument, venue=venue, risk=risk)
+    paid = logged(tmp_path, "journal", FundingPaid)
+    assert {each.reason: each.amount for each in paid[: len(first_night)]} == first_night
+    assert len(paid) == 9 * len(first_night)
+    assert "do not add up" not in quorum("explain", tmp_path / "run").out
+
+
+def test_each_currency_has_its_own_interest(tmp_path: Path) -> None:
+    venue = {"interest": {"USD": {"credit_pct": 3.65}, "JPY": {"debit_pct": 0.365}}}
+    summary = summary_of(in_yen(tmp_path, [100] * 3, [1000] * 3, venue=venue))
+    assert logged(tmp_path, "portfolio", PositionChanged)[-1].balances == {"JPY": -10_000_100, "USD": 100_010}
+    assert (summary["end_equity"], "loan" in str(summary["caveats"])) == (100_009, False)

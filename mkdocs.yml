@@ -79,6 +79,7 @@ nav:
       - events.md
       - risk.md
       - orders.md
+      - calendars.md
       - indicators.md
       - voters.md
       - simulated-exchange.md

@@ -15,6 +15,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.kernels import Specialized
+from quorum.agents.common.periods import bar_periods
 from quorum.agents.common.records import WAKES_STRATEGY
 from quorum.agents.common.seen import SeenEntries
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
@@ -127,6 +128,7 @@ class Desk:
             tripped=breakers.open_until,
             exposures=view.portfolio.exposures,
             foreign=view.portfolio.foreign,
+            periods=bar_periods(self.book),
         )
         self._scan_rows, self._apply_row = Specialized(scan), Specialized(apply_one_row)
         off = self._modules_off()

@@ -20,14 +20,14 @@ from quorum.agents.orders import lifecycle, schedules, stops
 from quorum.agents.orders import recheck as cancels
 from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
-from quorum.agents.risk import constraints, custom, decisions, expiry, recheck
+from quorum.agents.risk import closes, constraints, custom, decisions, expiry, recheck
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, faults, losses, rolling, windows
 from quorum.agents.risk.breakers.table import IF_SET, breakers_first
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Handler
-from quorum.agents.strategy import exits, gap, manual, model, rolls, rule, votes, waits
+from quorum.agents.strategy import daytrading, exits, gap, manual, model, rolls, rule, votes, waits
 from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -90,7 +90,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "RulesChanged": (constraints.on_room_made, constraints.on_rules_changed, lifecycle.on_rules_changed),
     "BookChanged": (Rollout.on_book_changed, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
-        exits.on_book_changed),
+        closes.on_time, daytrading.on_time, exits.on_book_changed),
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
@@ -98,13 +98,13 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         cancels.on_clock_ticked, constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked,
         consensus.on_clock_ticked, rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked,
         custom.on_clock_ticked, decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked,
-        expiry.on_time, rolls.on_time, exits.on_clock_ticked, outcomes.on_clock_ticked),
+        expiry.on_time, rolls.on_time, closes.on_time, daytrading.on_time, exits.on_clock_ticked,
+        outcomes.on_clock_ticked),
 })
 LAST: tuple[Handler, ...] = (stops.follow, schedules.advance, gap.set_wake)
 """Run once everything else has followed from a journal entry, if it has changed an instrument."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
-    custom.adapt, Risk.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
-    Portfolio.adapt)
+    custom.adapt, Risk.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt, Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
@@ -112,6 +112,7 @@ ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (rule,): lambda book: not isinstance(book.strategy.rule, str) and not model_of(book), (model,): model_of,
     (exits, stops): lambda book: book.exits.in_use, (waits, recheck, cancels): lambda book: len(book.instruments) > 1,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
+    (closes, daytrading): lambda book: book.strategy.flat_before_close_min,
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),
 }

@@ -74,7 +74,7 @@ class Past:
         while (bar_s, count) not in self._found:
             start = max(self._first, self._end - length)
             source = self._open(start)
-            found = bars_in(source.frames(), len(source.instruments), bar_s * NS_PER_S) if source else []
+            found = bars_in(source.frames(), self._book, bar_s) if source else []
             if start == self._first or min(map(len, found), default=0) >= count:
                 self._found[bar_s, count] = source, [np.array([bars[n] for n in sorted(bars)]) for bars in found]
             length *= 2

@@ -262,7 +262,8 @@ class SweepLog:
 
 def archive_settings(book: Book) -> tuple[object, ...]:
     """Return the settings that determine which events are read from the archive."""
-    return tuple((instrument.id, instrument.kind) for instrument in book.instruments), book.text.keys
+    listed = tuple((each.id, each.kind, each.calendar) for each in book.instruments)
+    return listed, msgspec.json.encode(book.calendars), book.text.keys
 
 
 def question_settings(book: Book) -> bytes:

@@ -68,6 +68,8 @@ class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
     price: float | None
     priced_at: int | None
     """When the last market event occurred at its source."""
+    stale_from: int
+    """When that price becomes older than `risk.max_price_age_s`; 0 without a price."""
     quantity: Decimal
     """Negative if short."""
     average_price: Decimal | None

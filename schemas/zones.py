@@ -33,11 +33,6 @@ def zone_of(name: str) -> ZoneInfo:
     return ZoneInfo.from_file(BytesIO(get_data("tzdata", f"zoneinfo/{name}") or b""), name)
 
 
-def to_utc(zone: str, local_s: int) -> int:
-    """Return the Unix time of a local time, in s. One that is skipped or repeated has the offset before the change."""
-    return int(datetime.fromtimestamp(local_s, zone_of("UTC")).replace(tzinfo=zone_of(zone)).timestamp())
-
-
 def unix_time(text: str) -> int | None:
     """Return a UTC date or time, such as `2024-03-15` or `2024-03-15T13:30:00Z`, in s; None if there is no such day."""
     try:

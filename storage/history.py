@@ -9,6 +9,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum import jit
+from quorum.agents.common.calendar import calendars
+from quorum.agents.common.periods import periods_of
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.agents.series import bars as b
@@ -85,12 +87,12 @@ def end_of(history: HistoryGiven) -> int:
     return (int(number) + 1) * history.interval_ns
 
 
-def bars_in(frames: Iterable[Frame], instruments: int, interval_ns: int) -> list[Bars]:
+def bars_in(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Bars]:
     """Return each instrument's closed bars, as a book that ran on this data would have built them."""
-    found: list[Bars] = [{} for _ in range(instruments)]
-    forming, bar_s, rows = np.zeros((instruments, b.FORMING_WIDTH)), interval_ns // NS_PER_S, 0
+    found: list[Bars] = [{} for _ in book.instruments]
+    forming, periods, rows = np.zeros((len(found), b.FORMING_WIDTH)), periods_of(calendars(book), bar_s), 0
     for frame in frames:
         jit.expect(rows := rows + len(frame))
-        for bar in b.from_events(frame.columns, 0, len(frame), forming, bar_s).tolist():
+        for bar in b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods).tolist():
             found[int(bar[b.INSTRUMENT])][int(bar[b.TIME]) // bar_s] = bar[b.HIGH], bar[b.LOW], bar[b.CLOSE]
     return found

@@ -9,7 +9,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from quorum.agents.common.kernels import inlined
-from quorum.agents.frame import BAR, TRADE, Floats
+from quorum.agents.common.periods import date_of, period_of
+from quorum.agents.frame import BAR, TRADE, Floats, Ints
 from quorum.schemas.base import NS_PER_S
 
 FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0
@@ -57,21 +58,25 @@ def price_of(kind: int, values: Floats, i: int) -> float:
 
 @inlined
 def build_bar(
-    g: Forming, kind: int, number: int, occurred_at: int, values: Floats, i: int, bar_s: int
+    g: Forming, kind: int, number: int, occurred_at: int, values: Floats, i: int, bar_s: int, sessions: Ints
 ) -> tuple[Forming, bool, bool]:
-    """Add the market event whose values are in row `i`.
+    """Add the market event whose values are in row `i`. `sessions` are the instrument's; see `Periods`.
 
     Returns the latest bar, whether the event closes the bar `g` by starting a later one, and whether it closes the
     latest bar.
     """
     if kind == BAR:
         if values[i, 5] == bar_s * NS_PER_S:
-            latest, is_new = add_full_bar(g, number // NS_PER_S, values, i, bar_s)
+            latest, is_new = add_full_bar(g, date_of(sessions, number // NS_PER_S, bar_s), values, i, bar_s)
             return latest, False, is_new
-        return _add_part(g, number // NS_PER_S, int(values[i, 5]) // NS_PER_S, values, i, bar_s)
+        return _add_part(g, number // NS_PER_S, int(values[i, 5]) // NS_PER_S, values, i, bar_s, sessions)
     price = price_of(kind, values, i)
     feed, volume = (FROM_TRADES, values[i, 1]) if kind == TRADE else (FROM_QUOTES, 0.0)
     is_open = feed == g.feed and g.is_open != 0.0
+    if len(sessions):  # a tick counts as if it had occurred when its period began
+        occurred_at = period_of(sessions, occurred_at // NS_PER_S, 1, bar_s, 0)[0] * NS_PER_S
+        if not occurred_at:
+            return g, False, False
     if is_open and occurred_at < (int(g.time) + bar_s) * NS_PER_S:
         high, low = max(g.high, price), min(g.low, price)
         return Forming(g.open, high, low, price, g.volume + volume, g.time, 1.0, g.done_until, feed), False, False
@@ -79,7 +84,8 @@ def build_bar(
     if feed < g.feed and not (feed == FROM_TRADES and at >= g.done_until + 2 * bar_s + LATE_BAR_S):
         return g, False, False
     done_until = g.time + bar_s if is_open else g.done_until
-    return Forming(price, price, price, price, volume, float(at - at % bar_s), 1.0, done_until, feed), is_open, False
+    start = at if len(sessions) else at - at % bar_s
+    return Forming(price, price, price, price, volume, float(start), 1.0, done_until, feed), is_open, False
 
 
 @inlined
@@ -94,15 +100,17 @@ def add_full_bar(g: Forming, at: int, values: Floats, i: int, bar_s: int) -> tup
 
 
 @inlined
-def _add_part(g: Forming, at: int, length_s: int, values: Floats, i: int, bar_s: int) -> tuple[Forming, bool, bool]:
-    """Add a bar of another length. It is ignored if it is repeated, late, or no whole part of the book's length."""
+def _add_part(
+    g: Forming, at: int, length_s: int, values: Floats, i: int, bar_s: int, sessions: Ints
+) -> tuple[Forming, bool, bool]:
+    """Add a bar of another length. Ignore it if it is repeated, late, in no session, or no whole part of a bar."""
     first, high, low, close, volume = values[i, 0], values[i, 1], values[i, 2], values[i, 3], values[i, 4]
     end = float(at + length_s)
-    if g.feed > FROM_SHORTER_BARS or bar_s % length_s or at < g.done_until:
+    start, period_end = period_of(sessions, at, length_s, bar_s, 0)
+    if g.feed > FROM_SHORTER_BARS or bar_s % length_s or at < g.done_until or not period_end:
         return g, False, False
-    start = float(at - at % bar_s)
-    is_later, is_last = g.is_open != 0.0 and start > g.time, end >= start + bar_s
+    is_later, is_last = g.is_open != 0.0 and start > g.time, end >= period_end
     if g.is_open and not is_later:
         first, high, low, volume = g.open, max(g.high, high), min(g.low, low), g.volume + volume
-    latest = Forming(first, high, low, close, volume, start, 0.0 if is_last else 1.0, end, FROM_SHORTER_BARS)
+    latest = Forming(first, high, low, close, volume, float(start), 0.0 if is_last else 1.0, end, FROM_SHORTER_BARS)
     return latest, is_later, is_last

@@ -1,79 +1,203 @@
-"""When a venue is open. The answer depends only on the book, never on a machine's time zone database."""
+"""When a market is open, and how much trading time passes. Both depend only on the book's settings.
+
+Times are in ns. A date is the midnight UTC at which that date begins. A session includes its open, but not its close.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from typing import TypeVar
 
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S, venue_of
+import msgspec
+import numpy as np
+
+from quorum.agents.frame import Ints
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.risk import WEEKDAYS, TradingHours
+from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.fields import LATEST_NS
-from quorum.schemas.zones import DAY_S, HOUR_S, day_of, to_utc
+from quorum.schemas.zones import DAY_S, HOUR_S, day_of, transitions
 
-THURSDAY = 3
-"""Weekday of 1970-01-01."""
-HORIZON_DAYS = 366
-"""How far ahead a calendar looks for an open or a close."""
+THURSDAY, SATURDAY, SUNDAY = 3, 5, 6
+"""Weekdays, counted from Monday. 1970 began on a Thursday."""
+_DAYS = LATEST_NS // NS_PER_DAY + 14
+"""Number of days in a calendar. A session follows the latest time that an event can have."""
+IntOrInts = TypeVar("IntOrInts", int, Ints)
 
 
 class Calendar:
-    """The sessions of one venue. A session includes its start, but not its end."""
+    """The sessions of one market from 1970 on.
+
+    opens, closes, dates: int64[sessions], in order. A trading day with a break has two sessions of the same date.
+    day_opens, day_closes, days: int64[trading days], each day's first open, last close, and date.
+    """
 
     def __init__(self, hours: TradingHours) -> None:
-        """Convert dates to days since 1970, and times to seconds since the trading day's midnight."""
-        self._zone = hours.zone
-        self._weekdays = [name in hours.days for name in WEEKDAYS]
-        spans = (map(_seconds, session.split("-")) for session in hours.sessions)
-        self._spans = sorted((start if start < end else start - DAY_S, end) for start, end in spans)
-        self._holidays = frozenset(map(day_of, hours.holidays))
-        self._early = {day_of(date): _seconds(time) for date, time in hours.early_closes.items()}
-        self._offsets = sorted((day_of(date), round(h * HOUR_S)) for date, h in hours.utc_offsets.items())
+        """List the sessions. Where two overlap, the second begins when the first ends."""
+        dates, opens, closes = local_sessions(hours)
+        opens, closes = _utc(hours, opens), np.maximum.accumulate(_utc(hours, closes))
+        opens[1:] = np.maximum(opens[1:], closes[:-1])
+        self.dates, self.opens, self.closes = (column[opens < closes] for column in (dates, opens, closes))
+        self.days, firsts = np.unique(self.dates, return_index=True)
+        self.day_opens, self.day_closes = self.opens[firsts], self.closes[np.append(firsts[1:], 0) - 1]
+        self.usual_day = int(np.add.accumulate(self.closes[firsts[-1] :] - self.opens[firsts[-1] :])[-1])
+        """Trading time in an ordinary day of the present hours."""
+        self._pauses = self.closes[np.append(self.opens[1:] > self.closes[:-1], True)]
+
+    def opens_at(self, now: int) -> int:
+        """Return the first time from `now` on at which the market is open."""
+        return max(now, int(self.opens[_first_after(self.closes, now)]))
 
     def closes_at(self, now: int) -> int:
-        """Return when the venue closes, or 0 if it is closed. Sessions that touch count as one."""
-        until = now
-        for start, end in self._sessions(now):
-            if start > until:
-                break
-            until = max(until, end)
-        return min(until, LATEST_NS) if until > now else 0
+        """Return when the market closes, or 0 if it is closed. Sessions that touch count as one."""
+        return min(int(self._pauses[_first_after(self._pauses, now)]), LATEST_NS) if self.opens_at(now) == now else 0
 
     def next_open(self, now: int) -> int:
-        """Return when the next session starts, or the horizon if none does before."""
-        return next((start for start, _ in self._sessions(now) if start > now), now + HORIZON_DAYS * NS_PER_DAY)
+        """Return the first open after `now`."""
+        return int(self.opens[_first_after(self.opens, now)])
 
-    def early_closes(self) -> list[int]:
-        """Return when the venue closes early, in ns, in order."""
-        return sorted(self._utc((day or 0) * DAY_S + time_s) for day, time_s in self._early.items())
+    def next_close(self, now: int) -> int:
+        """Return the first end of a trading day after `now`."""
+        return int(self.day_closes[_first_after(self.day_closes, now)])
 
-    def _sessions(self, now: int) -> Iterator[tuple[int, int]]:
-        """Yield the start and the end of each session in ns, from the day before `now` on."""
-        today = now // NS_PER_DAY
-        for day in range(today - 1, today + HORIZON_DAYS):
-            if self._weekdays[weekday_of(day)] and day not in self._holidays:
-                latest = self._early.get(day, DAY_S)
-                for start, end in self._spans:
-                    if start < latest:
-                        yield self._utc(day * DAY_S + start), self._utc(day * DAY_S + min(end, latest))
+    def trading_span(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
+        """Return when trading began and ended in each bar. In a bar without a session, the end is not later.
 
-    def _utc(self, local_s: int) -> int:
-        """Return a local time in ns UTC. An hour that occurs twice is read as the first, a skipped one as winter."""
-        for day, offset_s in reversed(self._offsets):
-            if local_s >= day * DAY_S:
-                return (local_s - offset_s) * NS_PER_S
-        return to_utc(self._zone, local_s) * NS_PER_S
-
-
-def calendars(book: Book) -> list[Calendar | None]:
-    """Return the calendar of each instrument; None if its venue never closes."""
-    by_venue = {venue: Calendar(hours) for venue, hours in book.risk.hours.items()}
-    return [by_venue.get(venue_of(instrument.id)) for instrument in book.instruments]
+        A bar of a day or more has whole trading days: those of its dates if it starts at midnight UTC, as an imported
+        one does, or else those that close in it. A shorter bar is cut to the sessions.
+        """
+        is_dated, is_long = starts % NS_PER_DAY == 0, lengths >= NS_PER_DAY
+        last = np.where(is_dated, self.days.searchsorted(ends), self.day_closes.searchsorted(ends, "right")) - 1
+        first = np.where(is_dated, self.days.searchsorted(starts), self.day_closes.searchsorted(starts, "right"))
+        last = np.where(is_dated & (ends % NS_PER_DAY > 0), self.day_closes.searchsorted(ends, "right") - 1, last)
+        first = np.where(lengths == NS_PER_DAY, np.maximum(first, last), first)
+        opens = np.maximum(starts, self.opens.take(self.closes.searchsorted(starts, "right"), mode="clip"))
+        closes = np.minimum(ends, self.closes[self.opens.searchsorted(ends) - 1])
+        whole = self.day_opens.take(first, mode="clip"), self.day_closes[last]
+        return np.where(is_long, whole[0], opens), np.where(is_long, whole[1], closes)
 
 
-def weekday_of(day: int) -> int:
+class Clock:
+    """Measures ages and lifetimes in a market that never closes."""
+
+    def age(self, since: int, now: int) -> int:
+        """Return the trading time between two times."""
+        return now - since
+
+    def after(self, at: int, duration: int) -> int:
+        """Return the first time at which this much trading time has passed since `at`."""
+        return at + duration
+
+
+class SessionClock(Clock):
+    """A clock that stands still while the market is closed."""
+
+    def __init__(self, calendar: Calendar, *, counts_days: bool) -> None:
+        """With `counts_days`, each trading day counts as 24 hours, so that two days are two daily bars."""
+        opens, closes = (calendar.day_opens, calendar.day_closes) if counts_days else (calendar.opens, calendar.closes)
+        counts = np.full(len(opens), NS_PER_DAY) if counts_days else closes - opens
+        self._closes, self._totals = closes, np.add.accumulate(counts)
+        self._sessions = np.stack([opens, closes - opens, self._totals - counts, counts], axis=1)
+
+    def age(self, since: int, now: int) -> int:
+        """See `Clock.age`."""
+        return self._elapsed(now) - self._elapsed(since)
+
+    def after(self, at: int, duration: int) -> int:
+        """See `Clock.after`."""
+        total = self._elapsed(at) + duration
+        opens, length, before, counts = self._sessions[_first_after(self._totals, total - 1)].tolist()
+        return max(at, int(opens - (before - total) * length // counts))
+
+    def _elapsed(self, now: int) -> int:
+        opens, length, before, counts = self._sessions[_first_after(self._closes, now)].tolist()
+        return int(before + max(0, now - opens) * counts // length)
+
+
+WALL_CLOCK = Clock()
+
+
+def calendar_of(hours: TradingHours) -> Calendar:
+    """Return the calendar of these hours. Equal hours share one."""
+    return _shared_calendar(msgspec.json.encode(hours))
+
+
+@lru_cache(32)
+def _shared_calendar(hours: bytes) -> Calendar:
+    return Calendar(msgspec.json.decode(hours, type=TradingHours))
+
+
+def calendars(book: Book) -> tuple[Calendar | None, ...]:
+    """Return the calendar of each instrument; None if its market never closes."""
+    named = {name: calendar_of(hours) for name, hours in book.calendars.items()}
+    return tuple(named.get(each.calendar) for each in book.instruments)
+
+
+def entry_hours(book: Book) -> tuple[Calendar | None, ...]:
+    """Return when `risk.hours` allows entries in each instrument; None if it always does."""
+    by_venue = {venue: calendar_of(hours) for venue, hours in book.risk.hours.items()}
+    return tuple(by_venue.get(venue_of(each.id)) for each in book.instruments)
+
+
+def clocks(book: Book) -> dict[str, Clock]:
+    """Return each instrument's clock, by id. A week or a month includes its closes, so such bars keep wall time."""
+    paired = zip(book.instruments, calendars(book), strict=True)
+    return {each.id: _clock(calendar, book.features.bar_s) for each, calendar in paired}
+
+
+@lru_cache(32)
+def _clock(calendar: Calendar | None, bar_s: int) -> Clock:
+    return SessionClock(calendar, counts_days=bar_s == DAY_S) if calendar and bar_s <= DAY_S else WALL_CLOCK
+
+
+def weekday_of(day: IntOrInts) -> IntOrInts:
     """Return the weekday of a day since 1970; 0 is Monday."""
     return (day + THURSDAY) % 7
 
 
-def _seconds(time: str) -> int:
-    return int(time[:2]) * HOUR_S + int(time[3:]) * 60
+def local_sessions(hours: TradingHours) -> Ints:
+    """Return int64[3, sessions]: the dates, and the opens and closes in local time, in order."""
+    tables, first, is_ordinary = [], 0, np.ones(_DAYS, np.bool_)
+    is_ordinary[_days(hours.special_days)] = False
+    ends = sorted(hours.before)
+    for end, week in zip([*_days(ends), _DAYS], [*map(hours.before.__getitem__, ends), hours], strict=True):
+        days, trades = np.arange(first, end), np.array([name in week.days for name in WEEKDAYS])
+        tables += _sessions_on(days[trades[weekday_of(days)] & is_ordinary[days]], week.sessions)
+        first = end
+    for date, sessions in hours.special_days.items():
+        tables += _sessions_on(np.array(_days([date])), sessions)
+    latest = np.full(_DAYS, NS_PER_DAY)
+    latest[_days(hours.early_closes)] = [*map(_time_of_day, hours.early_closes.values())]
+    latest[_days(hours.holidays)] = -NS_PER_DAY
+    table = np.concatenate(tables, axis=1)
+    table[2] = np.minimum(table[2], table[0] + latest[table[0] // NS_PER_DAY])
+    table = table[:, table[1] < table[2]]
+    return table[:, np.lexsort((table[1], table[0]))]
+
+
+def _sessions_on(days: Ints, sessions: Sequence[str]) -> list[Ints]:
+    dates, spans = days * NS_PER_DAY, (map(_time_of_day, each.split("-")) for each in sessions)
+    return [np.stack([dates, dates + start - (start >= end) * NS_PER_DAY, dates + end]) for start, end in spans]
+
+
+def _utc(hours: TradingHours, local: Ints) -> Ints:
+    """Convert local times. One that is skipped or repeated has the offset from before the change."""
+    starts, offsets = np.array(transitions(hours.zone)) * NS_PER_S
+    offset: Ints = offsets[(starts[1:] + np.maximum(offsets[1:], offsets[:-1])).searchsorted(local, "right")]
+    for date, ahead in sorted(hours.utc_offsets.items()):
+        offset[local >= day_of(date) * NS_PER_DAY] = round(ahead * HOUR_S) * NS_PER_S
+    return local - offset
+
+
+def _first_after(times: Ints, now: int) -> int:
+    return min(int(times.searchsorted(now, "right")), len(times) - 1)
+
+
+def _days(dates: Iterable[str]) -> list[int]:
+    """Return dates in days since 1970. No event is that early, so day 0 stands for all earlier ones."""
+    return [max(0, day_of(date)) for date in dates]
+
+
+def _time_of_day(time: str) -> int:
+    return (int(time[:2]) * 60 + int(time[3:])) * NS_PER_MIN

@@ -12,8 +12,9 @@ from math import sqrt
 
 from quorum.agents.common.bars import Forming, add_full_bar, build_bar, price_of
 from quorum.agents.common.kernels import inlined, kernel
+from quorum.agents.common.periods import date_of
 from quorum.agents.common.records import Closed, Row, Settings, row_of, settings_of, store_row
-from quorum.agents.frame import BAR, Floats
+from quorum.agents.frame import BAR, Floats, Ints
 from quorum.schemas.base import NS_PER_S
 
 ANCHOR_BARS = 30
@@ -105,16 +106,18 @@ def learn(rows: Floats, k: int, bars: Floats, settings: Floats) -> None:
 
 
 @inlined
-def step(row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: int, settings: Settings) -> Row:
+def step(
+    row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: int, settings: Settings, sessions: Ints
+) -> Row:
     """Apply the market event whose values are in row `i`. It sets the price, unless it is a repeated or late bar."""
     g, closed, bar_s = row.forming, row.closed, int(settings.bar_s)
     if kind == BAR and values[i, 5] == bar_s * NS_PER_S:  # the usual bar, kept apart for speed
-        latest, is_new = add_full_bar(g, number // NS_PER_S, values, i, bar_s)
+        latest, is_new = add_full_bar(g, date_of(sessions, number // NS_PER_S, bar_s), values, i, bar_s)
         if is_new:
             done = Forming(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, latest.done_until, latest.feed)  # fewer live registers
             return Row(latest.close, 1.0, close_bar(closed, latest.high, latest.low, latest.close, settings), done)
         return Row(row.price, 0.0, closed, latest)
-    latest, closes_earlier, closes_latest = build_bar(g, kind, number, occurred_at, values, i, bar_s)
+    latest, closes_earlier, closes_latest = build_bar(g, kind, number, occurred_at, values, i, bar_s, sessions)
     if closes_earlier:
         closed = close_bar(closed, g.high, g.low, g.close, settings)
     if closes_latest:

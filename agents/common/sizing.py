@@ -50,6 +50,7 @@ Reason = Literal[
     "too many orders",
     "restricted",
     "the venue is closed",
+    "the trading day is ending",
     "too many open orders",
     "outside the price collar",
     "too little reward for the risk",
@@ -75,6 +76,7 @@ Reason = Literal[
 """Why risk rejects a trade."""
 WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
+DAY_IS_ENDING: Reason = "the trading day is ending"
 NO_LONGER_FITS = "other bars of its moment have left too little room"
 """Why an approved entry is canceled and proposed again."""
 BAR_WAIT_NS = NS_PER_S
@@ -223,6 +225,7 @@ RECONSIDERED: dict[Reason, When] = {
     "too many orders": When.LATER,
     "restricted": When.EVENT,
     "the venue is closed": When.OPEN,
+    "the trading day is ending": When.NEXT_BAR,
     "too many open orders": When.NEXT_BAR,
     "outside the price collar": When.NEXT_BAR,
     "too little reward for the risk": When.LATER,

@@ -45,7 +45,7 @@ def settle(state: State, inst: InstrumentState) -> None:
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     """Yield the next step for the oldest entry that has not been sent. End it if the price rules it out."""
     order = next((o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o)), None)
-    if order is None or _must_wait(state, inst, order):
+    if order is None or state.now < order.request.place_from or _must_wait(state, inst, order):
         return
     request = order.request
     for key, other in state.instruments.items():
@@ -92,7 +92,11 @@ def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
         or any(
             other.role == "exit"
             and other.arrival < order.arrival
-            and (each is inst or state.now - other.request.observed_at < POLL_NS)
+            and (
+                each is inst
+                or 0 <= state.now - other.request.place_from < POLL_NS
+                or state.now - other.request.observed_at < POLL_NS
+            )
             for each in state.instruments.values()
             for other in each.orders.values()
         )

@@ -306,8 +306,9 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
         return None, ZERO
     wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in inst.orders.values():
-        if order.role == "exit" and order.is_wanted and not _awaits_entry(inst, order):
-            wanted.append((order, min(order.left, inst.closable(order.request.side))))  # noqa: PERF401
+        is_due = order.request.place_from <= state.now  # until then, the stops stay at the venue
+        if order.role == "exit" and order.is_wanted and is_due and not _awaits_entry(inst, order):
+            wanted.append((order, min(order.left, inst.closable(order.request.side))))
     ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
     ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)

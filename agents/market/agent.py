@@ -17,7 +17,7 @@ from quorum.agents.state.market import IngestionState, MarketState, Quote, Tone,
 from quorum.agents.state.view import View
 from quorum.agents.text.disguise import skeleton
 from quorum.agents.text.table import table
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, FeatureSettings
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.decisions import NewsVetted
@@ -78,8 +78,7 @@ class Market(Agent[MarketState]):
         tones, settings = self.state.tones, self.book.text
         weight = settings.source_weights.get(event.source.casefold(), 1.0)
         tones.append(Tone(event.observed_at, event.key, event.sentiment, weight))
-        oldest = event.observed_at - settings.window_min * NS_PER_MIN
-        while tones and (tones[0].observed_at < oldest or len(tones) > MAX_TEXTS):
+        while tones and (self.view.has_left_window(tones[0].observed_at, event.observed_at) or len(tones) > MAX_TEXTS):
             tones.pop(0)
         return ()
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from quorum.agents.memory.history import PastTrade
 from quorum.agents.memory.search import Case
+from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.book.lessons import HOUR_BLOCKS, Conditions
-from quorum.schemas.book.risk import WEEKDAYS
 from quorum.schemas.events.trades import Situation, TradeClosed
 
 

@@ -116,6 +116,8 @@ class Orders(Agent[OrdersState]):
         )
         if levels:
             draft = replace(draft, trigger_price=levels.price, trigger_distance=levels.distance)
+        elif (opens_at := self.view.opens_at(order.index, cause.observed_at)) > cause.observed_at:
+            draft = replace(draft, place_from=opens_at)
         if approval:
             limit = approval.limit_price or approval.collar_price
             draft = replace(
@@ -203,7 +205,7 @@ class Orders(Agent[OrdersState]):
 
     def start_of(self, schedule: Schedule, step: int) -> int:
         """Return when a step of a schedule begins, in ns."""
-        return min(schedule.terms.observed_at + step * self.step_ns, NEVER)
+        return min(self.view.clocks[schedule.index].after(schedule.terms.observed_at, step * self.step_ns), NEVER)
 
     @property
     def step_ns(self) -> int:

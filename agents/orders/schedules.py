@@ -45,7 +45,8 @@ def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
     """Begin the next step of each schedule whose interval has passed."""
     if event.observed_at >= orders.state.due:
         for schedule in orders.state.schedules.values():
-            step = min((event.observed_at - schedule.terms.observed_at) // orders.step_ns, orders.book.execution.steps)
+            age = orders.view.clocks[schedule.index].age(schedule.terms.observed_at, event.observed_at)
+            step = min(age // orders.step_ns, orders.book.execution.steps)
             if step > schedule.step:
                 schedule.step = step
                 orders.wake(schedule)
@@ -71,7 +72,7 @@ def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
         return _end(orders, cause, schedule, "filled")
     if 0 < schedule.terms.closes_at <= cause.observed_at:
         return _end(orders, cause, schedule, "the venue is closed")
-    if cause.observed_at - priced_at > orders.view.risk.limits.max_price_age_s * NS_PER_S:
+    if orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S:
         return _end(orders, cause, schedule, "stale price")
     move = next_move(schedule, orders.book.execution, orders.book.instruments[k], price, is_working=child is not None)
     if isinstance(move, Child):
@@ -84,13 +85,14 @@ def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
 def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child, priced_at: int) -> list[Event]:
     """Request a child. A limit expires with the last step, so it does not outlast a desk that has crashed."""
     settings, limits = orders.book.execution, orders.view.risk.limits
-    at_market = priced_at + patience_s(limits, orders.book.features.bar_s) * NS_PER_S
+    view, k = orders.view, schedule.index
+    at_market = view.clocks[k].after(priced_at, patience_s(limits, orders.book.features.bar_s) * NS_PER_S)
     expires_at = min(orders.start_of(schedule, settings.steps) if child.limit else at_market, LATEST_NS)
     terms = replace(
         schedule.terms,
         quantity=child.quantity,
         limit_price=child.limit,
-        place_by=cause.observed_at + limits.max_order_delay_s * NS_PER_S,
+        place_by=view.opens_at(k, cause.observed_at) + limits.max_order_delay_s * NS_PER_S,
         expires_at=before_close(expires_at, schedule.terms.closes_at),
     )
     requests = orders.enter(cause, terms, part_of=schedule.terms.quantity)

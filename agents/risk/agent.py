@@ -102,6 +102,7 @@ class Risk(Agent[RiskState]):
         self.lift_all("refusal")
         self.lift_all("confirmation")
         self.lift_all("recheck")
+        self.lift_all("close")  # `closes` imposes those that the new settings call for
         self.time_refusals()
 
     def change_limits(self, changes: dict[str, float]) -> None:

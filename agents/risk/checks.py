@@ -38,7 +38,15 @@ from quorum.agents.common.money import (
 from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.rates import MAX_RATE_AGE_NS
 from quorum.agents.common.records import BARS, DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
-from quorum.agents.common.sizing import SCALINGS, SIDE_OF, WAITING_FOR_EXITS, Denial, Sizing, passed_level
+from quorum.agents.common.sizing import (
+    DAY_IS_ENDING,
+    SCALINGS,
+    SIDE_OF,
+    WAITING_FOR_EXITS,
+    Denial,
+    Sizing,
+    passed_level,
+)
 from quorum.agents.frame import BAR
 from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
 from quorum.agents.state.market import Quote
@@ -48,6 +56,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.decisions import Checked, Clamp, TradeProposed
+from quorum.schemas.fields import LATEST_NS
 
 OwnChecks = Callable[[int, Sizing, Decimal], list[Bound] | Denial]
 """Returns what a risk file's checks make of an entry, given the time and the notional that the table allows."""
@@ -80,8 +89,8 @@ class Checks:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
         view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
         instrument, equity = view.book.instruments[index], max(view.equity(), ZERO)
-        unit, calendar = view.unit(index, price), view.calendars[index]
-        entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity, calendar)
+        unit = view.unit(index, price)
+        entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity)
         if quantity := view.open_on(index, side):
             entry.adds_to, entry.held = quantity, multiply(quantity, unit)
         failed: list[Checked] = []
@@ -128,7 +137,7 @@ class Checks:
             worth = multiply(quantity, multiply(limit, instrument.multiplier))
             if worth < instrument.min_notional:
                 return Denial("too small", "min_notional", str(instrument.min_notional), str(to_cent(worth)))
-        sizing.closes_at = entry.calendar.closes_at(entry.now) if entry.calendar else 0
+        sizing.closes_at = _last_chance(entry)
         if self._logs:
             worth = multiply(quantity, multiply(entry.price, instrument.multiplier))
             sizing.checks = (
@@ -155,7 +164,7 @@ class Checks:
             max_notional=ZERO,
         )
         equity = max(view.equity(), ZERO)
-        entry = Entry(view, False, terms, now, index, instrument, side, price, unit, equity, None)  # noqa: FBT003
+        entry = Entry(view, False, terms, now, index, instrument, side, price, unit, equity)  # noqa: FBT003
         if multiply(view.portfolio.quantity(index), side) > ZERO:  # the bounds of an add count what is in flight
             entry.adds_to, entry.held, quantity = quantity, multiply(quantity, unit), ZERO
         room = min(map(_MOST, self._bounds(entry)))
@@ -266,12 +275,24 @@ def restricted(entry: Entry) -> Reading:
 
 
 def hours(entry: Entry) -> Reading | None:
-    """Fail outside the sessions of the instrument's venue."""
-    if entry.calendar is None:
+    """Fail outside the hours in which the book enters at the instrument's venue."""
+    if (allowed := entry.view.entry_hours[entry.index]) is None:
         return None
-    closes_at = entry.calendar.closes_at(entry.now)
-    minutes = -((entry.now - (closes_at or entry.calendar.next_open(entry.now))) // NS_PER_MIN)
+    closes_at = allowed.closes_at(entry.now)
+    minutes = -((entry.now - (closes_at or allowed.next_open(entry.now))) // NS_PER_MIN)
     return Reading(closes_at > 0, value=f"{'closes' if closes_at else 'opens'} in {minutes} min")
+
+
+def end_of_day(entry: Entry) -> Reading | None:
+    """Fail from the time at which the book closes its positions for the day."""
+    return FAILED if entry.view.flat_span(entry.index, entry.now)[0] <= entry.now else None
+
+
+def _last_chance(entry: Entry) -> int:
+    """Return when one of the two checks above begins to fail; 0 if neither ever does."""
+    allowed, (flat_from, _) = entry.view.entry_hours[entry.index], entry.view.flat_span(entry.index, entry.now)
+    ends_at = min(flat_from, allowed.closes_at(entry.now)) if allowed else flat_from
+    return ends_at if ends_at <= LATEST_NS else 0
 
 
 def contract(entry: Entry) -> Reading | None:
@@ -297,18 +318,18 @@ def tick(entry: Entry) -> Reading:
 
 
 def price_age(entry: Entry) -> Reading:
-    """Measure the age of the last price, in seconds, rounded up.
+    """Measure the age of the last price, in seconds of trading time, rounded up.
 
     The limit allows for the wait between bars, but not for a bar that arrives late, as after a downtime. That one gets
     `LATE_BAR_S`, and whatever the book has added to the recommended limit for the sake of a delayed feed.
     """
     view, seen = entry.view, entry.view.market.seen
-    most, priced_at = view.risk.limits.max_price_age_s, view.priced_at(entry.index)
+    most, priced_at, clock = view.risk.limits.max_price_age_s, view.priced_at(entry.index), view.clocks[entry.index]
     if seen.item(entry.index, SEEN_KIND) == BAR:
         late_s = LATE_BAR_S + max(0, most - max(USUAL_PRICE_AGE_S, 2 * view.book.features.bar_s))
-        if seen.item(entry.index, SEEN_AT) - priced_at > late_s * NS_PER_S:
+        if clock.age(priced_at, seen.item(entry.index, SEEN_AT)) > late_s * NS_PER_S:
             most = min(most, late_s)
-    age_s = -((priced_at - entry.now) // NS_PER_S)
+    age_s = -(-clock.age(priced_at, entry.now) // NS_PER_S)
     return Reading(age_s <= most, most, age_s)
 
 
@@ -405,8 +426,8 @@ def collar_price(entry: Entry) -> Decimal | None:
 
 
 def _quote(entry: Entry) -> Quote | None:
-    quote, oldest = entry.view.market.quotes[entry.index], entry.now - entry.view.risk.limits.max_price_age_s * NS_PER_S
-    return quote if quote and quote.occurred_at >= oldest else None
+    quote, most = entry.view.market.quotes[entry.index], entry.view.risk.limits.max_price_age_s * NS_PER_S
+    return quote if quote and entry.view.clocks[entry.index].age(quote.occurred_at, entry.now) <= most else None
 
 
 def _mid(entry: Entry) -> Decimal:
@@ -745,6 +766,9 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("not the current contract", "expiry", contract, _margined),
     Rejects("not shortable", "", short_sale, lambda book: not all(each.shortable for each in book.instruments)),
     Rejects("the venue is closed", "hours", hours),
+    Rejects(
+        DAY_IS_ENDING, "strategy.flat_before_close_min", end_of_day, lambda book: book.strategy.flat_before_close_min
+    ),
     Rejects("the old position is still closing", "", old_position),
     Rejects("price below one tick", "tick_size", tick),
     Rejects("stale price", "max_price_age_s", price_age),

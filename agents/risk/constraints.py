@@ -90,7 +90,7 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     elif when is When.EVENT:
         _wait(risk, k, event.reason)
     elif when is When.OPEN:
-        venues = filter(None, (risk.view.calendars[each] for each in risk.listings[k]))
+        venues = filter(None, (risk.view.entry_hours[each] for each in risk.listings[k]))
         _wait(risk, k, event.reason, until=min((venue.next_open(event.observed_at) for venue in venues), default=NEVER))
     return ()
 

@@ -274,7 +274,8 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
     lasts_s = patience_s(limits, book.features.bar_s)
     if sizing.limit_price:
         lasts_s = max(lasts_s, book.strategy.limit_expiry_s)
-    expires_at = min(risk.view.priced_at(sizing.index) + lasts_s * NS_PER_S, LATEST_NS)
+    view, k = risk.view, sizing.index
+    expires_at = min(view.clocks[k].after(view.priced_at(k), lasts_s * NS_PER_S), LATEST_NS)
     most = sizing.max_notional
     if sizing.index in risk.view.rates.foreign:  # the venue bounds the fill in its own currency
         most = plain(to_step(divide(most, risk.view.rate(sizing.index)), COST_STEP))
@@ -295,7 +296,7 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
         stop_distance=sizing.stop_distance,
         target_distance=sizing.target_distance,
         max_notional=most,
-        place_by=cause.observed_at + limits.max_order_delay_s * NS_PER_S,
+        place_by=view.opens_at(k, cause.observed_at) + limits.max_order_delay_s * NS_PER_S,
         expires_at=before_close(expires_at, sizing.closes_at),
         limit_price=sizing.limit_price,
         request=sizing.request,

@@ -31,6 +31,7 @@ from quorum.agents.risk.custom import own_checks
 from quorum.agents.state.entry import Entry
 from quorum.agents.state.portfolio import Totals
 from quorum.agents.state.view import View
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Clamp, TradeProposed
 from quorum.schemas.events.execution import Side
@@ -175,8 +176,11 @@ def _yearly_volatility(view: View, sizing: Sizing) -> float | Denial:
     row, settings = view.market.rows[sizing.index], view.book.features
     per_bar = sqrt(row.item(VARIANCE))
     days = view.book.periods_per_year if settings.bar_s <= _DAY_S else 365
+    calendar, day_s = view.calendars[sizing.index], _DAY_S
+    if calendar and settings.bar_s < _DAY_S:  # a day has only the bars of its sessions
+        day_s = calendar.usual_day // NS_PER_S
     denial = _unmeasured(view, sizing, VOLATILITY_BARS, per_bar * float(sizing.price))
-    return denial or per_bar * sqrt(days * _DAY_S / settings.bar_s)
+    return denial or per_bar * sqrt(days * day_s / settings.bar_s)
 
 
 def _loss_at_stop(view: View, sizing: Sizing) -> float | Denial:

@@ -50,7 +50,7 @@ def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:
         question = asked.questions[event.question]
         if event.observed_at <= question.deadline_at and event.model not in question.answers:
             k = view.index_of[question.instrument]
-            is_stale = event.observed_at - view.priced_at(k) > view.book.risk.max_price_age_s * NS_PER_S
+            is_stale = view.price_age(k, event.observed_at) > view.book.risk.max_price_age_s * NS_PER_S
             side = 0 if is_stale else SIDES[view.voting.consensus.counted(event, view.book)[0]]
             question.answers[event.model] = side, view.price(k)
             asked.due = max(asked.due, asked.ends_at if side else 0)

@@ -9,6 +9,7 @@ from math import inf
 from typing import NamedTuple
 
 from quorum.agents.common.kernels import inlined
+from quorum.agents.common.periods import Periods
 from quorum.agents.common.records import DAY_START, Limits
 from quorum.agents.frame import Floats, Ints
 
@@ -38,6 +39,8 @@ class Arrays(NamedTuple):
     """Portfolio: units held, times the multiplier."""
     foreign: Floats
     """Portfolio: see `PortfolioState.foreign`."""
+    periods: Periods
+    """Market: which sessions make a bar."""
 
 
 class Terms(NamedTuple):

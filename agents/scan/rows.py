@@ -5,6 +5,7 @@ from __future__ import annotations
 from quorum.agents.common.indicators import ema_side, step
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.limits import are_all_priced, equity_with, is_later, is_limited, losses
+from quorum.agents.common.periods import rows_of
 from quorum.agents.common.records import (
     DAY_START,
     FLASH_MOVE,
@@ -74,10 +75,10 @@ def wakes(row: Row, terms: Terms) -> int:
 def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[int, float]:
     """Apply row `i`. Return the bits of what it leads to, and the equity that was checked."""
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign, periods = state
     k = instrument[i]
-    terms = terms_of(k, state)
-    row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings))
+    terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
+    row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings), sessions)
     now, last = observed_at[i], (prices[k], seen[k, 0])
     peak, equity, broken = weigh(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash, foreign)
     store_row(rows, k, row)
@@ -98,13 +99,13 @@ def skip_rows(
     Returns the index of the first row that was not applied, and whether an agent or the venue has to answer it.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
-    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign = state
+    rows, seen, settings, _, _, prices, marks, _, _, exposures, foreign, periods = state
     fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
-    terms = terms_of(k, state)
+    terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
     last = prices[k], seen[k, 0]
     while i < hi and instrument[i] == k and observed_at[i] < before:
-        after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
+        after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
         high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
@@ -113,7 +114,7 @@ def skip_rows(
         i += 1
         # Most ticks close no bar. Their own loop carries no indicators, so what it changes stays in registers.
         while i < hi and kind[i] != BAR and instrument[i] == k and observed_at[i] < before:
-            after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed)
+            after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
             if after.closes != 0.0 or touches(kind[i], occurred_at[i], values, i, wake, bound):
                 break
             high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)

@@ -6,12 +6,11 @@ complete, never earlier. Between calls, each stage remembers one forming bar per
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 import numpy as np
 
 from quorum.agents.common.bars import Forming, build_bar, forming_of, store_forming
 from quorum.agents.common.kernels import inlined, kernel
+from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S, Periods, period_of, rows_of
 from quorum.agents.frame import Columns, Floats
 
 (
@@ -32,25 +31,7 @@ from quorum.agents.frame import Columns, Floats
 """Columns of a table of closed bars."""
 IS_OPEN, DONE_UNTIL, FORMING_WIDTH = TIME + 1, TIME + 2, len(Forming._fields)
 """Further columns of a forming bar; see Forming."""
-WEEK_S, FIRST_MONDAY_S = 604_800, 345_600
 Prices = tuple[float, float, float, float, float]
-
-
-def closed_bars(
-    frame: Columns, lo: int, hi: int, forming: Floats, timeframes: Sequence[int], *, in_step: bool
-) -> Floats:
-    """Return the bars that rows [lo, hi) close, in order. `timeframes` are in s, the book's own first.
-
-    `forming` is float64[1 + timeframes, instruments, FORMING_WIDTH], all zeros at first, and is updated.
-    """
-    bars = from_events(frame, lo, hi, forming[0], timeframes[0])
-    if in_step and len(bars):
-        bars = aligned(bars, forming[1], timeframes[0])
-    if len(timeframes) > 1 and len(bars):
-        longer = [resampled(bars, forming[1 + t], timeframes[0], timeframes[t], t) for t in range(1, len(timeframes))]
-        bars = np.concatenate([bars, *longer])
-        bars = bars[np.argsort(bars[:, STEP], kind="stable")]
-    return bars
 
 
 @inlined
@@ -81,14 +62,16 @@ def finish(forming: Floats, k: int, table: Floats, n: int, row: float, step: flo
 
 
 @kernel
-def from_events(frame: Columns, lo: int, hi: int, forming: Floats, bar_s: int) -> Floats:
+def from_events(frame: Columns, lo: int, hi: int, forming: Floats, bar_s: int, periods: Periods) -> Floats:
     """Return the bars of the book's length that rows [lo, hi) close."""
     kind, instrument, number, occurred_at, _, values = frame
     table, n = np.empty((2 * (hi - lo), WIDTH)), 0
     for i in range(lo, hi):
         k = instrument[i]
-        before = forming_of(forming[k])
-        latest, closes_earlier, closes_latest = build_bar(before, kind[i], number[i], occurred_at[i], values, i, bar_s)
+        g, sessions = forming_of(forming[k]), periods.sessions[rows_of(periods, k)]
+        latest, closes_earlier, closes_latest = build_bar(
+            g, kind[i], number[i], occurred_at[i], values, i, bar_s, sessions
+        )
         if closes_earlier:
             n = finish(forming, k, table, n, float(i), float(n))
         store_forming(forming[k], latest)
@@ -141,17 +124,19 @@ def aligned(bars: Floats, forming: Floats, bar_s: int) -> Floats:
 
 
 @kernel
-def resampled(bars: Floats, forming: Floats, bar_s: int, every_s: int, timeframe: int) -> Floats:
+def resampled(bars: Floats, forming: Floats, bar_s: int, every_s: int, timeframe: int, periods: Periods) -> Floats:
     """Return longer bars. Each closes with its last part or, if that is missing, half a step before the next bar."""
     table, n = np.empty((2 * len(bars), WIDTH)), 0
     origin = 0 if every_s % WEEK_S else FIRST_MONDAY_S
     for i in range(len(bars)):
-        k, at = int(bars[i, INSTRUMENT]), bars[i, TIME]
-        start = at - (at - origin) % every_s
+        k, at = int(bars[i, INSTRUMENT]), int(bars[i, TIME])
+        start, end = period_of(periods.sessions[rows_of(periods, k)], at, bar_s, every_s, origin)
+        if not end:
+            continue
         if forming[k, IS_OPEN] and start > forming[k, TIME]:
             n = finish(forming, k, table, n, bars[i, ROW], bars[i, STEP] - 0.5)
-        extend(forming, k, prices_of(bars, i), start)
-        if at + bar_s >= start + every_s:
+        extend(forming, k, prices_of(bars, i), float(start))
+        if at + bar_s >= end:
             n = finish(forming, k, table, n, bars[i, ROW], bars[i, STEP])
     for i in range(n):
         table[i, TIMEFRAME] = timeframe

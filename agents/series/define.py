@@ -11,9 +11,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple, NoReturn, overload
 
+from quorum.agents.common.periods import MONTH_S, WEEK_S
+
 LONG, FLAT, SHORT = 1.0, 0.0, -1.0
 MAX_WINDOW = 5_000
-_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
+_SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": WEEK_S, "mo": MONTH_S}
 Function = Callable[..., Any]
 
 
@@ -26,7 +28,7 @@ class Bar(NamedTuple):
     close: float
     volume: float
     time: float
-    """When the bar opened, in seconds since 1970."""
+    """When the bar opened, in seconds since 1970. For a day or more with a calendar: its local date, at 0:00 UTC."""
     hour: float
     """The same as a time of day in UTC: 13.5 is 13:30."""
     weekday: int
@@ -213,9 +215,9 @@ def across(of: Any = close) -> Series:
 
 def seconds_of(timeframe: str) -> int:
     """Return the length of a timeframe such as `"15m"`."""
-    found = re.fullmatch(r"([1-9][0-9]{0,3})([smhdw])", str(timeframe))
+    found = re.fullmatch(r"([1-9][0-9]{0,3})([smhdw]|mo)", str(timeframe))
     if found is None:
-        raise ValueError(f'{timeframe!r} is not a timeframe; write "30s", "15m", "4h", "1d" or "1w"')
+        raise ValueError(f'{timeframe!r} is not a timeframe; write "30s", "15m", "4h", "1d", "1w" or "1mo"')
     return int(found[1]) * _SECONDS[found[2]]
 
 

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Constants, Want
@@ -199,7 +200,7 @@ def hour_of(time: Any) -> Any:
 
 def weekday_of(time: Any) -> Any:
     """Return the day of the week, as a float, for one time in s or an array of them."""
-    return (time - b.FIRST_MONDAY_S) % b.WEEK_S // 86_400.0
+    return (time - FIRST_MONDAY_S) % WEEK_S // 86_400.0
 
 
 def next_wanted(last: Wanted, answer: Wanted, has_terms: bool) -> Wanted:  # noqa: FBT001 - compiled code calls it too

@@ -15,11 +15,14 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.periods import MONTH_S, Periods, periods_of
+from quorum.agents.frame import Columns, Floats
 from quorum.agents.series import bars
 from quorum.agents.series.define import Constants, Definition, Series
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import base_of
+from quorum.schemas.zones import DAY_S
 
 OWN, ALL = -1, -2
 """Instruments that an input may refer to, besides a fixed one."""
@@ -87,6 +90,13 @@ class Graph:
     instruments: int
     shown: tuple[tuple[str, Input], ...]
     """Inputs of the root that are single numbers, by name; for a rule, then the shares of its confluence scores."""
+    calendars: tuple[Calendar | None, ...] = ()
+    """The calendar of each instrument; empty if none has one."""
+
+    @cached_property
+    def periods(self) -> list[Periods]:
+        """Which sessions make a bar, by timeframe."""
+        return [periods_of(self.calendars or (None,) * self.instruments, each) for each in self.timeframes]
 
     @cached_property
     def offsets(self) -> list[int]:
@@ -119,6 +129,21 @@ class Graph:
     def nothing_forming(self) -> Floats:
         """Return what `closed_bars` remembers before the first market event."""
         return np.zeros((1 + len(self.timeframes), self.instruments, bars.FORMING_WIDTH))
+
+    def closed_bars(self, frame: Columns, lo: int, hi: int, forming: Floats) -> Floats:
+        """Return the bars of all timeframes that rows [lo, hi) close, in order, and update `forming`."""
+        bar_s, *longer = self.timeframes
+        closed = bars.from_events(frame, lo, hi, forming[0], bar_s, self.periods[0])
+        if self.in_step and len(closed):
+            closed = bars.aligned(closed, forming[1], bar_s)
+        if longer and len(closed):
+            more = [
+                bars.resampled(closed, forming[1 + t], bar_s, every_s, t, self.periods[t])
+                for t, every_s in enumerate(longer, 1)
+            ]
+            closed = np.concatenate([closed, *more])
+            closed = closed[np.argsort(closed[:, bars.STEP], kind="stable")]
+        return closed
 
 
 def rule_graph(rule: Definition, settings: Mapping[str, float], instruments: Sequence[str], bar_s: int) -> Graph:
@@ -226,7 +251,7 @@ class _Builder:
 
     def timeframe(self, every_s: int) -> int:
         bar_s = self._timeframes[0]
-        if every_s % bar_s:
+        if every_s and (every_s if every_s % MONTH_S else DAY_S) % bar_s:
             raise ValueError(f"bars of {every_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
         if every_s and every_s not in self._timeframes:
             self._timeframes.append(every_s)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 
+from quorum.agents.common.calendar import calendars
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition
 from quorum.agents.series.evaluate import described
@@ -29,9 +31,10 @@ def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
         raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
     rule, instruments = rule_in(code, defined), [each.id for each in book.instruments]
     try:
-        return rule_graph(rule, book.strategy.settings, instruments, book.features.bar_s)
+        graph = rule_graph(rule, book.strategy.settings, instruments, book.features.bar_s)
     except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
         raise BookError(f"{code.file}: {described(error)}") from None
+    return replace(graph, calendars=calendars(book))
 
 
 def printable(text: str) -> str:

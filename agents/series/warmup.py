@@ -12,6 +12,7 @@ from dataclasses import replace
 import msgspec
 import numpy as np
 
+from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S, current_start
 from quorum.agents.frame import Floats, Frame, Ints
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
@@ -47,7 +48,7 @@ def bars_until_warm(graph: Graph, values: Floats, forming: Floats, now_s: int) -
     ready_at = np.zeros_like(steps)
     for n, node in enumerate(graph.nodes[:-1]):
         every_s = graph.timeframes[node.timeframe]
-        origin = 0 if every_s % b.WEEK_S else b.FIRST_MONDAY_S
+        origin = 0 if every_s % WEEK_S else FIRST_MONDAY_S
         start = np.maximum(_latest(graph, node, ready_at), now_s + 1)
         own_bars = np.maximum(steps[:, n] - _latest(graph, node, steps), 0)
         at = start + (origin - start) % every_s + own_bars * every_s
@@ -105,7 +106,7 @@ def advance(graph: Graph, evaluate: Evaluate, frames: Iterable[Frame]) -> tuple[
     """Return a graph's values and forming bars after this market data. Raises ValueError if an indicator fails."""
     values, forming = graph.initial(), graph.nothing_forming()
     for frame in frames:
-        bars = b.closed_bars(frame.columns, 0, len(frame), forming, graph.timeframes, in_step=graph.in_step)
+        bars = graph.closed_bars(frame.columns, 0, len(frame), forming)
         if len(bars) and (failure := evaluate(bars, values).failure):
             raise ValueError(failure)
     return values, forming
@@ -137,6 +138,6 @@ def adopt(graph: Graph, instruments: Sequence[str], series: bytes, state: tuple[
     done_until = np.minimum(past_forming[0, gains, b.DONE_UNTIL], now_s)  # a feed may repeat the newest bars
     forming[0, gains, b.DONE_UNTIL] = np.maximum(forming[0, gains, b.DONE_UNTIL], done_until)
     for stage, every_s in enumerate(graph.timeframes[1:], 2):
-        age_s = now_s - past_forming[stage, :, b.TIME]
-        is_current = gains & (age_s >= 0) & (age_s < every_s)  # the rule must not be called on a bar of the past
+        starts = [current_start(graph.periods[stage - 1], k, now_s, every_s) for k in range(graph.instruments)]
+        is_current = gains & (past_forming[stage, :, b.TIME] == starts)  # the rule must not see a bar of the past
         forming[stage, is_current] = past_forming[stage, is_current]

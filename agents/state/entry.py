@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.money import ZERO, multiply
 from quorum.agents.common.order import Order
 from quorum.agents.common.sizing import Reason, Sizing
@@ -34,7 +33,6 @@ class Entry(msgspec.Struct):
     """Notional of one unit at that price, in the book's currency."""
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
-    calendar: Calendar | None
     adds_to: Decimal = ZERO
     """Quantity that is held or in flight on this side of the instrument. `held` is its notional."""
     held: Decimal = ZERO

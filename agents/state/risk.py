@@ -16,7 +16,7 @@ from quorum.agents.common.sizing import NO_LONGER_FITS, Sizing
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
 
-Source = Literal["operator", "breaker", "roll", "expiry", "settings", "confirmation", "refusal", "recheck"]
+Source = Literal["operator", "breaker", "close", "roll", "expiry", "settings", "confirmation", "refusal", "recheck"]
 Effect = Literal["flat", "no_increase", "confirm", "none"]
 """The book must be flat, may only reduce, needs a person's consent to increase, or is only told. None of these blocks a
 reduction or a stop."""
@@ -142,6 +142,13 @@ class ExpiryState(Timed, kw_only=True):
     """Those of them whose position is still closing."""
 
 
+class ClosesState(Timed, kw_only=True):
+    """`due` is the time at which the next instrument is kept flat for the end of its day, or released."""
+
+    changed: list[str] = []
+    """The instruments to which that has happened at the current clock tick."""
+
+
 class RiskState(Timed, kw_only=True):
     """`due` is the time at which the next confirmation expires."""
 
@@ -169,6 +176,7 @@ class RiskState(Timed, kw_only=True):
     silence: Timed
     slippage: SlippageState
     custom: CustomState
+    closes: ClosesState = msgspec.field(default_factory=ClosesState)
 
     def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the trades that await confirmation in instruments that have left the book."""

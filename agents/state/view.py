@@ -7,14 +7,15 @@ from decimal import Context, Decimal
 from math import fsum
 from typing import NamedTuple, get_args
 
-from quorum.agents.common.calendar import calendars
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.calendar import calendars, clocks, entry_hours
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
-from quorum.agents.common.snapshot import State
+from quorum.agents.common.snapshot import NEVER, State
 from quorum.agents.frame import Floats
 from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
@@ -23,9 +24,10 @@ from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
 from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
-from quorum.schemas.base import NS_PER_MIN, base_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import TextPart
+from quorum.schemas.fields import LATEST_NS
 
 MARKET = "market"
 """Key of texts about the whole market. Any other key that is not the instrument's may be another company's."""
@@ -68,8 +70,9 @@ class View:
         for name, k in self.index_of.items():
             for key in (name, base_of(name)):
                 self._named.setdefault(key, {})[name] = k
-        self.calendars = calendars(book)
         self.rates = Rates(book)
+        self.calendars, self.entry_hours, self.clocks = calendars(book), entry_hours(book), [*clocks(book).values()]
+        self.distinct_clocks = tuple(dict.fromkeys(self.clocks))
         self.states: dict[str, State] = {}
         """Every agent's state by its name, also those of optional agents."""
         self.changed: set[int] = set()
@@ -186,6 +189,28 @@ class View:
         position, price, rate = self.portfolio.positions[index], exact(self.price(index)), self.rate(index)
         return Holding(self.book.instruments[index], position.quantity, converted(position.cost, rate), price, rate)
 
+    # Trading time
+
+    def opens_at(self, index: int, now: int) -> int:
+        """Return the first time from `now` on at which an instrument's market is open."""
+        calendar = self.calendars[index]
+        return min(calendar.opens_at(now), LATEST_NS) if calendar else now
+
+    def price_age(self, index: int, now: int) -> int:
+        """Return the trading time since an instrument's last price occurred, in ns."""
+        return self.clocks[index].age(self.priced_at(index), now)
+
+    def flat_span(self, index: int, now: int) -> tuple[int, int]:
+        """Return the present or next time span in which `flat_before_close_min` applies; NEVER if there is none.
+
+        It outlasts the close, so that the day's last bar and fill have arrived when it ends.
+        """
+        calendar, minutes = self.calendars[index], self.book.strategy.flat_before_close_min
+        if not (calendar and minutes):
+            return NEVER, NEVER
+        close = calendar.next_close(now - LATE_BAR_S * NS_PER_S)
+        return close - minutes * NS_PER_MIN, close + LATE_BAR_S * NS_PER_S
+
     # Positions and orders. An order that is working or being canceled counts as possibly filled.
 
     def open_on(self, index: int, side: int) -> Decimal:
@@ -273,20 +298,24 @@ class View:
         """Return the instruments that a text's key names by id or base, or else all of them, with their indices."""
         return self._named.get(key, self.index_of)
 
+    def has_left_window(self, observed_at: int, now: int) -> bool:
+        """Return whether a text is too old to be shown for any instrument."""
+        return all(each.age(observed_at, now) > self.book.text.window_min * NS_PER_MIN for each in self.distinct_clocks)
+
     def tone(self, instrument: str, now: int) -> tuple[int, float]:
         """Return the number of vetted texts about an instrument within the window, and their mean score.
 
         A text is weighted by its source, and by half / (half + age). That is 1/2 at the half-life, like exponential
         decay, but exact on every machine. If all weights are 0, so is the mean.
         """
-        settings = self.book.text
-        oldest, half = now - settings.window_min * NS_PER_MIN, (settings.half_life_min or 0) * NS_PER_MIN
+        settings, clock = self.book.text, self.clocks[self.index_of[instrument]]
+        window, half = settings.window_min * NS_PER_MIN, (settings.half_life_min or 0) * NS_PER_MIN
         weights, scores = [], []
         for observed_at, key, score, source_weight in self.market.tones:
-            if observed_at >= oldest and instrument in self.concerned(key):
+            if instrument in self.concerned(key) and (age := clock.age(observed_at, now)) <= window:
                 weight = source_weight if settings.source_weights else 1.0
                 if half:
-                    weight *= half / (half + (now - observed_at))
+                    weight *= half / (half + age)
                 weights.append(weight)
                 scores.append(weight * score)
         whole = fsum(weights)
@@ -294,14 +323,14 @@ class View:
 
     def text_parts(self, instrument: str, now: int) -> list[TextPart]:
         """Return the newest vetted texts about an instrument, newest first."""
-        oldest = now - self.book.text.window_min * NS_PER_MIN
+        clock, window = self.clocks[self.index_of[instrument]], self.book.text.window_min * NS_PER_MIN
         prompt = self.book.analysts.prompt
         most = 0 if prompt and "texts" not in prompt.shows else self.book.text.max_texts
         parts: list[TextPart] = []
         for t in reversed(self.voting.questions.texts):
             if len(parts) == most:
                 break
-            if t.vetted and t.observed_at >= oldest and instrument in self.concerned(t.key):
+            if t.vetted and instrument in self.concerned(t.key) and clock.age(t.observed_at, now) <= window:
                 about = "" if t.key == MARKET or t.key in self._named else t.key
                 part = TextPart(
                     cites=t.id,

@@ -43,7 +43,8 @@ class Ahead:
         state = self._after
         if self._frame is not None and self._at < self._hi:
             state = self._before
-            self._evaluate(self._bars[: len(self._closed(self._frame, self._lo, self._at, state[1]))], state[0])
+            closed = self.graph.closed_bars(self._frame.columns, self._lo, self._at, state[1])
+            self._evaluate(self._bars[: len(closed)], state[0])
             self._span = max(FEWEST_ROWS, self._span // 4)
         self.restart(*state)
         return state
@@ -80,16 +81,13 @@ class Ahead:
         """Return why the rule failed on the row that the desk has just applied, or an empty string."""
         return self._results.failure if self._fails_at == self._at - 1 else ""
 
-    def _closed(self, frame: Frame, lo: int, hi: int, forming: Floats) -> Floats:
-        return b.closed_bars(frame.columns, lo, hi, forming, self.graph.timeframes, in_step=self.graph.in_step)
-
     def _run(self, frame: Frame, lo: int) -> None:
         if self._hi - self._lo == self._span and self._at == self._hi:
             self._span = min(2 * self._span, MOST_ROWS)
         values, forming = self.rewind()
         self._frame, self._lo, self._at, self._hi = frame, lo, lo, min(lo + self._span, len(frame))
         values, forming = self._after = values.copy(), forming.copy()
-        bars = self._closed(frame, lo, self._hi, forming)
+        bars = self.graph.closed_bars(frame.columns, lo, self._hi, forming)
         for bar in bars if self.graph.reads_texts else ():
             now = frame.observed_at.item(int(bar[b.ROW]))
             bar[b.TEXTS], bar[b.SENTIMENT] = self._tone(int(bar[b.INSTRUMENT]), now)

@@ -14,6 +14,7 @@ from collections.abc import Iterator, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
+from quorum.agents.common.calendar import Clock
 from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.graph import Wanted
@@ -43,6 +44,8 @@ class OpenPosition(NamedTuple):
     settings: ExitSettings
     now: int
     """Time of the event that is being answered, in ns."""
+    clock: Clock
+    """Measures the instrument's trading time."""
 
     def atrs(self, count: float) -> Decimal:
         """Return a distance in whole ticks, at least one."""
@@ -145,7 +148,9 @@ def break_even_stop(held: OpenPosition, gain: float) -> Iterator[Move]:
 def time_limit(held: OpenPosition, minutes: int) -> Iterator[Move]:
     """Close a position whose time is up."""
     reason = f"the position has been open for {minutes} minutes"
-    yield Close(reason, at=NO_PRICE, when=held.position.opened_at + minutes * NS_PER_MIN, kind="time_exit")
+    yield Close(
+        reason, at=NO_PRICE, when=held.clock.after(held.position.opened_at, minutes * NS_PER_MIN), kind="time_exit"
+    )
 
 
 def take_profits(held: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:

@@ -86,8 +86,8 @@ def _ignored(strategy: Strategy, k: int, wanted: Wanted) -> str:
 
 
 def _turn(strategy: Strategy, cause: Event, k: int, wanted: Wanted, why: str) -> PositionWanted:
-    state = strategy.state.rule
-    state.ends_at[k] = cause.observed_at + ceil(wanted.minutes * NS_PER_MIN) if wanted.minutes else NEVER
+    state, clock = strategy.state.rule, strategy.view.clocks[k]
+    state.ends_at[k] = clock.after(cause.observed_at, ceil(wanted.minutes * NS_PER_MIN)) if wanted.minutes else NEVER
     state.due = min(state.ends_at)
     return strategy.turn(cause, k, wanted.position, why)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from quorum.agents.common.calendar import Clock
 from quorum.agents.common.records import BARS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import is_voided, voting_setup
@@ -38,8 +39,7 @@ def on_model_stage_changed(strategy: Strategy, event: ModelStageChanged) -> Iter
 def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> Iterable[Event]:
     """Drop every vote that has expired."""
     if event.observed_at >= strategy.state.due:
-        oldest = event.observed_at - strategy.book.strategy.bias_ttl_min * NS_PER_MIN
-        _drop(strategy, [name for name, vote in strategy.state.votes.items() if vote.observed_at <= oldest])
+        _drop(strategy, [name for name in strategy.state.votes if _expiry(strategy, name) <= event.observed_at])
     return ()
 
 
@@ -53,10 +53,19 @@ def adapt(strategy: Strategy, before: Book) -> None:
 
 
 def _drop(strategy: Strategy, instruments: Iterable[str]) -> None:
-    """Drop these votes, and ask for a clock tick when the oldest of the others expires."""
-    state = strategy.state
+    """Drop these votes, and ask for a clock tick when the first of the others expires."""
+    state, view = strategy.state, strategy.view
     for name in instruments:
         del state.votes[name]
         strategy.view.changed.add(strategy.index_of[name])
-    oldest = next(iter(state.votes.values()), None)
-    state.due = oldest.observed_at + strategy.book.strategy.bias_ttl_min * NS_PER_MIN if oldest else NEVER
+    oldest: dict[Clock, str] = {}
+    for name in state.votes:
+        oldest.setdefault(view.clocks[view.index_of[name]], name)
+        if len(oldest) == len(view.distinct_clocks):
+            break
+    state.due = min([_expiry(strategy, name) for name in oldest.values()], default=NEVER)
+
+
+def _expiry(strategy: Strategy, instrument: str) -> int:
+    clock, lifetime = strategy.view.clocks[strategy.index_of[instrument]], strategy.book.strategy.bias_ttl_min
+    return clock.after(strategy.state.votes[instrument].observed_at, lifetime * NS_PER_MIN)

@@ -39,7 +39,7 @@ def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterab
     horizon_ns = voting.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
     now, price = event.observed_at, market.rows.item(index, PRICE)
     prediction = Prediction(
-        until=_boundary(voting, now + min(horizon_ns, MAX_HORIZON_NS)),
+        until=_boundary(voting, voting.view.clocks[index].after(now, min(horizon_ns, MAX_HORIZON_NS))),
         number=state.noted,
         id=event.id,
         index=index,

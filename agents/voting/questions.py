@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import row_id
@@ -17,12 +18,13 @@ from quorum.agents.state.voting import SeenText
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.voting.agent import Voting
 from quorum.agents.voting.prompt import digest_of
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import PricePart, PromptPart, VerdictRequested
+from quorum.schemas.zones import DAY_S
 
 Trigger = Literal["cadence", "news"]
 MAX_SEEN_TEXTS = 512
@@ -39,14 +41,29 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     state = voting.state.questions
     now = event.observed_at
     if state.due == NEVER:
-        state.due = (now // voting.every + 1) * voting.every
+        state.due = _before_opens(voting, now, (now // voting.every + 1) * voting.every)
     elif now >= state.due:
-        state.due = max(now // voting.every + 1, -(-(now + voting.deadline) // voting.every)) * voting.every
+        boundary = max(now // voting.every + 1, -(-(now + voting.deadline) // voting.every)) * voting.every
+        state.due = _before_opens(voting, now, boundary)
         seen = voting.view.market.seen
         times = zip(seen[:, SEEN_AT].tolist(), state.asked_at.tolist(), strict=True)
         fresh = [index for index, (seen_at, asked_at) in enumerate(times) if seen_at > asked_at]
         return [request for index in fresh for request in _ask(voting, event, index, "cadence")]
     return ()
+
+
+def _before_opens(voting: Voting, now: int, boundary: int) -> int:
+    """Return the boundary or, where a vote on a daily bar would then miss the open, a minute after that bar's close.
+
+    Tokyo opens at midnight UTC, and Sydney and Chicago's futures before it.
+    """
+    due, wait = boundary, LATE_BAR_S * NS_PER_S
+    if voting.book.features.bar_s == DAY_S and voting.every <= NS_PER_DAY:
+        for calendar in filter(None, dict.fromkeys(voting.view.calendars)):
+            close = calendar.next_close(now - wait)
+            if calendar.opens_at(close) <= boundary + voting.deadline:
+                due = min(due, close + wait)
+    return due
 
 
 def on_backlog_found(voting: Voting, event: BacklogFound) -> Iterable[Event]:
@@ -71,8 +88,9 @@ def on_news_published(voting: Voting, event: NewsPublished) -> Iterable[Event]:
 
 def _remember(voting: Voting, event: Event, source: str, text: str) -> None:
     texts = voting.state.questions.texts
-    oldest = event.observed_at - voting.book.text.window_min * NS_PER_MIN
-    while texts and (texts[0].observed_at < oldest or len(texts) >= MAX_SEEN_TEXTS):
+    while texts and (
+        voting.view.has_left_window(texts[0].observed_at, event.observed_at) or len(texts) >= MAX_SEEN_TEXTS
+    ):
         texts.pop(0)
     cut = cleaned(text)[: voting.book.text.max_chars]
     texts.append(SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut))
@@ -89,7 +107,7 @@ def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterator[Event]:
     now = event.observed_at
     for index in voting.view.concerned(event.key).values() if voting.book.analysts.on_news else ():
         rested = now - state.news_asked_at[index] >= _news_cooldown(voting)
-        if rested and now - voting.view.market.seen.item(index, SEEN_AT) <= voting.every:
+        if rested and voting.view.clocks[index].age(voting.view.market.seen.item(index, SEEN_AT), now) <= voting.every:
             state.news_asked_at[index] = now
             yield from _ask(voting, event, index, "news")
 

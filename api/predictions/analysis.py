@@ -12,6 +12,7 @@ from typing import Literal
 
 import msgspec
 
+from quorum.agents.common.calendar import WALL_CLOCK, clocks
 from quorum.agents.text.lexicon import polarity, words
 from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of
 from quorum.api.predictions.symbols import Subject
@@ -80,11 +81,12 @@ def moment(source: Source, timeline: Timeline, at: int | None) -> tuple[BookStat
 
 def signals_of(source: Source, book: Book, state: BookState, now: int) -> list[ActiveSignal]:
     """Return the book's votes to BUY or SELL that have not expired or been replaced."""
-    lasts_ns = book.strategy.bias_ttl_min * NS_PER_MIN
+    clock_of, lasts_ns = clocks(book), book.strategy.bias_ttl_min * NS_PER_MIN
     return [
-        ActiveSignal(source.id, source.kind, state.status, vote, expires_at=vote.observed_at + lasts_ns)
+        ActiveSignal(source.id, source.kind, state.status, vote, expires_at=expires_at)
         for each in state.instruments
-        if (vote := each.signal) and vote.action != "HOLD" and now <= vote.observed_at + lasts_ns
+        if (vote := each.signal) and vote.action != "HOLD"
+        if now <= (expires_at := clock_of.get(each.instrument, WALL_CLOCK).after(vote.observed_at, lasts_ns))
     ]
 
 

@@ -139,7 +139,7 @@ def health_of(sources: Sources, source: Source) -> Health | None:
         lag=view.lag,
         real_money_at=view.accounts,
         data_age_ns=max(0, now - priced_at) if priced_at else None,
-        is_stale=now - priced_at > state.max_price_age_ns,
+        is_stale=any(now >= each.stale_from for each in state.instruments),
     )
 
 

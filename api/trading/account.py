@@ -62,7 +62,7 @@ def _ticker(timeline: Timeline, state: BookState, terms: Instrument, held: Instr
         instrument=terms.id,
         price=held.price,
         priced_at=held.priced_at,
-        is_stale=now is None or now - (held.priced_at or 0) > state.max_price_age_ns,
+        is_stale=now is None or now >= held.stale_from,
         quote=_quote(timeline, terms.id, held.priced_at) if held.priced_at else None,
         lot_size=terms.lot_size,
         multiplier=terms.multiplier,

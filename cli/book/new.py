@@ -32,8 +32,8 @@ def new(
 ) -> None:
     """Write a short starter book, and book.schema.json for your editor.
 
-    Price and quantity steps, bar length, time limits and voters are fitted to the archive. Without texts in the
-    archive, or without an archive, only the price-based voter is asked. No voter needs a network. Spot is not shorted.
+    Price and quantity steps, bar length, calendars, time limits and voters are fitted to the archive. Without texts in
+    it, or without an archive, only the price-based voter is asked. No voter needs a network. Spot is not shorted.
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory

@@ -66,6 +66,8 @@ class Market(NamedTuple):
     """Size of a move from bar to bar that is exceeded about four times a year; 0 without bars."""
     is_always_open: bool
     """Whether it also trades on weekends."""
+    times: Ints
+    """When its newest bars opened, or its newest ticks were observed, in ns."""
 
 
 class Inventory(NamedTuple):
@@ -131,6 +133,7 @@ def _market(key: str, kind: str, table: pa.Table) -> Market:
         sigma_pct=moves.sigma_pct if moves else 0.0,
         rare_move_pct=_rare_move_pct(prices, at) if moves else 0.0,
         is_always_open=is_always_open,
+        times=at,
     )
 
 

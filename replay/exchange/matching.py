@@ -12,8 +12,9 @@ from typing import Literal
 
 import msgspec
 
+from quorum.agents.common.calendar import Calendar
 from quorum.agents.frame import BAR, QUOTE, TRADE
-from quorum.replay.exchange.path import Leg, Moment, Phase
+from quorum.replay.exchange.path import Leg, Moment, Phase, next_bar
 from quorum.replay.exchange.state import Seen, Working
 from quorum.schemas.events.execution import OrderType
 
@@ -33,7 +34,7 @@ class Hit(msgspec.Struct, frozen=True, gc=False):
     """For a stop that was triggered inside a bar: the bar's worst price beyond the trigger."""
 
 
-def awaits_row(order: Working, seen: Seen, index: int, working: Iterable[Working]) -> bool:
+def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None, working: Iterable[Working]) -> bool:
     """Return whether a bar that is not known yet may have filled an order before the order's end.
 
     A bar fills a market order at its open, or at its close if the order arrived inside the bar. An order that arrives
@@ -45,10 +46,10 @@ def awaits_row(order: Working, seen: Seen, index: int, working: Iterable[Working
     A stop that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a low beyond
     both would otherwise trigger neither.
     """
-    last_at: int = seen.last_at.item(index)
+    last_at, next_at = next_bar(seen, index, calendar)
     if seen.source.item(index) != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
         return False
-    outlasts_bar: bool = order.ends_at >= seen.next_at.item(index)
+    outlasts_bar: bool = order.ends_at >= next_at
     if order.request.order_type == "limit":
         takes_open = order.active_at <= last_at and order.may_take and not order.request.post_only
         return order.cancel_reason is not None and (takes_open or outlasts_bar)

@@ -9,9 +9,12 @@ from __future__ import annotations
 from typing import Literal
 
 import msgspec
+import numpy as np
 
+from quorum.agents.common.calendar import Calendar
 from quorum.agents.frame import BAR, Frame
 from quorum.replay.exchange.state import Seen
+from quorum.schemas.base import NS_PER_DAY
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
@@ -41,20 +44,37 @@ class Leg(msgspec.Struct, frozen=True, gc=False):
     end: float
 
 
-def moment_of(frame: Frame, row: int, index: int, seen: Seen) -> Moment:
+def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar | None) -> Moment | None:
     """Read a row of the `index`-th instrument; `seen` is what the rows before it have shown.
 
     A bar starts one interval before it closes, and its last trade came before the close. One that is a little shorter,
-    such as February or the day on which clocks go forward, starts when the one before it closed.
+    such as February or the day on which clocks go forward, starts when the one before it closed. With a
+    calendar, a bar lasts as long as its sessions do, and a row that lies in none returns None.
     """
     kind, occurred_at, observed_at = frame.kind.item(row), frame.occurred_at.item(row), frame.observed_at.item(row)
     values: list[float] = frame.values[row].tolist()
     starts_at = last_at = occurred_at
-    if kind == BAR:
+    if calendar and kind != BAR and calendar.opens_at(occurred_at) > occurred_at:
+        return None
+    if calendar and kind == BAR:
+        opens, closes = calendar.trading_span(*np.array([[frame.number.item(row)], [occurred_at], [int(values[5])]]))
+        starts_at, occurred_at = opens.item(), min(closes.item(), occurred_at)
+        if starts_at > (last_at := occurred_at - 1):
+            return None
+    elif kind == BAR:
         starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at.item(index)
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
             starts_at = previous_at
     return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < seen.source.item(index))
+
+
+def next_bar(seen: Seen, index: int, calendar: Calendar | None) -> tuple[int, int]:
+    """Return when the `index`-th instrument's next bar starts and ends, unless one is missing."""
+    starts_at, ends_at = seen.last_at.item(index), seen.next_at.item(index)
+    if calendar is None:
+        return starts_at, ends_at
+    opens_at, length = calendar.opens_at(starts_at), ends_at - starts_at
+    return opens_at, ends_at if length > NS_PER_DAY else min(opens_at + length, calendar.next_close(opens_at))
 
 
 def ways(bar: Moment) -> tuple[tuple[Leg, ...], tuple[Leg, ...]]:

@@ -12,6 +12,7 @@ from heapq import heappop, heappush
 
 import numpy as np
 
+from quorum.agents.common.calendar import calendars
 from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.frame import BAR, Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
@@ -52,7 +53,8 @@ class SimulatedExchange:
         count = len(state.instruments)
         self._state, self._clearing = state, Clearing(self._book, self._costs, state)
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
-        self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
+        self._tape = self._clearing.tape
+        self._listings = [Listing(k, self._clearing, each) for k, each in enumerate(calendars(self._book))]
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
         self._carry = Carry(self._clearing)
         self._with_orders: set[int] = set()
@@ -198,8 +200,11 @@ class SimulatedExchange:
         if index not in self._with_orders and index not in self._clearing.watched:
             self._tape.add(frame, row, row + 1)
             return []
-        listing, moment = self._listings[index], moment_of(frame, row, index, self._tape.read())
+        listing = self._listings[index]
+        moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
         self._tape.add(frame, row, row + 1)
+        if moment is None:
+            return []
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
         if self._clearing.contracts:
             self._review()

@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.calendar import calendar_of
 from quorum.agents.common.sizing import RETRY_S, When, proposed_again
 from quorum.formats import moment, span
 from quorum.reports.explain.describe import describe, describe_neighbour
@@ -113,7 +113,7 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
     if instrument.is_among(book.risk.restricted):
         yield Obstacle("risk", "The instrument is on the restricted list.", setting="risk.restricted")
     hours = book.risk.hours.get(venue_of(instrument.id))
-    if hours and not (calendar := Calendar(hours)).closes_at(state.at):
+    if hours and not (calendar := calendar_of(hours)).closes_at(state.at):
         opens = moment(calendar.next_open(state.at))
         yield Obstacle("risk", f"The venue is closed until {opens} UTC.", setting="risk.hours")
     for breaker in state.breakers:
@@ -127,8 +127,8 @@ def _data(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
     max_age_ns = state.max_price_age_ns
     if held.priced_at is None:
         yield Obstacle("data", "No price has arrived.")
-    elif (age_ns := state.at - held.priced_at) > max_age_ns:
-        sentence = f"The last price is {span(age_ns)} old, and the limit is {span(max_age_ns)}."
+    elif state.at >= held.stale_from:
+        sentence = f"The last price is {span(state.at - held.priced_at)} old, and the limit is {span(max_age_ns)}."
         yield Obstacle("data", sentence, setting="risk.max_price_age_s")
     elif state.at < timeline.warm_at:
         yield Obstacle("data", f"The indicators are warming up until {moment(timeline.warm_at)} UTC.", "", "features")
@@ -278,6 +278,7 @@ NEEDS = {
     "not confirmed in time": "a person's consent within `risk.confirm_within_s`",
     "restricted": "an instrument that is not on the restricted list",
     "the venue is closed": "a signal within trading hours",
+    "the trading day is ending": "a signal earlier in the day",
     "outside the price collar": "a price nearer to a fresh market price",
     "too close to liquidation": "less leverage",
     "too little reward for the risk": "a farther target or a nearer stop",

@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.bars import Forming, build_bar, forming_of, price_of, store_forming
 from quorum.agents.common.kernels import in_place
+from quorum.agents.common.periods import Periods, bar_periods, rows_of
 from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
@@ -28,7 +29,7 @@ class PriceSampler:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
         self._every = book.mark_every_min * NS_PER_MIN
-        self._bar_s = book.features.bar_s
+        self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
         self._samples: list[list[tuple[int, float]]] = [[] for _ in self._instruments]
         self._rows = 0
         count = len(self._instruments)
@@ -40,7 +41,7 @@ class PriceSampler:
         rows, self._rows = total_rows - self._rows, total_rows
         instruments, times, prices = np.empty(rows, np.int64), np.empty(rows, np.int64), np.empty(rows)
         samples = instruments, times, prices
-        found = sample(frame.columns, rows, self._every, self._bar_s, self._state, samples)
+        found = sample(frame.columns, rows, self._every, self._bar_s, self._periods, self._state, samples)
         columns = (instruments[:found], times[:found], prices[:found])
         for k, *sampled in zip(*(column.tolist() for column in columns), strict=True):
             self._add(k, *sampled)
@@ -70,7 +71,7 @@ class PriceSampler:
 
 
 @in_place
-def sample(frame: Columns, rows: int, every: int, bar_s: int, state: State, samples: Samples) -> int:
+def sample(frame: Columns, rows: int, every: int, bar_s: int, periods: Periods, state: State, samples: Samples) -> int:
     """Sample the first price of each instrument, and the last of each interval that ends within the first `rows` rows.
 
     Returns the number of samples. As for the agents, a mark sees the prices of its moment, and a late bar sets none.
@@ -85,7 +86,10 @@ def sample(frame: Columns, rows: int, every: int, bar_s: int, state: State, samp
             sampled[found] = k
             sampled_times[found], sampled_prices[found] = (times[k], prices[k]) if ends[k] else (now, price)
             ends[k], found = (now + every - 1) // every * every, found + 1
-        latest, _, is_new = build_bar(forming_of(bars[k]), kind[i], number[i], occurred_at[i], values, i, bar_s)
+        sessions = periods.sessions[rows_of(periods, k)]
+        latest, _, is_new = build_bar(
+            forming_of(bars[k]), kind[i], number[i], occurred_at[i], values, i, bar_s, sessions
+        )
         store_forming(bars[k], latest)
         times[k] = now
         if is_new or kind[i] != BAR or values[i, 5] != bar_s * NS_PER_S:

@@ -13,7 +13,8 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum import formats
-from quorum.agents.common.calendar import Calendar, calendars, weekday_of
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
 from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.watch import Holdings, TradingWatch
@@ -24,7 +25,6 @@ from quorum.schemas.currencies import money_of
 Noted = Mapping[str, Mapping[str, list[int]]]
 """What imports have noted, by instrument; see `Report.unmodeled`."""
 HOUR_NS = 60 * NS_PER_MIN
-SATURDAY, SUNDAY = 5, 6
 BORROW_RATE = 0.03
 """A yearly fee for borrowing, to show the size of what is missing."""
 NOTABLE_SHARE = 0.001
@@ -48,6 +48,8 @@ class _Market(NamedTuple):
     book: Book
     instrument: Instrument
     calendar: Calendar | None
+    hours: Calendar | None
+    """When `risk.hours` allows entries."""
     at: Ints
     prices: Floats
     holdings: Holdings
@@ -68,7 +70,7 @@ class _Market(NamedTuple):
     @property
     def closes(self) -> bool:
         """Whether the market closes: the book says so, or the prices leave out every Saturday or every Sunday."""
-        if self.calendar is not None or self.book.periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
+        if self.calendar or self.hours or self.book.periods_per_year != 365:  # noqa: PLR2004 - the book's own constant
             return True
         days = (self.at - 1) // NS_PER_DAY
         missing = set((np.arange(days[0], min(days[-1], days[0] + 7)) + 3) % 7) - set(np.unique((days + 3) % 7))
@@ -87,10 +89,14 @@ def unmodeled(
     end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
     most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
     found: dict[str, dict[str, str]] = {}
-    for instrument, calendar in zip(book.instruments, calendars(book), strict=True) if end else ():
+    for instrument, calendar, hours in (
+        zip(book.instruments, calendars(book), entry_hours(book), strict=True) if end else ()
+    ):
         name = instrument.id
         at, price = prices.get(name, _NO_PRICES)
-        market = _Market(book, instrument, calendar, at, price, watch.holdings[name], noted.get(name, {}), end, most_at)
+        market = _Market(
+            book, instrument, calendar, hours, at, price, watch.holdings[name], noted.get(name, {}), end, most_at
+        )
         for kind, detail in _faults(market):
             found.setdefault(kind, {})[name] = detail
     for kind, name, detail in _of_currencies(book, watch, prices, end) if end else ():
@@ -101,11 +107,11 @@ def unmodeled(
 _CONSEQUENCES = {
     "ahead": (
         "orders inside a daily bar filled at its close, although the market may have closed before them, so this run"
-        " can look ahead; set analysts.on_news to false and every_min to 1440, or use intraday bars"
+        " can look ahead; give the instrument its `calendar`"
     ),
     "after": (
         "orders inside the last bar of a session filled at its close, although the market may have closed before them,"
-        " so this run can look ahead; set risk.hours"
+        " so this run can look ahead; give the instrument its `calendar`"
     ),
     "late": "a delay made orders miss the open of a daily bar, and fill at its close; use no latency, or intraday bars",
     "offset": (
@@ -139,9 +145,14 @@ _CONSEQUENCES = {
         " their gains only; set venue.interest or swaps"
     ),
     "untraded": "never traded, although buy and hold has an equal share of the cash in it",
-    "expired": "entries expired while the market was closed; raise risk.max_price_age_s above the longest close",
-    "early": "a position stayed open over an early close, which a rule cannot see and no setting flattens before",
-    "days": "days and weeks were cut at midnight UTC, in the middle of a session, so they are not the market's own",
+    "expired": "entries expired while the market was closed; give the instrument its `calendar`",
+    "early": "a position stayed open over an early close; set a `calendar` and strategy.flat_before_close_min",
+    "outside": (
+        "prices outside the calendar's sessions reached the rule, but filled no order and triggered no stop; if the"
+        " market was open, correct `calendars` or the time zone of the import"
+    ),
+    "overnight": "a position stayed open over a close; raise strategy.flat_before_close_min or venue.max_volume_pct",
+    "days": "days and weeks were cut at midnight UTC, inside a session; give the instrument its `calendar`",
 }
 
 
@@ -164,7 +175,9 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     if market.instrument.kind == "spot":
         yield from _of_borrowing(market, closes=closes)
         yield from _of_actions(market, closes=closes)
-    if closes:
+    if market.calendar:
+        yield from _of_calendar(market, market.calendar)
+    elif closes:
         yield from _of_sessions(market)
 
 
@@ -224,6 +237,8 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
     is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
     if market.bar_ns > NS_PER_DAY and 2 * np.count_nonzero(is_in_step) < len(shared):
         yield "offset", ""
+    if market.calendar:
+        return
     arrived = np.array(market.holdings.approved_at, np.int64) + market.book.venue.latency_ms * NS_PER_MS
     arrived = arrived[arrived < market.at[-1]]
     following = market.at.searchsorted(arrived, "right")
@@ -261,23 +276,34 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
         yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
 
 
+def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str]]:
+    """Yield prices that the calendar rules out, and closes at which a day trader was not flat."""
+    closes = calendar.closes.searchsorted(market.at - LATE_BAR_S * NS_PER_S)
+    if outside := market.at[market.at < calendar.opens[closes]].tolist():
+        yield "outside", _days(outside)
+    if market.book.strategy.flat_before_close_min:
+        ends = calendar.day_closes[(market.at[0] < calendar.day_closes) & (calendar.day_closes < market.at[-1])]
+        if held := [each for each in ends.tolist() if market.holdings.was_held(each + LATE_BAR_S * NS_PER_S)]:
+            yield "overnight", _days(held)
+
+
 def _of_sessions(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield where the book ignored that the market closes, or when."""
-    at, calendar, rule = market.at, market.calendar, market.book.strategy.rule
+    at, hours, rule = market.at, market.hours, market.book.strategy.rule
     expired = np.array([each for each in market.holdings.expired_at if at[0] < each < at[-1]], np.int64)
     following = at.searchsorted(expired)
     if closed := expired[at[following] - at[following - 1] > 1.5 * market.step_ns].tolist():
         yield "expired", _days(closed)
     if market.has_long_bars:
         return
-    if calendar is None and (after := _in_last_bars(market)):
+    if hours is None and (after := _in_last_bars(market)):
         yield "after", _days(after)
-    early = [each for each in (calendar.early_closes() if calendar else ()) if each < market.end]
-    if held := [each for each in early if market.holdings.was_held(each)]:
+    early = hours.day_closes[hours.day_closes - hours.day_opens < hours.usual_day].tolist() if hours else []
+    if held := [each for each in early if each < market.end and market.holdings.was_held(each)]:
         yield "early", _days(held)
     if market.bar_ns >= NS_PER_DAY or (not isinstance(rule, str) and _DAYS_OR_WEEKS.search(rule.source)):
         days = np.unique((at - 1) // NS_PER_DAY)[:7].tolist()
-        if any(calendar.closes_at(day * NS_PER_DAY) if calendar else weekday_of(day) == SUNDAY for day in days):
+        if any(hours.closes_at(day * NS_PER_DAY) if hours else weekday_of(day) == SUNDAY for day in days):
             yield "days", ""
 
 

@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
+from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
 from quorum.agents.common.money import ONE, ZERO, add, exact, multiply, plain, subtract, to_cent
@@ -126,6 +127,7 @@ class Valuation:
         book, projection, equity = self.book, self._projection, self._equity(seq)
         processed = seq - 1  # a desk that fails at an entry has not processed it
         pnl = subtract(equity, book.cash)
+        max_age_ns = int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S)
         return BookState(
             book=book.name,
             seq=seq,
@@ -143,9 +145,9 @@ class Valuation:
             max_drawdown_pct=book.breakers.max_drawdown_pct,
             model_cost_today_usd=self._cost_usd,
             model_budget_today_usd=book.budget.per_day_usd,
-            max_price_age_ns=int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S),
+            max_price_age_ns=max_age_ns,
             changed_limits=self._limits,
-            instruments=[self._instrument(each.id, seq) for each in book.instruments],
+            instruments=[self._instrument(name, seq, clock, max_age_ns) for name, clock in clocks(book).items()],
             orders=projection.working_orders(),
             breakers=list(projection.breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
@@ -155,10 +157,12 @@ class Valuation:
         )
 
     def _expire_signals(self, now: int) -> None:
-        oldest = now - self.book.strategy.bias_ttl_min * NS_PER_MIN
-        self._signals = {name: each for name, each in self._signals.items() if each.observed_at > oldest}
+        lifetime = self.book.strategy.bias_ttl_min * NS_PER_MIN
+        for name, clock in clocks(self.book).items() if self._signals else ():
+            if name in self._signals and clock.age(self._signals[name].observed_at, now) >= lifetime:
+                del self._signals[name]
 
-    def _instrument(self, name: str, seq: int) -> InstrumentState:
+    def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentState:
         price, last = self._market.price(name, seq), self._market.last_event(name, seq, self.book.name)
         held, signal = self._projection.positions.get(name), self._signals.get(name)
         gain = multiply(self._units(name), subtract(exact(price), held.average_price)) if held and price else None
@@ -166,6 +170,7 @@ class Valuation:
             instrument=name,
             price=price,
             priced_at=last.occurred_at if last else None,
+            stale_from=clock.after(last.occurred_at, max_age_ns + 1) if last else 0,
             quantity=held.quantity if held else ZERO,
             average_price=held.average_price if held else None,
             unrealised_pnl=None if gain is None else plain(converted(gain, self._rate(name, seq))),

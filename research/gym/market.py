@@ -8,6 +8,7 @@ from itertools import chain, pairwise
 
 import numpy as np
 
+from quorum.agents.common.periods import bar_periods
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.replay.settings import Sources
@@ -30,7 +31,7 @@ class Market:
         source, bar_s = open_archive(sources.archive, book, sources.start_ns, sources.end_ns), book.features.bar_s
         self._frame = frame = Frame.joined(source.frames(), source.instruments)
         self._inputs = list(archived_inputs(source))
-        bars = b.from_events(frame.columns, 0, len(frame), np.zeros((1, b.FORMING_WIDTH)), bar_s)
+        bars = b.from_events(frame.columns, 0, len(frame), np.zeros((1, b.FORMING_WIDTH)), bar_s, bar_periods(book))
         self._candles = bars[:, : b.VOLUME + 1].copy()
         self._rows = np.append(0, bars[:, b.ROW].astype(np.int64) + 1)
         """Number of rows that it takes to close so many candles."""

@@ -19,6 +19,7 @@ from quorum.schemas.book.code import Code, code_in
 from quorum.schemas.book.costs import Fees, Interest
 from quorum.schemas.book.execution import ExecutionSettings
 from quorum.schemas.book.exits import ExitSettings
+from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.instrument import Instrument as Instrument  # noqa: PLC0414 # part of a book
 from quorum.schemas.book.lessons import LessonSettings, RagSettings
 from quorum.schemas.book.risk import RiskSettings
@@ -212,6 +213,9 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     """Distance of the take-profit from the entry, in ATRs. A vote may set a closer one."""
     limit_expiry_s: Seconds = 3600
     """How long a rule's limit entry rests, in seconds. It rests at least as long as a market entry may take to fill."""
+    flat_before_close_min: Annotated[int, within(1, 720)] | None = None
+    """How long before the end of each trading day positions are closed, in minutes. It applies to instruments with a
+    `calendar`. What the strategy still wants is entered again at the next open."""
 
 
 class VenueSettings(Fees, frozen=True, kw_only=True):
@@ -244,6 +248,9 @@ class Book(Section, frozen=True, kw_only=True):
     """Name of the book: lower-case letters, digits and hyphens."""
     instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=MAX_INSTRUMENTS), MANY]
     """The instruments to trade. A book's file may instead name a YAML file that lists them, relative to itself."""
+    calendars: dict[str, TradingHours] = {}
+    """Trading hours under the names that instruments give as their `calendar`. Those of a known exchange are filled in;
+    dates that you list under its name are added to them."""
     archive: str = ""
     """Folder of the archive, relative to the book's file, or `s3://BUCKET/PREFIX`."""
     currency: str = "USD"

@@ -15,6 +15,7 @@ from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.currencies import currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
+from quorum.schemas.zones import DAY_S
 
 
 def contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -36,6 +37,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from book.breakers.contradictions()
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
+    yield from _calendar_contradictions(book)
     yield from _exit_contradictions(book)
     yield from _cost_contradictions(book)
     yield from _routing_contradictions(book)
@@ -59,6 +61,18 @@ def _check_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for venue in risk.hours:
         if all(venue_of(instrument.id) != venue for instrument in book.instruments):
             yield f"risk.hours.{venue}", f"no instrument ends in @{venue}; correct the name or remove it"
+
+
+def _calendar_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    for i, each in enumerate(book.instruments):
+        if each.calendar and each.calendar not in book.calendars:
+            yield f"instruments[{i}].calendar", f"{each.calendar} is not under `calendars`; list its sessions there"
+        if each.calendar and venue_of(each.id) in book.risk.hours and book.features.bar_s >= DAY_S:
+            yield "risk.hours", "would reject entries on daily bars, which are decided after the close; remove it"
+    for name in sorted(book.calendars.keys() - {each.calendar for each in book.instruments}):
+        yield f"calendars.{name}", f"no instrument has `calendar: {name}`; add that, or remove the calendar"
+    if book.strategy.flat_before_close_min and not (book.calendars and book.features.bar_s <= DAY_S):
+        yield "strategy.flat_before_close_min", "needs an instrument with a `calendar`, and bars of a day or less"
 
 
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -34,6 +34,8 @@ class Instrument(Section, frozen=True, kw_only=True):
     """Value of one unit of quantity per unit of price: 1 for spot, 50 for an ES future."""
     shortable: bool = True
     """Allow short positions. With false, the book is long or flat."""
+    calendar: Annotated[str, Meta(max_length=40)] = ""
+    """When it trades: an exchange's code such as `XNYS`, `FOREX`, or a name from `calendars`. Empty is always."""
     closing: bool = False
     """Close the position and open nothing new, so that the instrument can be removed from the book."""
     kind: Literal["spot", "perpetual", "future"] = "spot"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Annotated, get_args
 
-from quorum.schemas.book.risk import WEEKDAYS
+from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.book.settings import Hours, Section, Share, within
 from quorum.schemas.events.trades import Direction, Pattern
 from quorum.schemas.fields import Regime

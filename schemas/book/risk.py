@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
-from typing import Annotated, Literal, get_args, get_type_hints
+from typing import Annotated, Literal, get_type_hints
 
 from msgspec import Meta
 
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import (
     MANY,
     Count,
@@ -22,44 +22,10 @@ from quorum.schemas.book.settings import (
     Weight,
     within,
 )
-from quorum.schemas.zones import unix_time, zone_of
 
-Weekday = Literal["mon", "tue", "wed", "thu", "fri", "sat", "sun"]
-WEEKDAYS: tuple[Weekday, ...] = get_args(Weekday)
 Collar = Annotated[float, within(0.01, 5_000)]
 """In basis points."""
-_TIME = "([01][0-9]|2[0-3]):[0-5][0-9]"
 USUAL_PRICE_AGE_S = 300
-
-
-class TradingHours(Section, frozen=True, kw_only=True):
-    """When a venue takes entries, in its local time. A session belongs to the day on which it ends."""
-
-    zone: str = "UTC"
-    """Time zone of the sessions, such as `America/New_York`."""
-    sessions: Annotated[tuple[str, ...], Meta(min_length=1)]
-    """Opening hours, such as `09:30-16:00`. `17:00-16:00` begins on the evening before."""
-    days: Annotated[tuple[Weekday, ...], Meta(min_length=1)] = WEEKDAYS[:5]
-    """Weekdays on which a session ends."""
-    holidays: Names = ()
-    """Dates without a session, such as `2024-12-25`. None are built in."""
-    early_closes: Annotated[dict[str, str], MANY] = {}
-    """Closing time by date, as in `{2024-12-24: "13:00"}`."""
-    utc_offsets: Annotated[dict[str, Annotated[float, within(-12, 14)]], MANY] = {}
-    """Hours ahead of UTC from each date on. They replace the offsets of `zone`, as after a change in the law."""
-
-    def __post_init__(self) -> None:
-        """Refuse a zone, a date or a time that the calendar could not read."""
-        zone_of(self.zone)
-        for date in (*self.holidays, *self.early_closes, *self.utc_offsets):
-            if not re.fullmatch(r"(19|20)\d\d-\d\d-\d\d", date) or unix_time(date) is None:
-                raise ValueError(f"there is no date {date[:20]!r}; write it like 2024-12-25")
-        for session in self.sessions:
-            if not re.fullmatch(f"{_TIME}-({_TIME}|24:00)", session):
-                raise ValueError(f"{session[:20]!r} is no session; write it like 09:30-16:00")
-        for time in self.early_closes.values():
-            if not re.fullmatch(_TIME, time):
-                raise ValueError(f"{time[:20]!r} is no time of day; write it like '13:00'")
 
 
 class Group(Section, frozen=True, kw_only=True):
@@ -122,7 +88,7 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Maximum distance of an entry's price from the middle of bid and ask, in basis points. An entry without a fresh
     quote is rejected."""
     hours: dict[str, TradingHours] = {}
-    """Trading hours, by venue. Venues that are not listed never close."""
+    """Hours outside which entries are rejected, by venue. The market's own hours are an instrument's `calendar`."""
     restricted: Names = ()
     """Instruments in which nothing may be opened. Open positions keep their stops and exits. A symbol without `@venue`
     covers every venue."""

@@ -69,6 +69,8 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     max_notional: Notional | None = None
     """Set on entries: maximum notional of the position in the quote currency, at the price of any of its fills."""
     reduce_only: bool = False
+    place_from: TimeOrZero = 0
+    """Set on entries and exits that are decided while the market is closed: its next open. Hold it until then."""
     place_by: TimeOrZero = 0
     """Latest time to send the order to the venue; after it, the order expires unsent. 0 means no limit."""
     expires_at: TimeOrZero = 0

@@ -40,7 +40,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     length = history.wanted * interval_ns
     while True:
         since = max(1, last - length)
-        found = bars_in(open_archive(archive, book, since, now).frames(), len(book.instruments), interval_ns)
+        found = bars_in(open_archive(archive, book, since, now).frames(), book, book.features.bar_s)
         if length >= last - first or all(len(bars) >= history.wanted for bars in found):
             break
         length *= 2

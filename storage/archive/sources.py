@@ -34,6 +34,7 @@ from quorum.storage.archive.records import RANKS, read_events
 from quorum.storage.archive.refused import counted, read_refused, without
 from quorum.storage.archive.rowgroups import RowFilter, in_batches
 from quorum.storage.archive.rows import Rows
+from quorum.storage.archive.sessions import SessionCloses
 
 MONTH_NS = 31 * NS_PER_DAY
 GROUP_BYTES = 1 << 20
@@ -71,8 +72,9 @@ def open_archive(path: Place, book: Book, start_ns: int | None = None, end_ns: i
     """
     start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
     root = Root(path)
-    refused = read_refused(root, start, end)
-    archive = Archive(root, without(find_files(root, start, end), refused), book, start, end)
+    stored = SessionCloses(book).stored_span(start, end)
+    refused = read_refused(root, *stored)
+    archive = Archive(root, without(find_files(root, *stored), refused), book, start, end)
     archive.refused = counted(refused, archive.instruments)
     archive.has_session = bool(journal_files(root, book.name, start, end))
     archive.require_instruments()
@@ -99,7 +101,8 @@ class Archive:
         self.has_session = False
         """Whether the lake contains the journal of the book's own live session for this time span."""
         self._book = book
-        self._row_filter = RowFilter(frozenset(self.instruments), start_ns, end_ns)
+        self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
+        self._row_filter = RowFilter(frozenset(self.instruments), *self._closes.stored_span(start_ns, end_ns))
         self._reader = RowReader(self.instruments, self._row_filter, self._record_digest)
         self._digests: dict[str, str] = {}
         self._first_files: Iterator[SourceFile] = iter(())
@@ -153,13 +156,13 @@ class Archive:
         lo, hi = min(file.lo for file in files), max(file.hi for file in files)
         edges = [extent(file) for file in files if file.lo == lo or file.hi == hi]
         times = [time for edge in edges if edge for time in edge]
-        return max(self._row_filter.start_ns, min(times)), min(self._row_filter.end_ns, max(times))
+        return max(self._start_ns, min(times)), min(self._end_ns, max(times))
 
     @cached_property
     def unmodeled(self) -> dict[str, dict[str, list[int]]]:
         """What imports have noted in the time span, by instrument; see `Report.unmodeled`."""
         found: dict[str, dict[str, list[int]]] = {}
-        root, span = self._root, range(self._row_filter.start_ns, self._row_filter.end_ns)
+        root, span = self._root, range(self._start_ns, self._end_ns)
         for report in unmodeled_reports(root.opened[0]) if not root.single_file and UNMODELED in root.folders else ():
             for key in sorted(report.unmodeled.keys() & set(self.instruments)):
                 known = found.setdefault(key, {})
@@ -169,7 +172,7 @@ class Archive:
 
     def is_cut_off(self) -> bool:
         """Return whether the archive has rows of the instruments in the month before the requested time span."""
-        start_ns = self._row_filter.start_ns
+        start_ns = self._start_ns
         if start_ns <= ALWAYS[0]:
             return False
         before = find_files(self._root, max(ALWAYS[0], start_ns - MONTH_NS), start_ns)
@@ -215,7 +218,11 @@ class Archive:
     def _streams(self, pool: ThreadPoolExecutor) -> list[Stream]:
         found = file_sequences(self._market_files())
         read_rows = min(READ_ROWS, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
-        return [Stream(sequence[0].lo, self._read_ahead(sequence, read_rows, pool)) for sequence in found]
+        closes, span = self._closes, (self._start_ns, self._end_ns)
+        return [
+            Stream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))
+            for files in found
+        ]
 
     def _read_ahead(self, sequence: Sequence[SourceFile], read_rows: int, pool: ThreadPoolExecutor) -> Iterator[Rows]:
         """Yield the rows of consecutive files while threads read the next ones."""
@@ -238,7 +245,7 @@ class Archive:
 
     def _events(self, kinds: tuple[str, ...], keys: frozenset[str] | None) -> Iterator[Event]:
         files = [file for file in self.files if file.kind in kinds]
-        return read_events(file_sequences(files), keys, self._row_filter.start_ns, self._row_filter.end_ns)
+        return read_events(file_sequences(files), keys, self._start_ns, self._end_ns)
 
     def _input(self, kind: str, files: Sequence[SourceFile]) -> Input:
         named = prefetch(sorted(files, key=lambda file: file.name), self._row_filter)

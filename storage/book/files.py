@@ -18,6 +18,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
+from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.promptfile import prompt_of
 from quorum.storage.book.reading import reading
@@ -50,7 +51,7 @@ def parse_settings(settings: dict[str, Any], path: Path) -> Book:
     """Build a book like `build_book`, without running any of its Python files."""
     data = load_files(deepcopy(settings), path)
     try:
-        return parse_book(data)
+        return parse_book(with_calendars(data))
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
 

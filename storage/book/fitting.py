@@ -41,6 +41,7 @@ class Traded(NamedTuple):
     tick_size: Decimal = Decimal("0.01")
     shortable: bool = False
     """Whether to short it even if it is spot."""
+    calendar: str = ""
 
 
 class Fitted(NamedTuple):
@@ -117,9 +118,13 @@ def fit(inventory: Inventory, requested: Sequence[str], where: str) -> Fitted:
             f"{where}: contains {len(markets):,} instruments, but a book trades at most {MAX_INSTRUMENTS:,}; choose"
             " with --instrument"
         )
+    from quorum.storage.book.exchanges import exchange_of
+
     has_texts = bool(inventory.text_keys)
     return Fitted(
-        instruments=tuple(Traded(market.key, _lot_of(market), market.tick_size) for market in markets),
+        instruments=tuple(
+            Traded(market.key, _lot_of(market), market.tick_size, calendar=exchange_of(market)) for market in markets
+        ),
         bar_s=round(_bar_ns(markets, where) / NS_PER_S),
         periods_per_year=365 if any(market.is_always_open for market in markets) else 252,
         flash_move_pct=float(f"{max(map(_flash_move_pct, markets)):.2g}") or 2.0,

@@ -21,6 +21,7 @@ from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, s
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.jsonschema import Schema
+from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.fitting import Fitted, Traded
 from quorum.storage.book.reading import reading
 
@@ -73,9 +74,9 @@ def book_yaml(
     )
     with reading(Path(file)):  # it may have too many instruments
         written = parse_yaml(text)
-    book = parse_book(written | {"strategy": written["strategy"] | {"rule": "ema_cross"}})
+    book = parse_book(with_calendars(written) | {"strategy": written["strategy"] | {"rule": "ema_cross"}})
     if full:
-        values = msgspec.to_builtins(book, builtin_types=(Decimal,))
+        values = msgspec.to_builtins(book, builtin_types=(Decimal,)) | {"calendars": {}}
         text = _text(*_every_setting(book_schema(setting_docs()), values, written))
     about = f"{title} Run it: quorum replay {file}" if title else f"Run it: quorum replay {file}"
     more = "" if full or title else "   (`quorum new --full` writes every other setting)"
@@ -131,6 +132,8 @@ def _instrument(traded: Traded) -> dict[str, object]:
     """Return an instrument's settings. Spot is not shorted, because a replay charges nothing for borrowing."""
     derivative = implied_by(traded.id)
     settings = traded._asdict() | {"shortable": traded.shortable or bool(derivative)}
+    if not traded.calendar:
+        del settings["calendar"]
     return settings | (derivative | {"leverage": 1} if derivative else {})
 
 

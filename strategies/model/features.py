@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
 from quorum import agents
+from quorum.agents.common.calendar import calendars
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Series
@@ -34,9 +36,10 @@ class FeatureRows:
             named = dict(zip(definition.parameters, values, strict=True))
             self.settings = {name: value for name, value in named.items() if isinstance(value, int | float)}
             series: dict[str, Series] = {name: value for name, value in named.items() if name not in self.settings}
-            self.graph = table_graph(series, [each.id for each in book.instruments], book.features.bar_s)
+            graph = table_graph(series, [each.id for each in book.instruments], book.features.bar_s)
         except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
             raise BookError(f"{code.file}: {first_line(error)}") from None
+        self.graph = replace(graph, calendars=calendars(book))
         if self.graph.reads_texts:
             raise BookError(f"{code.file}: a model cannot read `sentiment` or `texts`; let a voter read the texts")
         for name in sorted(series.keys() & Bar._fields):
@@ -51,7 +54,7 @@ class FeatureRows:
     def advance(self, frame: Frame) -> Floats:
         """Return a row for each bar that a frame closes. Raises BookError and starts afresh if an indicator fails."""
         graph = self.graph
-        bars = b.closed_bars(frame.columns, 0, len(frame), self.forming, graph.timeframes, in_step=graph.in_step)
+        bars = graph.closed_bars(frame.columns, 0, len(frame), self.forming)
         if not len(bars):
             return np.empty((0, b.WIDTH + len(self.names)))
         results = self._evaluate(bars, self.values)

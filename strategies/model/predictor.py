@@ -12,6 +12,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.authority import Authority
+from quorum.agents.common.calendar import clocks
 from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
@@ -136,7 +137,7 @@ class LivePredictor:
             raise UntrustedError(code)
         self.features = FeatureRows(book, code, may_compile=False)
         self._fitted, self._author = Fitted(code, self.features, trusted_copy), Author(book, code)
-        self._valid_ns = book.features.bar_s * NS_PER_S + GRACE_NS
+        self._clocks, self._bar_ns = clocks(book), book.features.bar_s * NS_PER_S
         self._unanswered: dict[float, tuple[Frame, Floats]] = {}
         self._book, self._instruments = book.name, tuple(each.id for each in book.instruments)
         self._authority, self._seq, self._failure = Authority(), 0, ""
@@ -187,4 +188,5 @@ class LivePredictor:
         rows, bar_at = complete(row[None]), frame.observed_at.item(int(row[b.ROW]))
         position = self._fitted.positions(rows).item() if len(rows) else None
         answer = self._author.predicted(frame, row.tolist(), self.features.names, position, max(bar_at, clock()))
-        return msgspec.structs.replace(answer, expires_at=bar_at + self._valid_ns)
+        next_bar_at = self._clocks[answer.key].after(bar_at, self._bar_ns)
+        return msgspec.structs.replace(answer, expires_at=next_bar_at + GRACE_NS)

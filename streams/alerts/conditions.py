@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.calendar import calendars
+from quorum.agents.common.calendar import calendars, entry_hours
 from quorum.connectors.alerts.routes import Routes
 from quorum.reports.projection import Mark
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
@@ -116,9 +116,9 @@ class Conditions:
 
     def _stale_prices(self, book: Book, incidents: Collection[str], now: int) -> Iterator[Problem]:
         limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
-        for instrument, calendar in zip(book.instruments, calendars(book), strict=True):
+        for instrument, *hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
             place, incident = (book.name, instrument.id), f"{book.name}/stale/{instrument.id}"[:255]
-            if (calendar and not calendar.closes_at(now)) or (
+            if any(each and not each.closes_at(now) for each in hours) or (
                 instrument.expiry and not book.is_current(instrument, now)
             ):
                 self._expected_since[place] = now

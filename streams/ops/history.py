@@ -13,7 +13,6 @@ from operator import attrgetter
 from quorum.agents.frame import Frame
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
-from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.control import HistoryGiven
@@ -44,7 +43,7 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     history, instruments = History(book), tuple(instrument.id for instrument in book.instruments)
     bars = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
     frames = [Frame.of_events(sorted(bars, key=attrgetter("occurred_at")), instruments)]
-    found = bars_in(frames, len(instruments), book.features.bar_s * NS_PER_S)
+    found = bars_in(frames, book, book.features.bar_s)
     try:
         return history.events(found, lambda: frames, now, operator)
     except ValueError as error:

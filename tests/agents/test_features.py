@@ -30,7 +30,6 @@ from quorum.agents.frame import Floats
 from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.market.agent import Market as MarketAgent
 from quorum.agents.market.ingestion import window_move_pct
-from quorum.agents.series.bars import closed_bars
 from quorum.agents.series.evaluate import SHOWN, Interpreter
 from quorum.agents.series.graph import table_graph
 from quorum.agents.state.view import View
@@ -175,7 +174,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
     frame, desk = market.frame(), Desk(replace(market.book(models=0), features=BOOK.features))
     series = {"fast": ta.ema(FAST), "slow": ta.ema(SLOW), "rsi": ta.rsi(RSI), "atr": ta.atr(ATR)}
     graph = table_graph(series, frame.instruments, 60)
-    built = closed_bars(frame.columns, 0, len(frame), graph.nothing_forming(), graph.timeframes, in_step=False)
+    built = graph.closed_bars(frame.columns, 0, len(frame), graph.nothing_forming())
     of_rule, of_book = Interpreter(graph)(built, graph.initial()).table[:, SHOWN:].tolist(), {}
     for i in range(len(frame)):
         desk.apply_row(frame, i, i + 1)

@@ -364,3 +364,19 @@ def test_the_state_stays_bounded_and_old_orders_are_not_repeated(monkeypatch: py
     state, inst = case.driver.state, case.driver.state.instruments[BTC]
     assert max(len(state.seen), len(inst.past), len(inst.booked), len(inst.lots), len(inst.orders)) <= 8
     assert len(case.engine.fills) == len(case.written(OrderFilled)) == 40
+
+
+@every_kind
+def test_orders_are_held_until_the_open_and_the_stop_stays_meanwhile(kind: str) -> None:
+    case = Case(kind)
+    case.stop()
+    case.order(place_from=case.engine.clock() + 30 * NS_PER_S)
+    case.restart()
+    case.run(25)
+    assert case.held() == 0
+    case.run(10)
+    case.exit(place_from=case.engine.clock() + 30 * NS_PER_S)
+    case.run(25)
+    assert (case.held(), case.stops()) == (2, [(2, 90)])
+    case.run(10)
+    assert (case.held(), case.stops()) == (0, [])

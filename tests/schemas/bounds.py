@@ -104,6 +104,7 @@ NUMBERS = {
     "time or zero": """
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         TradeApproved.closes_at
+        OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """

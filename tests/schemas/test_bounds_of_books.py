@@ -35,6 +35,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
+    if "calendars" in number.path:
+        book["calendars"], book["instruments"][0]["calendar"] = {"m": {"sessions": ["09:30-16:00"]}}, "m"
     if "hours" in number.path:
         book["risk"] = {"hours": {"m": {"sessions": ["09:30-16:00"]}}}
     if "take_profits" in number.path:

@@ -16,6 +16,7 @@ from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeWit
 from quorum.schemas.events.decisions import BreakerTripped, ScheduleEnded, TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from tests.simulation.accounts import Violation
+from tests.simulation.sessions import trading_time
 
 if TYPE_CHECKING:
     from tests.simulation.checker import Checker
@@ -75,7 +76,7 @@ class Entries:
         if side * (child.limit_price - approval.price) > approval.price * Decimal(repr(settings.max_chase_bps)) * BPS:
             yield "a limit has followed the market too far"
         lasts_s = settings.steps * (settings.interval_s or self._book.features.bar_s)
-        if child.expires_at > approval.observed_at + lasts_s * NS_PER_S:
+        if trading_time(self._book, approval.observed_at, child.expires_at) > lasts_s * NS_PER_S:
             yield "a limit outlasts its schedule"
 
     def _of_routing(self, approval: TradeApproved, checker: Checker) -> Iterator[str]:

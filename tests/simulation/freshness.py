@@ -9,6 +9,7 @@ from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.simulation.accounts import MARKET, Violation
+from tests.simulation.sessions import trading_time
 
 if TYPE_CHECKING:
     from tests.simulation.checker import Checker
@@ -43,7 +44,8 @@ class Freshness:
         if now < self._old_until:
             behind_s = (self._old_until - now) / NS_PER_S
             self._report("entry on a backlog", entry, name, f"decided {behind_s:g} s before the book had caught up")
-        age_s, most_s = (now - self._priced_at.get(name, 0)) / NS_PER_S, checker.limits["max_price_age_s"]
+        age_s = trading_time(checker.book, self._priced_at.get(name, 0), now) / NS_PER_S
+        most_s = checker.limits["max_price_age_s"]
         if most_s is not None and age_s > most_s:
             self._report("old price", entry, name, f"the price was {age_s:g} s old; the limit is {most_s}")
 

@@ -25,6 +25,7 @@ from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFi
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.simulation.accounts import Violation
 from tests.simulation.pretrade import is_barred
+from tests.simulation.sessions import trading_time
 
 if TYPE_CHECKING:
     from tests.simulation.checker import Checker
@@ -45,7 +46,7 @@ class Call:
     rule: int = 0
     """1 is long, -1 short, 0 neither; also in `vote` and `side`."""
     vote: int = 0
-    vote_until: int = 0
+    voted_at: int = 0
     confidence: float = 0.0
     side: int = 0
     answered: bool = False
@@ -79,7 +80,7 @@ class Intents:
         elif isinstance(event, ConsensusReached):
             call = self._calls[event.instrument]
             call.vote, call.confidence = SIDES[event.action], event.confidence
-            call.vote_until = event.observed_at + self._book.strategy.bias_ttl_min * NS_PER_MIN
+            call.voted_at = event.observed_at
             self._turn(event.observed_at, call)
         elif isinstance(event, TradeProposed):
             self._calls[event.instrument].free_bars = 0
@@ -155,7 +156,8 @@ class Intents:
         strategy = self._book.strategy
         if not isinstance(strategy.rule, str):
             return 0  # only the file knows what it wants
-        vote = call.vote if now < call.vote_until else 0
+        is_valid = call.vote and trading_time(self._book, call.voted_at, now) < strategy.bias_ttl_min * NS_PER_MIN
+        vote = call.vote if is_valid else 0
         if strategy.mode == "advisory":
             return 0 if vote == -call.rule or strategy.rule == "none" else call.rule
         if strategy.mode == "override" and call.confidence >= strategy.override_confidence:

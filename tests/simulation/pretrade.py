@@ -13,9 +13,11 @@ from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S, Event, venue_of
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.risk import WEEKDAYS, Group, TradingHours
+from quorum.schemas.book.hours import WEEKDAYS, TradingHours
+from quorum.schemas.book.risk import Group
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
+from tests.simulation import sessions
 from tests.simulation.hostile import Scenario
 
 if TYPE_CHECKING:
@@ -55,6 +57,7 @@ def is_barred(book: Book, name: str, at: int) -> bool:
 
 def faults(event: Event, checker: Checker) -> Iterator[str]:
     """Yield the checks that an entry's approval or fill breaks."""
+    yield from sessions.faults(event, checker)
     if isinstance(event, TradeApproved) and not event.reduce_only:
         yield from _of_approval(event, checker)
     order = checker.orders.get(event.order) if isinstance(event, OrderFilled) else None

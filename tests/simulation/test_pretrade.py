@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -9,11 +10,13 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
-from quorum.schemas.book.risk import Group, TradingHours
+from quorum.schemas.book.hours import TradingHours
+from quorum.schemas.book.risk import Group
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, run, styled_scenario_of, with_exits
+from tests.simulation.hostile import INPUTS, Scenario, run, styled_scenario_of, with_exits
 from tests.simulation.pretrade import with_checks
+from tests.simulation.sessions import with_calendar
 from tests.simulation.test_styles import came_of
 
 pytestmark = pytest.mark.slow
@@ -22,8 +25,11 @@ SEEDS = range(15)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-def test_the_checks_hold_in_bulk_and_event_by_event_with_restarts(seed: int) -> None:
-    scenario, events = run(with_checks(styled_scenario_of(seed)))
+@pytest.mark.parametrize("varied", [with_checks, with_calendar])
+def test_the_checks_hold_in_bulk_and_event_by_event_with_restarts(
+    seed: int, varied: Callable[[Scenario], Scenario]
+) -> None:
+    scenario, events = run(varied(styled_scenario_of(seed)))
     assert violations(scenario.book, events) == []
     desk, log = Desk(scenario.book), list[Event]()
     for entry in (event for event in events if type(event) in INPUTS):

@@ -21,7 +21,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> list[Event]:
     answers: list[Event] = []
     risk.state.silence.due = NEVER
     for k, instrument in enumerate(risk.book.instruments):
-        since, calendar = risk.view.market.seen.item(k, SEEN_AT), risk.view.calendars[k]
+        since, calendar = risk.view.market.seen.item(k, SEEN_AT), risk.view.entry_hours[k] or risk.view.calendars[k]
         if not since or (instrument.expiry and not risk.book.is_current(instrument, now)):
             since = now
         while calendar and now - since >= too_long and calendar.closes_at(since) <= now:

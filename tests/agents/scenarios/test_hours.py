@@ -9,7 +9,7 @@ import pytest
 
 from quorum.agents.common.calendar import Calendar
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.risk import WEEKDAYS, TradingHours
+from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.events.decisions import ConfirmationRequested, ScheduleEnded, TradeApproved, TradeRejected
 from quorum.schemas.zones import zone_of
 from tests.agents.answers import expired, filled, proposal

@@ -1,0 +1,124 @@
+"""Which day, week or month a price belongs to, as a table that kernels read. Times are in s.
+
+A period is named by its first date, and ends with its last session. Without a calendar, days end at midnight UTC.
+"""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendar_of, calendars, weekday_of
+from quorum.agents.common.kernels import inlined
+from quorum.agents.frame import Ints
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.hours import WEEKDAYS, TradingHours
+from quorum.schemas.zones import DAY_S
+
+WEEK_S, FIRST_MONDAY_S = 604_800, 345_600
+MONTH_S = 2_629_746
+"""The mean month of the Gregorian calendar. As a timeframe, it stands for calendar months."""
+BY_TIME, BY_DATE, START = 0, 3, 6
+"""Columns of `Periods.sessions`: a session's open, its close and the end of its period, as times and again as dates;
+then the period's first date."""
+
+
+class Periods(NamedTuple):
+    """The periods of one length, for all instruments of a book."""
+
+    sessions: Ints
+    """int64[rows, 7]: the sessions of each calendar in turn."""
+    rows: Ints
+    """int64[instruments, 2]: the range of an instrument's sessions; empty if its periods are all equally long."""
+
+
+@lru_cache(16)
+def periods_of(calendars: tuple[Calendar | None, ...], length_s: int) -> Periods:
+    """Return the periods of this length for instruments with these calendars. The result must not be changed."""
+    is_months = length_s % MONTH_S == 0
+    tables, ranges, count = [np.empty((0, START + 1), np.int64)], {}, 0
+    for calendar in dict.fromkeys(calendars):
+        if is_months or (calendar and length_s % DAY_S == 0):
+            sessions = calendar or calendar_of(TradingHours(sessions=("00:00-24:00",), days=WEEKDAYS))
+            tables.append(_table(sessions, length_s))
+            ranges[calendar] = count, (count := count + len(tables[-1]))
+    return Periods(np.concatenate(tables), np.array([ranges.get(each, (0, 0)) for each in calendars], np.int64))
+
+
+def bar_periods(book: Book) -> Periods:
+    """Return the periods of a book's own bars."""
+    return periods_of(calendars(book), book.features.bar_s)
+
+
+def _table(calendar: Calendar, length_s: int) -> Ints:
+    dates, days = calendar.dates // NS_PER_S, calendar.dates // NS_PER_DAY
+    if length_s % MONTH_S == 0:
+        months = days.astype("datetime64[D]").astype("datetime64[M]").astype(np.int64)
+        starts = (
+            (months - months % (length_s // MONTH_S)).astype("datetime64[M]").astype("datetime64[s]").astype(np.int64)
+        )
+    elif length_s % WEEK_S == 0:
+        begins_week = (weekday_of(days) == SUNDAY) & ~np.isin(days - (SUNDAY - SATURDAY), days)  # as in Riyadh
+        starts = (dates + begins_week * DAY_S - FIRST_MONDAY_S) // length_s * length_s + FIRST_MONDAY_S
+    else:
+        starts = dates - dates % length_s
+    opens, closes, last = (
+        calendar.opens // NS_PER_S,
+        calendar.closes // NS_PER_S,
+        starts.searchsorted(starts, "right") - 1,
+    )
+    return np.stack([opens, closes, closes[last], dates, dates + DAY_S, dates[last] + DAY_S, starts], axis=1)
+
+
+def current_start(periods: Periods, k: int, now: int, length_s: int) -> int:
+    """Return the start of the `k`-th instrument's first period that has not ended."""
+    sessions = periods.sessions[rows_of.plain(periods, k)]
+    if len(sessions):
+        return int(sessions[_first_after.plain(sessions, BY_TIME + 1, now), START])
+    return now - (now - (0 if length_s % WEEK_S else FIRST_MONDAY_S)) % length_s
+
+
+@inlined
+def rows_of(periods: Periods, k: int) -> slice:
+    """Return which sessions are those of the `k`-th instrument."""
+    return slice(periods.rows[k, 0], periods.rows[k, 1])
+
+
+@inlined
+def period_of(sessions: Ints, at: int, part_s: int, length_s: int, origin: int) -> tuple[int, int]:
+    """Return the start and the end of the period in which a part lies, or zeros if it lies in no session.
+
+    The part begins at `at` and lasts `part_s`. One of a day or more is placed by its date, and the end is a date too.
+    Without sessions, periods begin every `length_s` from `origin` on.
+    """
+    if len(sessions) == 0:
+        start = at - (at - origin) % length_s
+        return start, start + length_s
+    by = BY_DATE if part_s >= DAY_S else BY_TIME
+    row = _first_after(sessions, by + 1, at)
+    if sessions[row, by] >= at + part_s:
+        return 0, 0
+    return sessions[row, START], sessions[row, by + 2]
+
+
+@inlined
+def date_of(sessions: Ints, at: int, length_s: int) -> int:
+    """Return the date of a bar of a whole period, which a feed may have timed by its local midnight or its close."""
+    if len(sessions) == 0 or at % DAY_S == 0 or length_s > WEEK_S:
+        return at
+    return int(sessions[_first_after(sessions, BY_TIME + 2, at + length_s) - 1, START])
+
+
+@inlined
+def _first_after(sessions: Ints, column: int, at: int) -> int:
+    lo, hi = 0, len(sessions) - 1
+    while lo < hi:
+        middle = (lo + hi) // 2
+        if sessions[middle, column] > at:
+            hi = middle
+        else:
+            lo = middle + 1
+    return lo

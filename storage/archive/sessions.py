@@ -1,0 +1,58 @@
+"""Closes archived bars when their session does.
+
+An archive knows no calendar: a daily bar lasts until midnight UTC there, and an hourly bar may outlast its session.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+import numpy as np
+
+from quorum.agents.common.calendar import calendars
+from quorum.agents.frame import BAR
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.book.book import Book
+from quorum.storage.archive.listing import ALWAYS
+from quorum.storage.archive.rows import Rows, concat, in_order
+
+
+class SessionCloses:
+    """Moves the bars of a book's instruments that have a calendar. A bar keeps its id, its date and its delay."""
+
+    def __init__(self, book: Book) -> None:
+        found = calendars(book)
+        self._members = {each: np.array([other is each for other in found]) for each in dict.fromkeys(found) if each}
+        self.reach_ns = 2 * book.features.bar_s * NS_PER_S if self._members else 0
+        """Most by which a bar moves, in either direction. Only a bar that is too long for the book could move more."""
+
+    def stored_span(self, start_ns: int, end_ns: int) -> tuple[int, int]:
+        """Return the span in which an archive has the rows that belong to [start_ns, end_ns)."""
+        return max(start_ns - self.reach_ns, ALWAYS[0]), min(end_ns + self.reach_ns, ALWAYS[1])
+
+    def apply(self, batches: Iterable[Rows], start_ns: int, end_ns: int) -> Iterator[Rows]:
+        """Yield the rows of a sorted stream that are observed in [start_ns, end_ns) once they have moved, sorted."""
+        for rows in self._sorted(batches):
+            yield rows.at(slice(*rows.observed_at.searchsorted((start_ns, end_ns))))
+
+    def _sorted(self, batches: Iterable[Rows]) -> Iterator[Rows]:
+        held: list[Rows] = []
+        for rows in filter(len, batches):
+            if not self._members or rows.kind[0] != BAR:
+                yield rows
+                continue
+            moved = in_order(concat([*held, self._moved(rows)]))
+            settled = moved.observed_at.searchsorted(rows.observed_at[-1] - self.reach_ns)  # no later bar can precede
+            held = [moved.at(slice(settled, None))]
+            yield moved.at(slice(settled))
+        yield from held
+
+    def _moved(self, bars: Rows) -> Rows:
+        shifts = np.zeros(len(bars), np.int64)
+        for calendar, is_member in self._members.items():
+            own = is_member[bars.instrument]
+            ends = bars.occurred_at[own]
+            opens, closes = calendar.trading_span(bars.number[own], ends, bars.values[own, 5].astype(np.int64))
+            shifts[own] = np.where((opens < closes) & (np.abs(closes - ends) <= self.reach_ns), closes - ends, 0)
+        return replace(bars, occurred_at=bars.occurred_at + shifts, observed_at=bars.observed_at + shifts, run=-1)

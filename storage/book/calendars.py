@@ -1,0 +1,55 @@
+"""The exchange calendars that come with Quorum. `deploy/calendars.py` derives them from exchange_calendars."""
+
+from __future__ import annotations
+
+from difflib import get_close_matches
+from functools import cache
+from pathlib import Path
+from typing import Any
+from zipfile import ZipFile
+
+import msgspec
+
+from quorum.schemas.errors import BookError
+
+
+def stored(name: str) -> dict[str, Any]:
+    """Return the hours of an exchange, as a book's file would state them."""
+    with ZipFile(Path(__file__).with_suffix(".zip")) as archive:
+        return msgspec.json.decode(archive.read(f"{name}.json"), type=dict)
+
+
+@cache
+def names() -> dict[str, str]:
+    """Return the exchange that each known name stands for, such as `XNYS` for `NASDAQ`."""
+    return stored("names")
+
+
+def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
+    """Return a book's settings with the hours of every exchange that an instrument names.
+
+    A calendar with `sessions` is the book's own. One without adds its dates to the exchange's. Raises BookError for an
+    unknown name.
+    """
+    listed, defined = data.get("instruments"), data.get("calendars", {})
+    if not isinstance(listed, list) or not isinstance(defined, dict):
+        return data
+    for i, instrument in enumerate(listed):
+        name = instrument.get("calendar") if isinstance(instrument, dict) else None
+        if not (name and isinstance(name, str) and isinstance(own := defined.get(name, {}), dict)) or "sessions" in own:
+            continue
+        if name not in names():
+            close = get_close_matches(name.upper(), names(), n=1) or ["XNYS"]
+            raise BookError(
+                f"instruments[{i}].calendar: {name[:40]!r} is no known exchange; write its code, such as {close[0]},"
+                " or list its sessions under `calendars`"
+            )
+        hours = stored(names()[name])
+        defined = defined | {name: hours | {field: _joined(hours.get(field), value) for field, value in own.items()}}
+    return data | {"calendars": defined}
+
+
+def _joined(known: object, own: object) -> object:
+    if isinstance(known, dict) and isinstance(own, dict):
+        return known | own
+    return known + own if isinstance(known, list) and isinstance(own, list) else own

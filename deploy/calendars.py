@@ -14,7 +14,7 @@ from statistics import mode
 from typing import Any
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
-import exchange_calendars
+import exchange_calendars  # type: ignore[import-not-found]
 
 from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.zones import zone_of

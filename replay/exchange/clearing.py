@@ -8,6 +8,7 @@ from __future__ import annotations
 from decimal import Decimal
 from math import inf
 
+from quorum.agents.common.calendar import calendars
 from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
 from quorum.agents.common.money import (
     ZERO,
@@ -46,7 +47,7 @@ class Clearing:
         """Continue from `state`. Call `review` next."""
         self.book, self.costs, self.state, self.tape = book, costs, state, Tape(state.seen)
         self.latency_ns = book.venue.latency_ms * NS_PER_MS
-        self.rates = Rates(book)
+        self.rates, self.calendars = Rates(book), calendars(book)
         self.contracts = [k for k, each in enumerate(book.instruments) if each.kind != "spot"]
         """Indices of the perpetuals and futures."""
         self.watched: dict[int, tuple[int, Bounds]] = {}

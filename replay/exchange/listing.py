@@ -11,7 +11,6 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
@@ -52,12 +51,12 @@ Ending = type[OrderCanceled | OrderRejected]
 class Listing:
     """One instrument at the venue: the book's orders and position in it, and what a row does to them."""
 
-    def __init__(self, index: int, clearing: Clearing, calendar: Calendar | None) -> None:
+    def __init__(self, index: int, clearing: Clearing) -> None:
         """Continue from the state of `clearing`."""
         self.index, self.held, self._clearing = index, clearing.state.held[index], clearing
         self._costs, self._instrument = clearing.costs[index], clearing.book.instruments[index]
         self._book, self._latency_ns = clearing.book.name, clearing.latency_ns
-        self.calendar = calendar
+        self.calendar = clearing.calendars[index]
         self._is_contract = self._instrument.kind != "spot"
         self._traded: dict[Side, Decimal] = {}
         """Quantities that the book has bought and sold on the current row, if the venue caps them."""

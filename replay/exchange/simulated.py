@@ -12,7 +12,6 @@ from heapq import heappop, heappush
 
 import numpy as np
 
-from quorum.agents.common.calendar import calendars
 from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.frame import BAR, Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
@@ -53,8 +52,7 @@ class SimulatedExchange:
         count = len(state.instruments)
         self._state, self._clearing = state, Clearing(self._book, self._costs, state)
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
-        self._tape = self._clearing.tape
-        self._listings = [Listing(k, self._clearing, each) for k, each in enumerate(calendars(self._book))]
+        self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
         self._carry = Carry(self._clearing)
         self._with_orders: set[int] = set()

@@ -21,8 +21,6 @@ MAIN_EXCHANGES = {
 }  # fmt: skip
 MOST_OUTSIDE = 0.003
 """Share of the prices that may lie outside the sessions: less than one day a year."""
-MOST_MISSING = 0.1
-"""Share of the trading days that may lack a price."""
 TELLING_DAYS = 200
 """Number of days from which holidays alone tell exchanges apart."""
 
@@ -51,10 +49,7 @@ def exchange_of(market: Market) -> str:
 def _fits(calendar: Calendar, market: Market) -> bool:
     lengths = np.full(len(market.times), market.interval_ns or 1)
     opens, closes = calendar.trading_span(market.times, market.times + lengths, lengths)
-    if np.mean(opens >= closes) > MOST_OUTSIDE:
-        return False
-    days = np.unique(calendar.day_closes.searchsorted(closes))
-    return market.interval_ns > NS_PER_DAY or bool(len(days) >= (1 - MOST_MISSING) * (days[-1] - days[0] + 1))
+    return bool(np.mean(opens >= closes) <= MOST_OUTSIDE)
 
 
 def _between(dates: Ints, span: Ints) -> Ints:

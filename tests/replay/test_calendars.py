@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any, TypeVar
@@ -223,6 +224,7 @@ LONDON_HOLIDAYS = "01-01 03-29 04-01 05-06 05-27 08-26 12-25 12-26".split()
     ("name", "times", "expected"),
     [
         (STOCK, JANUARY, "XNYS"),
+        (STOCK, ["2007-05-18", *JANUARY], "XNYS"),
         (STOCK, JULY_HOURS, "XNYS"),
         (STOCK, [each for each in dates("2024-01-01", 262, weekdays=True) if each[5:] not in LONDON_HOLIDAYS], "XLON"),
         ("ES/USD@cme", CME_HOURS[:23], "CMES"),
@@ -252,3 +254,22 @@ def test_a_calendar_that_cannot_work_is_refused(
     tmp_path: Path, calendar: str, changes: dict[str, Any], words: str
 ) -> None:
     assert words in refusal("replay", book_on(tmp_path, calendar, **changes))
+
+
+@pytest.mark.slow
+def test_spy_has_a_bar_for_every_session_and_trades_as_in_lean(
+    tmp_path: Path, shared_data: Callable[[str], Path]
+) -> None:
+    """Lean's BasicTemplateDailyAlgorithm buys for 99.75 % at the open after its first bar, and makes 4.486 %."""
+    file = tmp_path / "equity/usa/daily/spy.zip"
+    file.parent.mkdir(parents=True)
+    file.write_bytes(shared_data("lean/equity/usa/daily/spy.zip").read_bytes())
+    assert quorum("import", file, "--instrument", STOCK, "--into", tmp_path / "archive").code == 0
+    path = book_on(tmp_path, "XNYS", risk={"order_pct": 99.75}, venue={"taker_bps": 0.35})
+    book = load_book(path)
+    times = Frame.joined(sources.open_archive(tmp_path / "archive", book).frames(), (STOCK,)).occurred_at
+    closes = calendar_of(book.calendars["XNYS"]).day_closes
+    assert times.tolist() == closes[(times[0] <= closes) & (closes <= times[-1])].tolist()
+    summary = summary_of(path, "--from", "2013-10-08", "--to", "2013-10-18")
+    assert [written(each.occurred_at) for each in logged(path, OrderFilled)] == ["10-09 13:30"]
+    assert summary["metrics"]["total_return_pct"] == pytest.approx(4.486, abs=0.01)

@@ -54,7 +54,7 @@ def test_a_feed_of_bars_that_lags_behind_the_trades_does_not_interrupt_them() ->
 
 def test_a_week_closes_on_sunday_night() -> None:
     days = [bar(1440 * day, day, interval_s=86_400) for day in range(1, 10)]
-    assert closed(days, 86_400, b.WEEK_S) == [(1, 7, 1, 7, 7, 0, 0, 6)]
+    assert closed(days, 86_400, 604_800) == [(1, 7, 1, 7, 7, 0, 0, 6)]
 
 
 def test_a_missing_bar_repeats_the_last_close_and_never_shows_a_later_one() -> None:

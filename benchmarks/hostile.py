@@ -31,7 +31,7 @@ from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
-from tests.simulation.money import with_costs, with_currencies, wrong_fees
+from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
 from tests.simulation.pretrade import with_checks
 
 SHOWN_SEEDS = 5
@@ -93,6 +93,7 @@ def check_seed(
         scenario = with_exits(styled_scenario_of(seed)) if exits else styled_scenario_of(seed)
     else:
         scenario = managed_scenario_of(seed) if exits else scenario_of(seed)
+    scenario = with_odd_prices(scenario) if money and seed % 3 == 0 else scenario
     scenario = with_costs(with_currencies(scenario)) if money else scenario
     scenario = with_breakers(scenario) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
@@ -137,7 +138,7 @@ def main() -> None:
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
-    parser.add_argument("--money", action="store_true", help="add currencies and every kind of cost")
+    parser.add_argument("--money", action="store_true", help="add currencies, every cost, and prices below zero")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
     if arguments.edits and (

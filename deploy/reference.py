@@ -176,6 +176,7 @@ Each event's name links to its JSON Schema, which has the exact bounds of every 
   otherwise, and at most
   {_bound(fields.MAX_AMOUNT)}.
 - Prices are in the instrument's quote currency, from {_bound(fields.MIN_PRICE)} to {_bound(fields.MAX_PRICE)}.
+  Those of a future's market and fills may be negative.
   Sizes are in its base units, from {_bound(fields.MIN_SIZE)} to {_bound(fields.MAX_SIZE)}.
 - A `name` is one line of up to {fields.MAX_NAME_CHARS} characters; a `text` may have several lines.
 - A `share` is a number from 0 to 1, a `score` from -1 to 1. A `count` is an integer that is not negative.

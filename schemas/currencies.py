@@ -65,6 +65,11 @@ def pair_of(instrument: str) -> tuple[str, str]:
     return money_of(base), money_of(quote)
 
 
+def may_be_negative(instrument: str) -> bool:
+    """Return whether an instrument may be priced below zero, as far as its name tells: no coin or currency may."""
+    return not is_coin(instrument) and pair_of(instrument)[0] not in NATIONAL
+
+
 class Leg(NamedTuple):
     """A pair whose price converts a currency."""
 

@@ -67,6 +67,8 @@ class Range(NamedTuple):
     """Reason for refusing a number outside the range, such as "is negative"."""
     or_zero: bool = False
     """Whether zero is allowed as well, meaning none."""
+    or_negative: bool = False
+    """Whether the negatives of these numbers are allowed as well."""
 
 
 class Length(NamedTuple):
@@ -89,6 +91,10 @@ def _between(low: float, high: float, what: str = "") -> Range:
     return Range(low, high, f"{first} to {last}", f"is not {f'{what} ' if what else ''}between {first} and {last}")
 
 
+def _signed(bounds: Range) -> Range:
+    return bounds._replace(allows=f"{bounds.allows}, or as far below zero", or_negative=True)
+
+
 ANY_DECIMAL = _between(-MAX_AMOUNT, MAX_AMOUNT)
 _NOT_NEGATIVE = Range(0, MAX_FLOAT, "0 or more", "is negative")
 _NOT_POSITIVE = Range(-MAX_FLOAT, 0, "0 or less", "is above zero")
@@ -100,7 +106,9 @@ _TIME = Range(
 )
 _COUNT = Range(0, INT64_MAX, "0 or more", "is negative")
 POSITIVE_INT = Range(1, INT64_MAX, "above 0", "is not above zero")
-PRICE = _between(MIN_PRICE, MAX_PRICE, "a price")
+_PRICE = _between(MIN_PRICE, MAX_PRICE, "a price")
+PRICE = _signed(_PRICE)
+"""A future may trade below zero. Zero itself stands for no price, here as in most files."""
 _PAID = _between(MIN_PAID, MAX_PAID, "a price")
 _LEVEL = _between(MIN_LEVEL, MAX_LEVEL, "a price level")
 SIZE = _between(MIN_SIZE, MAX_SIZE, "a size")
@@ -113,7 +121,8 @@ _SETTING = _between(0, MAX_SETTING)
 
 def _number(bounds: Range) -> Meta:
     """Return the bounds in a form that msgspec enforces. It cannot express a gap between zero and the lowest value."""
-    limits: dict[str, Any] = {"ge": 0 if bounds.or_zero else bounds.low, "le": bounds.high}
+    low = -bounds.high if bounds.or_negative else 0 if bounds.or_zero else bounds.low
+    limits: dict[str, Any] = {"ge": low, "le": bounds.high}
     return Meta(**limits, extra={"range": bounds})
 
 
@@ -124,7 +133,8 @@ def _text(bounds: Length) -> Meta:
 NonNegativeFloat = Annotated[float, _number(_NOT_NEGATIVE)]
 NonPositiveFloat = Annotated[float, _number(_NOT_POSITIVE)]
 FundingRate = Annotated[float, _number(FUNDING_RATE)]
-Price = Annotated[float, _number(PRICE)]
+Price = Annotated[float, _number(_PRICE)]
+MarketPrice = Annotated[float, _number(PRICE)]
 Level = Annotated[float, _number(_LEVEL)]
 Size = Annotated[float, _number(SIZE)]
 SizeOrZero = Annotated[float, _number(SIZE_OR_ZERO)]
@@ -132,7 +142,7 @@ Setting = Annotated[float, _number(_SETTING)]
 Share = Annotated[float, _number(_between(0, 1))]
 Score = Annotated[float, _number(_between(-1, 1))]
 Percentage = Annotated[float, _number(_between(0, 100))]
-DecimalPrice = Annotated[Decimal, Meta(extra={"range": _PAID})]
+DecimalPrice = Annotated[Decimal, Meta(extra={"range": _signed(_PAID)})]
 DecimalPriceOrZero = Annotated[Decimal, Meta(extra={"range": _between(0, _PAID.high)})]
 DecimalChange = Annotated[Decimal, Meta(extra={"range": _between(-SIZE.high, SIZE.high)})]
 """A signed quantity."""

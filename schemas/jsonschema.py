@@ -110,6 +110,8 @@ def _value(field: inspect.Type, parts: list[type]) -> Schema:
 def _number(name: str, bounds: Range) -> Schema:
     low, high = (None if abs(bound) == MAX_FLOAT else bound for bound in (bounds.low, bounds.high))
     limits = given(minimum=low, maximum=high)
+    if bounds.or_negative:
+        return {"type": name, "anyOf": [given(minimum=-bounds.high, maximum=-bounds.low), limits]}
     return {"type": name, **({"anyOf": [{"const": 0}, limits]} if bounds.or_zero else limits)}
 
 
@@ -123,7 +125,7 @@ def _decimal(bounds: Range) -> Schema:
         powers = "|".join(map(str, range(1, least + 1)))
         small = rf"0[.]0{{0,{least - 1}}}[1-9][0-9]{{0,39}}|[1-9]({_FRACTION})?E-({powers})"
         pattern = rf"{whole}({_FRACTION})?|{highest}|{small}"
-    sign = "-?" if bounds.low < 0 else ""
+    sign = "-?" if bounds.low < 0 or bounds.or_negative else ""
     return {"type": "string", "format": "decimal", "pattern": f"^{sign}({pattern})$", "$comment": bounds.allows}
 
 

@@ -113,7 +113,7 @@ def _unbounded(hint: Any) -> Any:  # noqa: ANN401 # any type hint
 def _is_open(field: inspect.Type, known: Known) -> bool:
     """Return whether a value of this type can be invalid even though msgspec accepted it. Its floats are finite."""
     kind, extra = annotated(field)
-    if "range" in extra and (extra["range"].or_zero or getattr(kind, "ge", None) is None):
+    if "range" in extra and (extra["range"].or_zero or extra["range"].or_negative or getattr(kind, "ge", None) is None):
         return True
     parts: Iterable[inspect.Type] = ()
     match kind:
@@ -146,7 +146,7 @@ def _number_test(exact: type[float], any_number: Range, bounds: Range) -> Test:
     def test(value: float) -> Fault | None:
         if type(value) is not exact:
             return _wrong(value, f"a number of type {exact.__name__}")
-        if low <= value <= high or (or_zero and value == 0):
+        if low <= value <= high or (or_zero and value == 0) or (bounds.or_negative and low <= -value <= high):
             return None
         known = any_number.low <= value <= any_number.high
         return Fault("", f"{_shown(value)} {bounds.refusal if known else any_number.refusal}")
@@ -167,7 +167,8 @@ def _decimal_test(bounds: Range, *, may_be_short: bool) -> Test:
             fault = _digits_fault(value, may_be_short=may_be_short)
             if fault is not None:
                 return fault
-        return None if low <= value <= high else Fault("", f"{value} {bounds.refusal}")
+        size = value.copy_abs() if bounds.or_negative else value
+        return None if low <= size <= high else Fault("", f"{value} {bounds.refusal}")
 
     return test
 

@@ -74,7 +74,7 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
         )
     change = close - c.close
     gain, loss = next_gain_and_loss(c.gain, c.loss, change, c.bars, settings.rsi_bars)
-    move = change / c.close
+    move = change / abs(c.close) if c.close != 0.0 else 0.0
     decay = settings.decay if c.bars > 1.0 else 0.0
     is_new_window = int(c.bars) % ANCHOR_BARS == 0
     usual = c.usual_variance + (move * move - c.usual_variance) / min(REGIME_BARS, c.bars)

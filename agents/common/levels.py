@@ -61,7 +61,7 @@ def on_side(level: float | None, price: float, side: int) -> float | None:
 
 def atr_distance(atrs: float | None, atr: float, price: float) -> float | None:
     """Return `atrs` times the average true range, but at least MIN_DISTANCE times the price."""
-    return None if atrs is None else max(atrs * atr, price * MIN_DISTANCE)
+    return None if atrs is None else max(atrs * atr, abs(price) * MIN_DISTANCE)
 
 
 def entry_price(price: float, limit: float | None, side: int) -> float:

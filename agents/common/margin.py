@@ -82,7 +82,10 @@ def cushion(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decima
 def price_after(held: Holding, used: Decimal) -> Decimal:
     """Return the price at which a position has used up so much of its cushion. It may be negative."""
     unit = held._replace(price=ONE, rate=held.rate or ONE)
-    return subtract(held.price, divide(used, subtract(unit.value, unit.maintenance)))
+    above, below = subtract(unit.value, unit.maintenance), add(unit.value, unit.maintenance)
+    first, second = (below, above) if held.price < ZERO else (above, below)  # maintenance grows again beyond zero
+    price = subtract(held.price, divide(used, first))
+    return price if (price < ZERO) == (held.price < ZERO) else divide(multiply(price, first), second)
 
 
 def liquidation_price(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal | None:
@@ -93,4 +96,7 @@ def liquidation_price(held: Holding, cash: Decimal, holdings: Sequence[Holding])
     if held.instrument.kind == "spot":
         return None
     price, is_long = price_after(held, cushion(held, cash, holdings)), held.quantity > ZERO
+    if price <= ZERO and held.instrument.kind == "future":
+        level = level_on_tick(magnitude(price), held.instrument.tick_size, -1 if is_long else 1)
+        return level and level.copy_negate()
     return None if is_long and price <= ZERO else level_on_tick(price, held.instrument.tick_size, 1 if is_long else -1)

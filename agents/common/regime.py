@@ -27,7 +27,7 @@ def classify(c: Closed) -> int:
     A market that is not turbulent is trending if it has moved further in the last 30 to 59 bars than one standard
     deviation of a random walk with its volatility.
     """
-    if c.bars <= ANCHOR_BARS:
+    if c.bars <= ANCHOR_BARS or c.anchor_before == 0.0:
         return CALM
     if c.usual_variance > 0.0 and c.variance > TURBULENT_RATIO * TURBULENT_RATIO * c.usual_variance:
         return TURBULENT

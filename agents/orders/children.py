@@ -75,6 +75,8 @@ def _child(
 ) -> Child | End:
     """Return the first of `parts` equal parts of the rest. No part, sent or left over, is too small for the venue."""
     terms, lot, price = schedule.terms, instrument.lot_size, limit or market
+    if market <= ZERO:
+        return End("price below one tick")
     if denial := passed_level(replace(terms, limit_price=limit), float(market), SIGN[terms.side]):
         return End(denial.reason)
     if terms.collar_price and _is_worse(price, terms.collar_price, SIGN[terms.side]):

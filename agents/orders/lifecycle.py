@@ -338,7 +338,7 @@ def _take_over(orders: Orders, cause: Event, stop: Order) -> list[Event]:
     entry = orders.state.known(stop.protects)
     if entry is None:
         return []
-    tick = orders.book.instruments[stop.index].tick_size
+    tick = orders.book.instruments[stop.index].at(cause.observed_at).tick_size
     levels = Levels(stop.moves_to, None, stop.exit_kind).on_tick(tick, SIGN[stop.side])
     entry.protection = entry.protection | {"stop": levels}
     old = orders.protection_of(stop.protects, "stop").get(stop.replaces)

@@ -37,7 +37,7 @@ def on_order_filled(orders: Orders, event: OrderFilled) -> Iterable[Event]:
     """Count the fill of a child."""
     order = orders.state.known(event.order)
     if order and order.role == "entry" and (schedule := orders.state.schedules.get(order.approval)):
-        schedule.book(event, orders.book.instruments[schedule.index].tick_size)
+        schedule.book(event, orders.book.instruments[schedule.index].at(event.observed_at).tick_size)
     return ()
 
 
@@ -74,7 +74,8 @@ def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
         return _end(orders, cause, schedule, "the venue is closed")
     if orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S:
         return _end(orders, cause, schedule, "stale price")
-    move = next_move(schedule, orders.book.execution, orders.book.instruments[k], price, is_working=child is not None)
+    instrument = orders.book.instruments[k].at(cause.observed_at)
+    move = next_move(schedule, orders.book.execution, instrument, price, is_working=child is not None)
     if isinstance(move, Child):
         return _send(orders, cause, schedule, move, priced_at)
     if isinstance(move, Cancel) and child and not child.canceling:

@@ -19,7 +19,7 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
         position = view.strategy.exits.positions.get(view.instruments[k])
         kind = position.stop_kind if position else None
         if position and kind and "stop" not in position.pauses and view.is_staying_open(position):
-            tick = orders.book.instruments[position.index].tick_size
+            tick = orders.book.instruments[position.index].at(entry.observed_at).tick_size
             price = level_on_tick(multiply(position.stop, position.side), tick, -position.side) or ZERO
             for entry_id in position.entries:
                 answers += _tighten(orders, entry, entry_id, price, kind)

@@ -88,7 +88,7 @@ class Checks:
     ) -> Entry | Denial:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
         view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
-        instrument, equity = view.book.instruments[index], max(view.equity(), ZERO)
+        instrument, equity = view.book.instruments[index].at(now), max(view.equity(), ZERO)
         unit = view.unit(index, price)
         entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity)
         if quantity := view.open_on(index, side):
@@ -154,6 +154,8 @@ class Checks:
         if not any(order.role == "entry" and not order.canceling for order in view.orders.under_way(index)):
             return True
         price, unit, quantity = exact(view.price(index)), view.unit(index), view.open_on(index, side)
+        if unit <= ZERO:
+            return False
         terms = Sizing(
             proposal="",
             index=index,
@@ -713,7 +715,7 @@ def _order_fee(view: View, k: int, side: int, notional: Decimal) -> Decimal:
 
 def _unfilled(view: View, k: int) -> Decimal:
     """Return the notional that an instrument's entries in flight may add."""
-    return multiply(subtract(view.largest_quantity(k), magnitude(view.portfolio.quantity(k))), view.unit(k))
+    return multiply(subtract(view.largest_quantity(k), magnitude(view.portfolio.quantity(k))), magnitude(view.unit(k)))
 
 
 def _fees_in_flight(view: View, k: int) -> Decimal:

@@ -55,7 +55,7 @@ def _account(risk: Risk, now: int) -> Account:
     if state.day != now // NS_PER_DAY:
         state.day, state.day_start = now // NS_PER_DAY, equity
     positions = {
-        key: float(multiply(subtract(open_on(k, 1), open_on(k, -1)), view.unit(k)))
+        key: float(multiply(subtract(open_on(k, 1), open_on(k, -1)), view.unit(k).copy_abs()))
         for key, k in sorted(risk.index_of.items())
     }
     clock = time, hour_of(time), int(weekday_of(time))

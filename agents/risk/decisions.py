@@ -95,7 +95,7 @@ def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: De
                 side="sell" if side > 0 else "buy",
                 quantity=plain(min(quantity, most) if most else quantity),
                 exit_kind=event.exit_kind,
-                price=plain(to_tick(price, instrument.tick_size)),
+                price=plain(to_tick(price.copy_abs(), instrument.at(cause.observed_at).tick_size).copy_sign(price)),
                 reduce_only=True,
                 request=event.request,
             )

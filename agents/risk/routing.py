@@ -5,7 +5,7 @@ The first listing gives the signal, and the book holds the symbol at one venue a
 
 from __future__ import annotations
 
-from quorum.agents.common.money import moved_by_bps, multiply, plain
+from quorum.agents.common.money import ZERO, moved_by_bps, multiply, plain
 from quorum.agents.common.records import SEEN_AT, SEEN_KIND
 from quorum.agents.common.sizing import BAR_WAIT_NS, SIDE_OF, WAITING_FOR_BARS, Denial
 from quorum.agents.frame import BAR
@@ -43,7 +43,9 @@ def _denial(risk: Risk, event: TradeProposed, k: int) -> Denial | None:
 
 
 def _route(risk: Risk, k: int, side: int, denial: Denial | None) -> Route:
-    name, price = risk.book.instruments[k].id, last_price(risk, k)
+    name, price = risk.book.instruments[k].id, max(last_price(risk, k), ZERO)
     fee_bps = risk.view.fee_bps(k, side, rests=risk.book.execution.rests)
     net, excluded = moved_by_bps(price, side * fee_bps), denial.reason if denial else ""
-    return Route(instrument=name, price=plain(price), fee_bps=fee_bps, net_price=plain(net), excluded=excluded)
+    return Route(
+        instrument=name, price=plain(price), fee_bps=fee_bps, net_price=plain(max(net, ZERO)), excluded=excluded
+    )

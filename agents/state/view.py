@@ -228,7 +228,7 @@ class View:
 
     def largest_notional(self, index: int) -> Decimal:
         """Return the notional of `largest_quantity` at the last price."""
-        return multiply(self.largest_quantity(index), self.unit(index))
+        return multiply(self.largest_quantity(index), self.unit(index).copy_abs())
 
     def at_stake(self, index: int, side: int) -> Decimal:
         """Return the part of `open_on` that no working exit closes.
@@ -249,7 +249,7 @@ class View:
         orders = self.orders.under_way(index)
         exits = total(order.left for order in orders if order.role == "exit" and SIGN[order.side] == side)
         hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
-        return multiply(subtract(self.open_on(index, side), hedge), self.unit(index))
+        return multiply(subtract(self.open_on(index, side), hedge), self.unit(index).copy_abs())
 
     def is_staying_open(self, position: Managed) -> bool:
         """Return whether the book holds a position and is not leaving it."""

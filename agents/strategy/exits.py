@@ -342,7 +342,7 @@ def _describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPositi
     wanted = strategy.wanted(lead) if _follows_rule(strategy) and not strategy.view.is_manual(lead) else None
     followed = wanted if wanted and wanted.position * side > 0.0 else None
     price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at
-    clock = strategy.view.clocks[k]
+    instrument, clock = instrument.at(now), strategy.view.clocks[k]
     return OpenPosition(position, instrument, abs(held.quantity), price, break_even, followed, settings, now, clock)
 
 

@@ -33,7 +33,7 @@ def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterab
     if event.action == "HOLD":
         return ()
     state, market, index = voting.state.outcomes, voting.view.market, voting.index_of.get(event.instrument)
-    if index is None or not market.seen.item(index, SEEN_AT):
+    if index is None or voting.view.price(index) <= 0.0:
         return ()
     model, horizon_ms = (event.model, event.horizon_ms) if isinstance(event, VerdictGiven) else ("consensus", None)
     horizon_ns = voting.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS

@@ -93,8 +93,11 @@ CHECKS: dict[str, tuple[Check, ...]] = {
 """Checks by kind of row."""
 
 
-def faults(kind: str, columns: Columns) -> Iterator[tuple[Check, Mask]]:
-    """Yield each check that fails, with the mask of the rows that fail it. Columns are named as in the archive."""
+def faults(kind: str, columns: Columns, signed: Callable[[], Mask] | None = None) -> Iterator[tuple[Check, Mask]]:
+    """Yield each check that fails, with the mask of the rows that fail it. Columns are named as in the archive.
+
+    `signed` returns the rows whose prices may be below zero. By default, none may.
+    """
     for check in CHECKS[kind]:
         column = columns[check.field]
         if check.is_interval and len(column):
@@ -102,5 +105,7 @@ def faults(kind: str, columns: Columns) -> Iterator[tuple[Check, Mask]]:
             if not check.broken({check.field: extremes}).any():
                 continue
         broken = check.broken(columns)
+        if signed and check.reason == PRICE.refusal:
+            broken &= ~signed() | check.broken({check.field: -column})
         if broken.any():
             yield check, broken

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from quorum.connectors.archive.columns import CHECKS, Mask, faults
 from quorum.connectors.archive.folders import MARKET_KINDS, SCHEMAS
 from quorum.connectors.importers.batch import Batch, set_column
-from quorum.connectors.importers.measures import measure, note_negative
+from quorum.connectors.importers.measures import kept_below_zero, measure
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import CONFLICT, DUPLICATE, utc
 
@@ -35,7 +35,6 @@ def examine(batch: Batch) -> pa.Table:
     _sort(batch)
     if not batch.numbered:
         _number(batch)
-    note_negative(batch)
     batch.drop(_faults(batch))
     _drop_duplicates(batch)
     batch.report.rows_kept = batch.table.num_rows
@@ -74,7 +73,8 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
     for name in _NOT_EMPTY.get(batch.kind, ()):
         yield name, "is empty", pc.equal(pc.utf8_trim_whitespace(batch.table[name]), "").to_numpy()
     columns = {name: batch.table[name].to_numpy() for name in {check.field for check in CHECKS[batch.kind]}}
-    for check, broken in faults(batch.kind, columns):
+    signed = kept_below_zero(batch)
+    for check, broken in faults(batch.kind, columns, lambda: signed):
         yield check.field, check.reason, broken
 
 

@@ -14,6 +14,7 @@ from quorum.connectors.archive.folders import MARKET_KINDS, by_value
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.report import Gaps, Outliers, Unmodeled, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.currencies import may_be_negative
 
 OUTLIER_SIGMAS = 10
 SPIKE_SIGMAS = 20
@@ -80,14 +81,27 @@ def _measure_instruments(batch: Batch) -> None:
             report.notes.append(note.format(count))
 
 
-def note_negative(batch: Batch) -> None:
-    """Note the rows with a price below zero, which are about to be dropped although they may be real."""
-    name = {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind)
+def kept_below_zero(batch: Batch) -> Mask:
+    """Return the rows whose prices below zero are taken for real, and note the others, which are about to be dropped.
+
+    A single such row is more likely to mark a missing price.
+    """
+    name, kept = (
+        {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind),
+        np.zeros(len(batch.table), np.bool_),
+    )
     if name and (below := batch.table[name].to_numpy() < 0).any():
-        for key, rows in by_value(batch.table.filter(below), "key"):
-            at = rows["observed_at"].to_numpy()
-            firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
-            batch.report.unmodeled[key] = {"negative prices": at[firsts].tolist()}
+        keys, times = batch.table["key"].to_numpy(), batch.table["observed_at"].to_numpy()
+        for key in np.unique(keys[below]).tolist():
+            rows = np.flatnonzero(keys == key)
+            goes_on = below[rows[1:]] & below[rows[:-1]] & may_be_negative(key)
+            kept[rows[1:][goes_on]] = kept[rows[:-1][goes_on]] = True
+            if len(at := times[rows[below[rows] & ~kept[rows]]]):
+                firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
+                batch.report.unmodeled[key] = {"negative prices": at[firsts].tolist()}
+    if kept.any():
+        batch.report.notes.append("prices below zero were kept; unless this is a future, check the file")
+    return kept
 
 
 def _unmodeled(table: pa.Table) -> dict[Unmodeled, list[int]]:
@@ -180,7 +194,7 @@ def gaps(parts: Iterable[tuple[Ints, Ints]], unit: str) -> Gaps:
 
 def outliers(price: Floats, at: Ints, adjacent: Mask | None) -> Outliers | None:
     """Count unusual moves between successive prices; if `adjacent` is given, only where it is true."""
-    moves = np.diff(price) / price[:-1]
+    moves = np.diff(price) / np.abs(price[:-1])
     if adjacent is not None:
         moves = np.where(adjacent, moves, 0.0)
     sizes = np.abs(moves)

@@ -126,8 +126,8 @@ def _market(key: str, kind: str, table: pa.Table) -> Market:
     return Market(
         key=key,
         interval_ns=interval_ns,
-        price=float(prices[-1]),
-        tick_size=tick_of(prices[-STEP_ROWS:]),
+        price=abs(float(prices[-1])),
+        tick_size=tick_of(np.abs(prices[-STEP_ROWS:])),
         lot_size=step_of(sizes[sizes > 0][-STEP_ROWS:]),
         has_volume=bool(np.any(sizes > 0)),
         sigma_pct=moves.sigma_pct if moves else 0.0,

@@ -32,6 +32,7 @@ from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
 FEE_STEP = Decimal("1E-8")
 """Fees are rounded half to even to this step, the finest that venues use."""
+_NO_LIMIT = Decimal("Infinity")
 _PRICE_FIELD: dict[OrderType, str] = {"limit": "limit_price", "stop": "trigger_price", "take_profit": "trigger_price"}
 
 
@@ -66,22 +67,35 @@ class Costs:
         self.share = ZERO if venue.max_volume_pct is None else percent_of(ONE, exact(venue.max_volume_pct))
         """Part of a row's size that the book may take; 0 if there is no cap."""
 
-    def price(self, order: Working, hit: Hit, _at: int, /) -> Decimal:
+    def price(self, order: Working, hit: Hit, at: int, /) -> Decimal:
         """Return the price of a fill. Limit orders have no slippage. Prices are rounded to a tick against the order.
 
-        The result may lie outside the row's prices. It is never better than them, and never below one tick.
+        The result may lie outside the row's prices. It is never better than them, and never zero.
         `quorum compare` replaces this and `fee_of_fill` by those of a live session.
         """
-        request, tick = order.request, self.instrument.tick_size
+        request, tick = order.request, self.instrument.at(at).tick_size
         if hit.liquidity == "maker" and request.limit_price and hit.price == float(request.limit_price):
             return request.limit_price
         price = self.reached(hit)
+        if price <= ZERO:
+            return self._below_zero(order, price, tick)
         if request.order_type != "limit":
             price = multiply(price, self._factor[request.side])
         floor = floor_to_step(price, tick)
         if request.side == "buy":
-            return floor if floor == price else add(floor, tick)
-        return floor or tick
+            return floor if floor == price else min(add(floor, tick), request.limit_price or _NO_LIMIT)
+        return max(floor or tick, request.limit_price or ZERO)  # a limit may be on an earlier tick
+
+    def _below_zero(self, order: Working, price: Decimal, tick: Decimal) -> Decimal:
+        """Return the price of a fill where the market has reached zero or less. A limit entry pays one tick."""
+        if order.request.order_type == "limit":
+            return tick
+        buys = order.request.side == "buy"
+        price = multiply(price, self._factor["sell" if buys else "buy"])
+        ceiling = floor_to_step(price, tick)
+        if buys:
+            return ceiling or tick
+        return ceiling if ceiling and ceiling == price else subtract(ceiling, tick)
 
     def reached(self, hit: Hit) -> Decimal:
         """Return the price that the market has reached when a hit fills: for a stop, that includes its overrun."""
@@ -136,7 +150,8 @@ class Costs:
                 name, level = "trigger_distance", order.trigger_distance
             if level is None:
                 return f"a {order.order_type} order needs a {name}"
-            if level <= ZERO or remainder(level, instrument.tick_size):
+            earlier = instrument.tick_size_before.values()  # a stop is sent again with the level that it first had
+            if level <= ZERO or (remainder(level, instrument.tick_size) and all(remainder(level, x) for x in earlier)):
                 return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"
         if instrument.min_notional and not order.reduce_only:
             price = price or exact(tape.read().last_price.item(index))

@@ -45,6 +45,7 @@ STOPPED = "its stop or target was reached"
 WOULD_TAKE = "the post-only order would have taken liquidity"
 NOTHING_TO_CLOSE = "no position left to close"
 AT_LIMIT = "the position would be worth more than max_notional"
+BELOW_ZERO = "the price is below zero, where no notional bounds an entry"
 Ending = type[OrderCanceled | OrderRejected]
 
 
@@ -107,7 +108,7 @@ class Listing:
             self.await_row(order)
 
     def _anchor(self, order: Working, distance: Decimal) -> None:
-        """Set a trigger at a distance from the entry. One that is zero or negative never triggers."""
+        """Set a trigger at a distance from the entry."""
         order.level = float((add if triggers_above(order) else subtract)(self.held.entry_price, distance))
 
     def await_row(self, order: Working) -> None:
@@ -256,6 +257,8 @@ class Listing:
         request, instrument = order.request, self._instrument
         left = self.held.quantity if request.side == "sell" else self.held.quantity.copy_negate()
         if not order.reducing:
+            if price < ZERO:
+                return ZERO, BELOW_ZERO
             for guard in self.held.orders.values():
                 is_own = guard.request.protects == request.id and guard.level
                 if is_own and would_lose(order, guard, hit, moment, float(price)):

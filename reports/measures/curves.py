@@ -124,7 +124,7 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
         if not instrument.traded:
             continue
         at, price = prices.get(instrument.id, (np.empty(0, np.int64), np.empty(0)))
-        if len(at) == 0:
+        if len(at) == 0 or price[0] <= 0:
             worth += share
             continue
         index = np.searchsorted(at, times, side="right") - 1

@@ -234,14 +234,14 @@ class Trading:
         self.fills += 1
         self.maker_fills += fill.liquidity == "maker"
         self.fees += position.fee
-        self.traded_notional += size * fill.price
+        self.traded_notional += size * abs(fill.price)
         order = self._orders.get(fill.order)
         if order and order.role == "entry":
             self._entered.setdefault(order.id, fill.price)
         if order and order.order_type == "stop" and (trigger := self.trigger(order)) is not None:
             self.stop_fills[order.purpose] += 1
             self.stop_cost += way * (fill.price - trigger) * size
-            self.stop_slippage += fill.price * self._slip * size
+            self.stop_slippage += abs(fill.price) * self._slip * size
 
     def trigger(self, order: OrderRequested) -> Decimal | None:
         """Return the trigger of a stop or target. A distance is measured from the first fill of its entry."""

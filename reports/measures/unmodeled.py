@@ -125,6 +125,10 @@ _CONSEQUENCES = {
     ),
     "carry": "positions earned and paid no dividends or interest; the result is wrong unless the prices include them",
     "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
+    "below": (
+        "prices were below zero, where positions are valued and closed, but none is opened, no stop follows and no"
+        " voter is asked; unless this is a future, check the data"
+    ),
     "skipped": "the book skipped bars that overlap the one before; import them with a shorter --interval, such as 28d",
     "stuck": (
         "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
@@ -218,6 +222,8 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     for kind, name in (("dividends", "dividends"), ("negative", "negative prices"), ("skipped", "skipped bars")):
         if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
             yield kind, _days(times)
+    if below := market.at[market.prices < 0].tolist():
+        yield "below", _days(below)
     pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
     if market.end - last > usual and (holdings.was_held(last) or market.instrument.kind != "future"):

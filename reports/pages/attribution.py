@@ -216,7 +216,7 @@ def _sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> d
         "funding": -results.trading.funding,
     }
 
-    drift = {name: _Drift(*sampled) for name, sampled in results.prices.items()}
+    drift = {name: _Drift(*sampled) for name, sampled in results.prices.items() if sampled[1].min() > 0}
     sizes = expected = returned = ZERO
     for trip in trips:
         first = intended[trip.entries.orders[0]] if trip.entries.orders else trip.entry_price
@@ -262,7 +262,7 @@ def _market_price(results: Results, fill: OrderFilled) -> Decimal:
     if order is None or order.order_type == "limit" or fill.liquidity == "maker":
         return fill.price
     slip = exact(results.book.venue.slippage_bps) / 10_000
-    return fill.price / (1 + slip if fill.side == "buy" else 1 - slip)
+    return fill.price / (1 + slip if (fill.side == "buy") == (fill.price > 0) else 1 - slip)
 
 
 class _Drift:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from math import fsum
 
@@ -15,7 +16,7 @@ from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.currencies import currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
-from quorum.schemas.zones import DAY_S
+from quorum.schemas.zones import DAY_S, unix_time
 
 
 def contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -45,7 +46,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _currency_contradictions(book)
     yield from _account_contradictions(book)
     for i, instrument in enumerate(book.instruments):
-        for field, wrong in (*_margin_contradictions(instrument), *_expiry_contradictions(instrument, book)):
+        for field, wrong in (*_margin_contradictions(instrument), *_date_contradictions(instrument, book)):
             yield f"instruments[{i}].{field}", wrong
     yield from _voting_contradictions(book)
 
@@ -228,7 +229,10 @@ def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:
         yield "leverage", "leaves no more margin than maintenance_margin_pct, so a position would be liquidated at once"
 
 
-def _expiry_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[str, str]]:
+def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[str, str]]:
+    for date in instrument.tick_size_before:
+        if not re.fullmatch(r"\d{4}-\d\d-\d\d", date) or unix_time(date) is None:
+            yield "tick_size_before", f"{date} is not a date such as 2001-01-29"
     if instrument.kind != "future":
         if instrument.expiry or instrument.roll_to:
             yield "kind", "only a future has `expiry` and `roll_to`; set `kind: future`"

@@ -8,11 +8,12 @@ from decimal import Decimal
 from typing import Annotated, Literal
 
 from msgspec import Meta
+from msgspec.structs import replace
 
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.settings import Amount, Minutes, Section, Step, within
 from quorum.schemas.currencies import currency_of, money_of
-from quorum.schemas.zones import unix_time
+from quorum.schemas.zones import day_of, unix_time
 
 
 class Instrument(Section, frozen=True, kw_only=True):
@@ -28,6 +29,8 @@ class Instrument(Section, frozen=True, kw_only=True):
     """Quantity step, in units of the instrument."""
     tick_size: Step = Decimal("0.01")
     """Price step, in the quote currency."""
+    tick_size_before: dict[str, Step] = {}
+    """Earlier price steps, each by the UTC date on which it no longer applied: `{"2001-01-29": 0.0625}`."""
     min_notional: Amount = Decimal(10)
     """Smallest order, in the quote currency."""
     multiplier: Annotated[Decimal, within(1e-9, 1e9)] = Decimal(1)
@@ -75,6 +78,13 @@ class Instrument(Section, frozen=True, kw_only=True):
     def closes_at(self) -> int:
         """When the book leaves a future, in ns; 0 for other instruments."""
         return self.expires_at - self.close_before_expiry_min * NS_PER_MIN if self.expiry else 0
+
+    def at(self, now: int) -> Instrument:
+        """Return the instrument with the tick size of a time, in ns."""
+        for date in sorted(self.tick_size_before) if self.tick_size_before else ():
+            if now < day_of(date) * NS_PER_DAY:
+                return replace(self, tick_size=self.tick_size_before[date])
+        return self
 
     def is_among(self, names: Container[str]) -> bool:
         """Return whether `names` has the instrument's id, or its symbol without the venue."""

@@ -13,6 +13,7 @@ from quorum.schemas.fields import (
     DecimalPriceOrZero,
     DecimalSize,
     Label,
+    MarketPrice,
     Name,
     Note,
     PositiveInt,
@@ -159,9 +160,9 @@ class BookMoved(Command, frozen=True, kw_only=True):
 class PastBar(Record, frozen=True, kw_only=True):
     """The prices of a closed bar that indicators are computed from."""
 
-    high: Price
-    low: Price
-    close: Price
+    high: MarketPrice
+    low: MarketPrice
+    close: MarketPrice
 
 
 class HistoryGiven(Command, frozen=True, kw_only=True):

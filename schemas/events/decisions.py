@@ -20,6 +20,7 @@ from quorum.schemas.fields import (
     DecimalSizeOrZero,
     Label,
     Level,
+    MarketPrice,
     Name,
     Note,
     Notional,
@@ -168,7 +169,7 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     """From 0 to 1; scales the size."""
     confidence: Share | None = None
     """For `risk.confidence_threshold`: the vote's confidence, if `conviction` also includes a size hint."""
-    price: Price
+    price: MarketPrice
     """Market price at the time of the proposal."""
     reason: Note
     consensus: Label = ""

@@ -7,13 +7,18 @@ from typing import Literal
 import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event
-from quorum.schemas.fields import FundingRate, PositiveInt, Price, Size, SizeOrZero
+from quorum.schemas.currencies import may_be_negative
+from quorum.schemas.fields import PRICE, FundingRate, MarketPrice, PositiveInt, Size, SizeOrZero
+
+
+def _below_zero(event: Event, field: str, price: float) -> tuple[str, str] | None:
+    return (field, f"{price} {PRICE.refusal}") if price < 0.0 and not may_be_negative(event.key) else None
 
 
 class TradeTicked(Event, frozen=True, kw_only=True):
     """A trade on the exchange."""
 
-    price: Price
+    price: MarketPrice
     size: Size
     side: Literal["buy", "sell", "unknown"] = "unknown"
     """Side of the aggressor."""
@@ -23,27 +28,33 @@ class TradeTicked(Event, frozen=True, kw_only=True):
         if self.side == "unknown":
             msgspec.structs.force_setattr(self, "side", "unknown")
 
+    def contradiction(self) -> tuple[str, str] | None:
+        """Refuse a coin or a currency below zero, as quotes and bars do."""
+        return _below_zero(self, "price", self.price)
+
 
 class QuoteTicked(Event, frozen=True, kw_only=True):
     """The best bid or ask changed."""
 
-    bid: Price
-    ask: Price
+    bid: MarketPrice
+    ask: MarketPrice
     bid_size: SizeOrZero
     ask_size: SizeOrZero
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a crossed quote."""
-        return ("bid", f"crossed quote: bid {self.bid} is above ask {self.ask}") if self.bid > self.ask else None
+        if self.bid > self.ask:
+            return "bid", f"crossed quote: bid {self.bid} is above ask {self.ask}"
+        return _below_zero(self, "bid", self.bid)
 
 
 class BarClosed(Event, frozen=True, kw_only=True):
     """An OHLCV bar closed. `occurred_at` is the end of the bar."""
 
-    open: Price
-    high: Price
-    low: Price
-    close: Price
+    open: MarketPrice
+    high: MarketPrice
+    low: MarketPrice
+    close: MarketPrice
     volume: SizeOrZero
     """Volume traded, in base units."""
     interval_ns: PositiveInt
@@ -58,7 +69,7 @@ class BarClosed(Event, frozen=True, kw_only=True):
                 return field, f"{field} {price} lies outside low to high"
         if self.interval_ns % NS_PER_S:
             return "interval_ns", f"{self.interval_ns} ns is not a whole number of seconds"
-        return None
+        return _below_zero(self, "low", self.low)
 
 
 class FundingSettled(Event, frozen=True, kw_only=True):

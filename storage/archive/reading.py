@@ -15,8 +15,9 @@ import pyarrow as pa
 
 from quorum.agents.common.kernels import kernel
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
-from quorum.connectors.archive.columns import faults
+from quorum.connectors.archive.columns import Mask, faults
 from quorum.connectors.store.cache import SMALL_BYTES
+from quorum.schemas.currencies import may_be_negative
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
 from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter, in_batches
@@ -69,7 +70,7 @@ class RowReader:
         """
         last_at, (_, start_ns, end_ns) = 0, self.row_filter
         for pieces in in_batches((piece for file in files for piece in self._pieces(file, read_rows)), len, read_rows):
-            rows = _checked(pieces, last_at)
+            rows = _checked(pieces, last_at, self.instruments)
             last_at = rows.observed_at.item(-1)
             yield rows.at(slice(*rows.observed_at.searchsorted((start_ns, end_ns))))
 
@@ -109,12 +110,17 @@ class RowReader:
         return found
 
 
-def _checked(pieces: Sequence[_Piece], last_at: int) -> Rows:
+def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str]) -> Rows:
     """Join pieces of one kind, and validate their values, their order and the time spans of their folders."""
     kind = pieces[0].file.kind
     table = pa.concat_tables([piece.table for piece in pieces])
     columns: Columns = {name: _to_numpy(table[name]) for name in table.column_names}
-    for rule, broken in faults(kind, columns):
+
+    def signed() -> Mask:
+        allowed = np.array([may_be_negative(name) for name in instruments])
+        return np.concatenate([np.broadcast_to(allowed[piece.instrument], len(piece)) for piece in pieces])
+
+    for rule, broken in faults(kind, columns, signed):
         raise _bad_row(pieces, int(np.argmax(broken)), rule.field, columns[rule.field], rule.reason)
     times = columns["observed_at"]
     starts = np.cumsum([0, *(len(piece) for piece in pieces)])

@@ -22,6 +22,8 @@ from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved, Command
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.refusals import DUPLICATE, reason_class
 from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, PAPER_FILLS, TOPIC_OF, TOPICS_OF
@@ -37,6 +39,12 @@ TIMELESS = frozenset(FILL_TOPICS)
 MARKET = frozenset({"ticks", "bars", "funding"})
 PUBLIC = MARKET | {"tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
+_LOWEST_PRICE: dict[type[Event], str] = {
+    BarClosed: "low",
+    TradeTicked: "price",
+    QuoteTicked: "bid",
+    OrderFilled: "price",
+}
 _NO_BOOKS: Sequence[str] = ()
 _PUBLIC_TYPES = {kind.__name__: topic for kind, topic in TOPIC_OF.items() if topic in PUBLIC}
 
@@ -108,6 +116,7 @@ class Intake:
         self._by_text: dict[str, list[str]] = {}
         self._names, self._retired = {*begun, *(book.name for book in books)}, retired
         self._on_paper = {book.name for book in books if not book.accounts}
+        self._positive = {x.id for book in books for x in book.instruments if x.kind != "future" or book.accounts}
         self._all_texts = [book.name for book in books if not book.text.keys]
         for book in books:
             for instrument in book.instruments:
@@ -177,6 +186,8 @@ class Intake:
         kind = type(event).__name__
         if record.topic not in TOPICS_OF[type(event)]:
             raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
+        if (field := _LOWEST_PRICE.get(type(event))) and getattr(event, field) < 0 and event.key in self._positive:
+            raise RefusedError(kind, field, "is not a price: only a future on paper may be below zero", event.id)
         if is_in_the_future(record.topic, event.observed_at, now):
             if isinstance(event, Command) and event.signature:  # or anyone could send it again once its time has come
                 self.remember([identity_of(record.topic, "", event.id)])

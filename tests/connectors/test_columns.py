@@ -25,10 +25,14 @@ def rows(*fields: str) -> st.SearchStrategy[dict[str, float]]:
 
 
 def agree(kind: str, cls: type[Event], row: dict[str, float], **fixed: int) -> bool:
+    return all(agree_on(key, kind, cls, row, fixed) for key in ("CL@x", "BTC/USD@x", "EURUSD@x"))
+
+
+def agree_on(key: str, kind: str, cls: type[Event], row: dict[str, float], fixed: dict[str, int]) -> bool:
     columns = {name: np.array([value]) for name, value in (row | {"side": 1} | fixed).items()}
-    broken = any(mask[0] for _, mask in faults(kind, columns))
+    broken = any(mask[0] for _, mask in faults(kind, columns, lambda: np.array([key == "CL@x"])))
     fields: dict[str, Any] = {**row, **fixed}
-    event = cls(id="i", key="k", **fields)
+    event = cls(id="i", key=key, **fields)
     try:
         check(event)
     except RefusedError:

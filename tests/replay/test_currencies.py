@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import zipfile
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import date, timedelta
 from pathlib import Path
 from typing import Any
@@ -31,7 +31,7 @@ def logged(folder: Path, topic: str, kind: Any) -> list[Any]:
     return list(RunDir(folder / "run").events(topic, kind))
 
 
-def in_yen(folder: Path, rates: list[float], prices: list[float], wants: str = "LONG", **changes: Any) -> Path:
+def in_yen(folder: Path, rates: Sequence[float], prices: Sequence[float], wants: str = "LONG", **changes: Any) -> Path:
     import_bars(folder, "USD/JPY@fx", DAYS, rates)
     import_bars(folder, "SONY@x", DAYS, prices)
     return write_book(folder, [], wants, **({"instruments": [YEN, SONY]} | changes))
@@ -101,6 +101,45 @@ def test_a_pair_is_known_by_its_usual_names() -> None:
     assert {pair_of(f"{name}@x") for name in names} == {("USD", "JPY")}
 
 
+def import_lean(folder: Path, path: Path, name: str, first: str, end: str, scale: float = 1) -> dict[str, list[float]]:
+    """Import a span of one of Lean's daily files, and return its bars by date."""
+    with zipfile.ZipFile(path) as packed:
+        rows = [x for x in csv.reader(packed.read(packed.namelist()[0]).decode().splitlines()) if first < x[0] < end]
+    bars = {f"{at[:4]}-{at[4:6]}-{at[6:8]}": [float(x) * scale for x in prices[:4]] for at, *prices in rows}
+    lines = "".join(f"{day},{','.join(map(str, prices))},1e9\n" for day, prices in bars.items())
+    import_text(folder, name, f"date,open,high,low,close,volume\n{lines}")
+    return bars
+
+
+def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
+    """SetAccountCurrencySecurityMarginModelRegressionAlgorithm at Lean 0027ab1e: 6 orders, -0.458 %, fees of 12.97.
+
+    Our fees per share are 13.70, as they would be if the factor file of that time had adjusted prices 5 % less.
+    """
+    with shared_data("lean/equity/usa/factor_files/spy.csv").open() as file:
+        factor = next(float(row[1]) for row in csv.reader(file) if row[0] > "20131015")
+    import_lean(tmp_path, shared_data("lean/equity/usa/daily/spy.zip"), "SPY@x", "20131007", "20131016", factor / 1e4)
+    import_lean(tmp_path, shared_data("lean/forex/oanda/daily/eurusd.zip"), "EURUSD@x", "20131001", "20131016")
+    steps = {8: 0.5, 9: 1.0, 11: -0.5, 12: -1.0}  # by the day of October after the bar
+    wants = "".join(f"{size} if bar.time // 86400 == {15977 + day} else " for day, size in steps.items()) + "FLAT"
+    terms: dict[str, Any] = {
+        "instruments": [
+            {"id": "EURUSD@x", "traded": False},
+            {"id": "SPY@x", "currency": "USD", "lot_size": 1, "tick_size": 0.0001},
+        ],
+        "risk": {"order_pct": 99.75, "max_position_pct": 200, "max_exposure_pct": 200},
+        "venue": {"fee_per_share": 0.005, "min_fee": 1},
+        "features": {"atr": 1},
+        "strategy": {"stop_atr": 50},
+        "exits": {"follow_rule": True},
+    }
+    summary = summary_of(write_book(tmp_path, [], wants, currency="EUR", **terms))
+    last = logged(tmp_path, "portfolio", PositionChanged)[-1]
+    assert (len(logged(tmp_path, "journal", OrderFilled)), last.balances["EUR"]) == (6, 100_000)
+    assert summary["end_equity"] == pytest.approx(100_000 - 458, abs=1)
+    assert float(last.total_fees) == pytest.approx(12.97, rel=0.1)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("home", "pairs"), [("USD", "EURUSD GBPUSD EURGBP"), ("USD", "EURUSD EURGBP"), ("EUR", "EURUSD GBPUSD EURGBP")]
@@ -111,13 +150,11 @@ def test_twelve_years_of_real_rates_agree_with_a_plain_cash_book(
     """The cash book reads only the fills and Oanda's files, and shares no code with the accounts."""
     closes: dict[str, dict[str, float]] = defaultdict(dict)
     for pair in pairs.split():
-        with zipfile.ZipFile(shared_data(f"lean/forex/oanda/daily/{pair.lower()}.zip")) as packed:
-            rows = list(csv.reader(packed.read(packed.namelist()[0]).decode().splitlines()))
-        bars = {f"{row[0][:4]}-{row[0][4:6]}-{row[0][6:8]}": row[1:5] for row in rows if "2007" < row[0] < "2019"}
-        lines = "".join(f"{day},{','.join(prices)},1e9\n" for day, prices in bars.items())
-        import_text(tmp_path, f"{pair}@fx", f"date,open,high,low,close,volume\n{lines}")
+        bars = import_lean(
+            tmp_path, shared_data(f"lean/forex/oanda/daily/{pair.lower()}.zip"), f"{pair}@fx", "2007", "2019"
+        )
         for day, prices in bars.items():
-            closes[day][pair] = float(prices[3])
+            closes[day][pair] = prices[3]
     instruments = [{"id": f"{pair}@fx", "tick_size": 0.00001, "lot_size": 1} for pair in pairs.split()]
     terms: dict[str, Any] = {"currency": home, "risk": {"order_pct": 25}, "venue": {"taker_bps": 1}}
     summary_of(write_book(tmp_path, [], "LONG if up > 0 else SHORT", "up=roc(40)", instruments=instruments, **terms))

@@ -242,12 +242,12 @@ def test_an_instrument_that_cannot_be_traded_is_named(tmp_path: Path, bars: str,
     assert why in found
 
 
-def test_negative_prices_are_refused_or_named(tmp_path: Path) -> None:
-    closes = [20, 20, 18, -37, 10, 14, 16]
-    with pytest.raises(AssertionError, match="2 of 7 rows would be lost"):
+def test_a_single_negative_price_is_refused_or_named(tmp_path: Path) -> None:
+    closes = [20, 20, 18, 19, 17, 16, -1]
+    with pytest.raises(AssertionError, match="1 of 7 rows would be lost"):
         import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes)
     import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes, "--max-lost-pct", "30")
-    assert caveat(write_book(tmp_path, [STOCK]), "below zero").startswith(f"{STOCK} (2024-03-07 and 1 more)")
+    assert caveat(write_book(tmp_path, [STOCK]), "below zero").startswith(f"{STOCK} (2024-03-12)")
 
 
 def test_an_entry_that_expires_over_a_holiday_is_named(tmp_path: Path) -> None:

@@ -38,10 +38,12 @@ PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
 RECORDS: dict[str, type[Record]] = {kind.__name__: kind for kind in (*EVENT_TYPES, *PARTS)}
 
 NUMBERS = {
-    "price": """
+    "market price": """
         TradeTicked.price QuoteTicked.bid QuoteTicked.ask BarClosed.open BarClosed.high BarClosed.low BarClosed.close
+        TradeProposed.price PastBar.high PastBar.low PastBar.close""",
+    "price": """
         VerdictGiven.stop_price VerdictGiven.target_price ConsensusReached.stop_price ConsensusReached.target_price
-        TradeProposed.price PricePart.close PastBar.high PastBar.low PastBar.close
+        PricePart.close
         TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
@@ -124,7 +126,8 @@ BAD_NUMBERS = {
     "price or zero": ("-0.5", "100000000000000"),
     "change": ("10000000000000000000", "-10000000000000000000"),
     "price": ("0", "-0.5", "-1", "1E-19", "1E-300", "10000000000000"),
-    "price paid": ("0", "-0.5", "-1", "1E-21", "1E-300", "100000000000000"),
+    "market price": ("0", "1E-19", "-1E-19", "1E-300", "10000000000000", "-10000000000000"),
+    "price paid": ("0", "-1E-21", "-100000000000000", "1E-21", "1E-300", "100000000000000"),
     "level": ("0", "-0.5", "-1", "1E-37", "1E-300", f"1{25 * '0'}"),
     "size": ("0", "-0.5", "-1", "1E-19", "1E-300", "10000000000000000000"),
     "size or zero": ("-0.5", "-1", "-0.0001", "10000000000000000000"),
@@ -146,7 +149,8 @@ GOOD_NUMBERS = {
     "price or zero": ("0", "0.01", "10000000000000"),
     "change": ("0", "-0.01", "1000000000000000000", "-1000000000000000000"),
     "price": ("1", "0.00000001", "1E-12", "1E-18", "10000000", "1000000000000"),
-    "price paid": ("1", "0.00000001", "1E-18", "1E-20", "10000000000000"),
+    "market price": ("1", "0.00000001", "1E-12", "1E-18", "10000000", "1000000000000"),
+    "price paid": ("1", "-37.63", "0.00000001", "1E-18", "1E-20", "10000000000000"),
     "level": ("1", "0.00000001", "1E-36", f"1{24 * '0'}"),
     "size": ("1", "0.00000001", "1E-18", "1000000000000000000"),
     "size or zero": ("0", "1", "0.00000001", "1000000000000000000"),
@@ -188,7 +192,7 @@ NAME_CHARS = 512
 MAY_BE_EMPTY = """
     NoticeQueued.text NoticeQueued.incident
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
-    DifferenceFound.advice OrderFilled.fee_currency
+    DifferenceFound.advice OrderFilled.fee_currency FundingPaid.currency
     Checked.limit Checked.limit_value Checked.value Checked.reason
     ScheduleEnded.reason Route.excluded TradeApproved.style OrderRequested.replaces
     TweetPosted.author TweetPosted.url NewsPublished.source NewsPublished.text NewsPublished.url

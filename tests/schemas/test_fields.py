@@ -262,7 +262,7 @@ class Unbounded(Event, frozen=True, kw_only=True):
         ("blob", b"x" * 700_001),
         ("map", {f"name{n}": 1.0 for n in range(101)}),
         ("map", {"x" * 513: 1.0}),
-        ("share", -0.5),
+        ("share", 0.0),
         ("amount", Decimal(10**32)),
     ],
 )

@@ -114,7 +114,7 @@ BAD_FIELDS = [
     (swapped(FILL, '"37000.50"', '"1,5"'), "OrderFilled", "price", "Invalid decimal string"),
     (swapped(FILL, '"37000.50"', f'"{"1" * 41}"'), "OrderFilled", "price", "has more than 40 digits"),
     (swapped(FILL, '"37000.50"', f'"0.{"1" * 900_000}"'), "OrderFilled", "price", "has more than 40 digits"),
-    (swapped(FILL, '"37000.50"', '"-1"'), "OrderFilled", "price", "-1 is not a price"),
+    (swapped(FILL, '"37000.50"', '"0"'), "OrderFilled", "price", "0 is not a price"),
     (swapped(TWEET, '"satoshi"', f'"{"x" * 900_000}"'), "TweetPosted", "author", "900,000 characters is over"),
     (swapped(TWEET, '"satoshi"', '"\\u0000"'), "TweetPosted", "author", "holds U+0000"),
     (swapped(TWEET, '"satoshi"', '"\\u001b[2J"'), "TweetPosted", "author", "holds U+001B"),

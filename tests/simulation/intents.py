@@ -148,7 +148,7 @@ class Intents:
         call.fast += fast * (close - call.fast)
         call.slow += slow * (close - call.slow)
         if call.bars >= settings.ema_slow:
-            gap = (call.fast - call.slow) / close
+            gap = (call.fast - call.slow) / abs(close)
             call.rule = 0 if abs(gap) < ROUNDING else 1 if gap > 0 else -1
 
     def _side(self, now: int, call: Call) -> int:

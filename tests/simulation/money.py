@@ -9,6 +9,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from quorum.agents.frame import BAR, QUOTE, TRADE
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.costs import Interest
@@ -56,6 +57,23 @@ def with_costs(scenario: Scenario) -> Scenario:
     }
     chosen = {name: value for name, value in costs.items() if random.random() < 0.5}
     return scenario._replace(book=replace(book, venue=replace(book.venue, **chosen)))
+
+
+def with_odd_prices(scenario: Scenario) -> Scenario:
+    """Return a scenario whose first instrument dives below zero for a while, and has a coarser tick until March."""
+    if scenario.book.exits.follow_rule:  # its stop would follow the price below zero, which ends a replay
+        return scenario
+    random, book, rows = Random(f"{scenario.seed}/prices"), scenario.book, rows_of(scenario)
+    own, first = [n for n, row in enumerate(rows) if row.instrument == 0], book.instruments[0]
+    dive = own[random.randrange(len(own)) :][: random.choice((2, 20, 100))]
+    depth = Decimal(repr(rows[dive[0]].values[0])) * random.choice((1, 1, 3))
+    for n in dive:
+        values, count = rows[n].values, {BAR: 4, QUOTE: 2, TRADE: 1}[rows[n].kind]
+        ticks = (round((Decimal(repr(price)) - depth) / first.tick_size) or 1 for price in values[:count])
+        rows[n] = rows[n]._replace(values=(*(float(each * first.tick_size) for each in ticks), *values[count:]))
+    first = replace(first, tick_size=first.tick_size * 2 / 5, tick_size_before={"2024-03-01": first.tick_size})
+    book = replace(book, instruments=(first, *book.instruments[1:]))
+    return scenario._replace(book=book, frame=frame_of(rows, scenario.frame.instruments))
 
 
 def wrong_fees(run: Run) -> Iterator[Violation]:

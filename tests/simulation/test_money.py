@@ -9,6 +9,7 @@ from benchmarks.hostile import check_seed
 from quorum.agents.desk import Desk
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.checks import check
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.paper.account import Offsets, Order, PaperBook
@@ -27,6 +28,8 @@ def test_no_rate_or_cost_breaks_an_invariant(seed: int) -> None:
     is_rich = seed % 2 == 1
     finished, found = check_seed(seed, edits=False, styles=is_rich, checks=is_rich, breakers=is_rich, money=True)
     assert found == []
+    for event in finished.events:
+        check(event)
     assert not [each for each in finished.events if "do not add up" in getattr(each, "text", "")]
 
 

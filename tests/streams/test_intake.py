@@ -281,3 +281,14 @@ def test_a_signed_command_that_came_too_early_cannot_be_sent_again_later() -> No
         "BookPaused.observed_at",
         "BookPaused.id",
     ]
+
+
+def test_only_a_future_on_paper_is_priced_or_filled_below_zero() -> None:
+    oil = {"id": "CL@x", "kind": "future", "expiry": "2030-01-01T00:00:00Z"}
+    future = parse_book({"name": "oil", "instruments": [oil]})
+    tick = record(msgspec.structs.replace(trade(key="CL@x"), price=-37.63))
+    fill = record(msgspec.structs.replace(sparse(OrderFilled), key="CL@x", book="oil", price=Decimal(-37)), "fills")
+    for received in (tick, fill):
+        assert accept(Intake([future]), received) == ["oil"]
+        for other in (book("oil", "CL@x"), with_account(future)):
+            assert "only a future on paper" in accept(Intake([other]), received)

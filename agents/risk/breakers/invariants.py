@@ -68,6 +68,8 @@ def implausible(fill: OrderFilled, view: View) -> str:
     tick, growth = float(view.book.instruments[k].tick_size), 1.0 + item(k, RETURN)
     close = item(k, CLOSE) or price
     recent = price, close, close / growth if growth > 0.0 else close
+    if min(*recent, growth, float(fill.price)) < 0.0:  # ratios say nothing around zero
+        return ""
     low, high = min(recent) / MOST_MOVE - tick, max(recent) * MOST_MOVE + tick
     return "" if low <= fill.price <= high else f"an order filled at {fill.price} while the price was {price:g}"
 

@@ -35,7 +35,7 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
     entry, expected = state.expected.get(event.order, ("", 0.0))
     if entry:
         expected = state.first_fills[entry] + expected if entry in state.first_fills else 0.0
-    worse_bps = 10_000.0 * SIGN[event.side] * (price - expected) / expected if expected > 0.0 else 0.0
+    worse_bps = 10_000.0 * SIGN[event.side] * (price - expected) / abs(expected) if expected else 0.0
     return breach(risk, event, "slippage", worse_bps)
 
 

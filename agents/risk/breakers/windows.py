@@ -138,7 +138,7 @@ def measure(
             began, high, low, close = ended - int(values[i, 5]), values[i, 1], values[i, 2], values[i, 3]
             price = close if ended >= seen[k, 1] else prices[k]
         elif kind[i] == QUOTE:
-            spread = 10_000.0 * (values[i, 1] - values[i, 0]) / price
+            spread = 10_000.0 * (values[i, 1] - values[i, 0]) / abs(price) if price != 0.0 else 0.0
             trips = spread > max_spread and is_new_breach(found, k, SPREAD, now, spread)
         if max_move < inf:
             slot = ended // slot_ns

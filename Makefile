@@ -113,7 +113,7 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym --group dev \
 	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
-	@$(COMPILE) pyproject.toml --extra boost --group crosscheck --constraints requirements/dev.lock \
+	@$(COMPILE) pyproject.toml --extra boost --extra stocks --group crosscheck --constraints requirements/dev.lock \
 	    --output-file requirements/crosscheck.lock
 	@$(COMPILE) pyproject.toml --extra web --group build --constraints requirements/dev.lock \
 	    --output-file requirements/core.lock

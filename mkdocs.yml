@@ -36,6 +36,7 @@ nav:
           - machine-learning.md
       - Data:
           - data.md
+          - corporate-actions.md
           - producing.md
           - feeds.md
           - lake.md

@@ -13,13 +13,16 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from quorum.agents.market import actions as market_actions
 from quorum.agents.market import ingestion
 from quorum.agents.market.agent import Market
 from quorum.agents.memory import lessons, trades
+from quorum.agents.orders import actions as order_actions
 from quorum.agents.orders import lifecycle, schedules, stops
 from quorum.agents.orders import recheck as cancels
 from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
+from quorum.agents.risk import actions as risk_actions
 from quorum.agents.risk import closes, constraints, custom, decisions, expiry, recheck
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, faults, losses, rolling, windows
@@ -27,8 +30,10 @@ from quorum.agents.risk.breakers.table import IF_SET, breakers_first
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Handler
+from quorum.agents.strategy import actions as strategy_actions
 from quorum.agents.strategy import daytrading, exits, gap, manual, model, rolls, rule, votes, waits
 from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
+from quorum.agents.voting import actions as voting_actions
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.events import control, execution
@@ -71,6 +76,10 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "OrderFilled": (faults.on_order_filled, gap.on_order_filled, schedules.on_order_filled, lifecycle.on_venue_answer,
         Portfolio.on_order_filled, exits.on_order_filled, stops.on_order_filled, expiry.on_order_filled),
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
+    "ActionTaken": (faults.on_action_taken, market_actions.on_action_taken),
+    "ActionApplied": (market_actions.on_action_applied, voting_actions.on_action_applied, rounds.on_action_applied,
+        strategy_actions.on_action_applied, risk_actions.on_action_applied, Portfolio.on_action_applied,
+        decisions.on_action_applied, order_actions.on_action_applied),
     "FundingPaid": (Portfolio.on_funding_paid,),
     "PositionChanged": (faults.on_position_changed, losses.on_position_changed, trades.on_position_changed,
         constraints.on_position_changed, waits.on_position_changed, rule.on_position_changed,
@@ -90,7 +99,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "RulesChanged": (constraints.on_room_made, constraints.on_rules_changed, lifecycle.on_rules_changed),
     "BookChanged": (Rollout.on_book_changed, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
-        closes.on_time, daytrading.on_time, exits.on_book_changed),
+        closes.on_time, daytrading.on_time, exits.on_book_changed, market_actions.on_book_changed),
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),

@@ -12,6 +12,7 @@ from decimal import Context, Decimal
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.actions import book_action
 from quorum.agents.common.money import CONTEXT, ZERO, add, multiply, negative, plain, subtract
 from quorum.agents.common.position import OpenTrade, Position, change_position
 from quorum.agents.common.rates import converted
@@ -22,6 +23,7 @@ from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import Booked, PositionChanged
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.trades import TradeClosed
@@ -75,6 +77,7 @@ class Portfolio(Agent[PortfolioState]):
 
     def on_order_filled(self, event: OrderFilled) -> tuple[Event]:
         """Book a fill and its fee."""
+        self.state.filled_at[event.key] = event.observed_at
         paid, realised = self._trade(event, event.quantity if event.side == "buy" else negative(event.quantity))
         return (self._changed(event, event.order, paid, realised, event.fee),)
 
@@ -87,6 +90,13 @@ class Portfolio(Agent[PortfolioState]):
     def on_funding_paid(self, event: FundingPaid) -> tuple[Event]:
         """Book a payment as realized PnL, even if the position has been closed since."""
         return (self._changed(event, event.id, event.amount, negative(event.amount), reason=event.reason or "funding"),)
+
+    def on_action_applied(self, event: ActionApplied) -> tuple[Event, ...]:
+        """Book a dividend as realized PnL, and the shares that a split or a delisting takes as a sale without a fee."""
+        if not event.held:
+            return ()
+        realised = book_action(self.state.positions[self.index_of[event.key]], event)
+        return (self._changed(event, event.id, negative(event.cash), realised, reason=event.action),)
 
     def _trade(self, event: OrderFilled | PositionAdjusted, change: Decimal) -> tuple[Decimal, Decimal]:
         """Change a position. Return what that costs, and the PnL that the closing part realizes at average cost."""

@@ -27,6 +27,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.simulation.accounts import Violation
+from tests.simulation.actions import with_actions
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
@@ -87,6 +88,7 @@ def check_seed(
     breakers: bool = False,
     exits: bool = False,
     money: bool = False,
+    actions: bool = False,
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     if styles or breakers:
@@ -97,6 +99,7 @@ def check_seed(
     scenario = with_costs(with_currencies(scenario)) if money else scenario
     scenario = with_breakers(scenario) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
+    scenario = with_actions(scenario) if actions else scenario
     try:
         if edits:
             simulated = run_with_changes(seed, every=4)
@@ -136,15 +139,21 @@ def main() -> None:
     parser.add_argument("--styles", action="store_true", help="use every execution style, and routing")
     parser.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
+    parser.add_argument("--actions", action="store_true", help="add splits, dividends and delistings")
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
     parser.add_argument("--money", action="store_true", help="add currencies, every cost, and prices below zero")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
     if arguments.edits and (
-        arguments.styles or arguments.breakers or arguments.exits or arguments.checks or arguments.money
+        arguments.styles
+        or arguments.breakers
+        or arguments.exits
+        or arguments.checks
+        or arguments.money
+        or arguments.actions
     ):
-        parser.error("--edits chooses its own settings; leave out --styles, --breakers, --exits, --checks and --money")
+        parser.error("--edits chooses its own settings; leave out the options that choose others")
     console = Console(width=120)
     counts: Counter[str] = Counter()
     broken: dict[str, list[tuple[int, Violation]]] = defaultdict(list)
@@ -157,6 +166,7 @@ def main() -> None:
             styles=arguments.styles,
             exits=arguments.exits,
             checks=arguments.checks,
+            actions=arguments.actions,
             breakers=arguments.breakers,
             money=arguments.money,
         )

@@ -60,6 +60,7 @@ def _options(
 EXTRAS = {
     "aiohttp": "live",
     "aiokafka": "live",
+    "alpaca": "stocks",
     "anthropic": "models",
     "boto3": "lake",
     "botocore": "lake",
@@ -91,6 +92,7 @@ EXTRAS = {
     "uvicorn": "web",
     "watchfiles": "feeds",
     "websockets": "web",
+    "yfinance": "stocks",
 }
 """Module to the extra that installs it."""
 _UNWRITABLE = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO)

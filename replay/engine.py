@@ -1,19 +1,21 @@
 """The replay host: merges market data, texts, verdicts, fills and time into one journal and runs the desk on it.
 
 The engine moves events and tracks positions; it makes no decisions. Events are ordered by `observed_at`, then by topic:
-control, fills, verdicts, ticks, bars, tweets, news, funding. The clock comes last, so a deadline passes only after
-everything observed by then has been processed. How the data is split into frames does not affect the log.
+control, fills, verdicts, ticks, bars, tweets, news, funding, actions. The clock comes last, so a deadline passes only
+after everything observed by then has been processed. How the data is split into frames does not affect the log.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from heapq import heapify, heappop, heappush
+from itertools import chain, takewhile, tee
 
 import msgspec
 from msgspec.structs import replace
 
 from quorum import jit
+from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
@@ -24,9 +26,10 @@ from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import BreakerTripped, RuleFailed
-from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictRequested
@@ -34,7 +37,9 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.archive.records import RANKS
 from quorum.storage.log import Log
 
-ARCHIVED = frozenset(kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding"))
+ARCHIVED = frozenset(
+    kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding", "actions")
+)
 """Types of archived inputs other than market data. They are read one at a time."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}
 """Order of events with equal `observed_at`, by type."""
@@ -59,6 +64,7 @@ class Checkpoint(msgspec.Struct, frozen=True):
     started: bool
     predictor: bytes = b""
     predicted: int = 0
+    splits: list[tuple[str, int, float]] = []
 
 
 class Engine:
@@ -87,6 +93,7 @@ class Engine:
         """The book's model, and the number of market events that it has read. It is up to a frame ahead."""
         self._pending: list[tuple[int, int, int, Event]] = []
         self._pushed = 0
+        self._splits: list[tuple[str, int, float]] = []
         self._inputs: Iterator[Event] = iter(())
         self._started = False
         self._horizon = NEVER
@@ -106,7 +113,7 @@ class Engine:
             jit.expect(len(frame))
             self._start(int(frame.observed_at[0]))
             if self._predictor is not None and self._predicted < self.rows + len(frame):
-                self._push(*self._predictor.answers(frame.cut(self._predicted - self.rows, len(frame))))
+                self._push(*self._predictor.answers(self._unsplit(frame.cut(self._predicted - self.rows, len(frame)))))
                 self._predicted = self.rows + len(frame)
             self._run_frame(frame)
             yield frame
@@ -115,6 +122,14 @@ class Engine:
                 self._tick(self.now)
                 return
         self._finish()
+
+    def _unsplit(self, frame: Frame) -> Frame:
+        """Return a frame as a model sees it, which reads it before the desk has met the splits in it."""
+        self._inputs, ahead = tee(self._inputs)
+        coming = takewhile(lambda event: event.observed_at <= frame.observed_at[-1], ahead)
+        found = splits_among(chain((each[3] for each in self._pending), coming))
+        self._splits += [each for each in found if each not in self._splits]
+        return without_splits(frame, self._splits)
 
     def _start(self, first: int) -> None:
         """Journal the first clock event, so that agents know the time before anything else happens."""
@@ -258,6 +273,8 @@ class Engine:
 
     def _process(self, event: Event) -> None:
         """Journal an input and let the desk respond."""
+        if type(event) is ActionTaken:
+            self._deliver_fills(event)
         self.seq += 1
         if event.observed_at > self.now:  # noqa: PLR1730 # `max` costs five times as much
             self.now = event.observed_at
@@ -270,6 +287,19 @@ class Engine:
         answers = self.desk.apply(entry)
         if answers:
             self._route(answers)
+
+    def _deliver_fills(self, action: ActionTaken) -> None:
+        """Journal the fills that are still on their way before a corporate action, whatever the latency.
+
+        A night lies between a real close and an action, but none between two bars that last from midnight to midnight.
+        """
+        now = action.observed_at
+        own = sorted(each for each in self._pending if each[1] == FILLS_RANK and each[3].key == action.key)
+        while own and type(own[-1][3]) is not OrderFilled:
+            own.pop()
+        self._pending[:] = sorted(each for each in self._pending if each not in own)
+        for *_, answer in own:
+            self._process(replace(answer, occurred_at=min(answer.occurred_at, now), observed_at=now))
 
     def _route(self, answers: list[Event]) -> None:
         """Log all derived events, then pass orders to the exchange and questions to the gateway.
@@ -287,6 +317,8 @@ class Engine:
                 self._push(self.gateway.answer(event))  # type: ignore[arg-type]
             elif kind is CancelRequested:
                 self._push(*self.exchange.cancel(event))  # type: ignore[arg-type]
+            elif kind is ActionApplied:
+                self._push(*self.exchange.on_action(event))  # type: ignore[arg-type]
             elif type(event) is RuleFailed:
                 reason = f"{event.file} at {moment(event.observed_at)} UTC: {event.error}"
                 raise StoppedError("rule", event.cause, event.seq, reason)
@@ -321,6 +353,7 @@ class Engine:
             started=self._started,
             predictor=self._predictor.snapshot() if self._predictor else b"",
             predicted=self._predicted,
+            splits=self._splits,
         )
         return msgspec.msgpack.encode(saved)
 
@@ -337,4 +370,4 @@ class Engine:
         self.inputs_pulled, self._started = saved.inputs, saved.started
         if self._predictor is not None:
             self._predictor.restore(saved.predictor)
-            self._predicted = saved.predicted
+            self._predicted, self._splits = saved.predicted, saved.splits

@@ -65,7 +65,7 @@ class Past:
     def _frames(self, graph: Graph) -> Iterable[Frame]:
         needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
         source, _ = self._latest(graph.timeframes[0], needed)
-        return source.frames() if source else ()
+        return source.unsplit_frames(in_latest_shares=True) if source else ()
 
     def _latest(self, bar_s: int, needed: int) -> tuple[Archive | None, list[Floats]]:
         """Return enough data to settle an average of `needed` bars, or all, and each instrument's bars in it."""
@@ -74,7 +74,7 @@ class Past:
         while (bar_s, count) not in self._found:
             start = max(self._first, self._end - length)
             source = self._open(start)
-            found = bars_in(source.frames(), self._book, bar_s) if source else []
+            found = bars_in(source.unsplit_frames(in_latest_shares=True), self._book, bar_s) if source else []
             if start == self._first or min(map(len, found), default=0) >= count:
                 self._found[bar_s, count] = source, [np.array([bars[n] for n in sorted(bars)]) for bars in found]
             length *= 2

@@ -8,6 +8,7 @@ from typing import Protocol
 from quorum.agents.frame import Frame
 from quorum.agents.scan.layout import Watch
 from quorum.schemas.base import Event
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import VerdictRequested
@@ -54,6 +55,9 @@ class Exchange(Protocol):
 
     def on_funding(self, rate: FundingSettled) -> list[Event]:
         """Return the payment that a funding rate causes, if any."""
+
+    def on_action(self, action: ActionApplied) -> list[Event]:
+        """Follow a corporate action, and return the resulting order events."""
 
     def on_time(self, now: int) -> list[Event]:
         """Return the order events that occur at `due`."""

@@ -29,7 +29,7 @@ from quorum.replay.past import Past
 from quorum.replay.pool import DIED, Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
 from quorum.reports.measures.caveats import of_fallback
-from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on
+from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on, total_return
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch
@@ -213,7 +213,7 @@ class SharedData:
             ends_open=any(trip.side for trip in trips.values()),
             days=tuple(days.tolist()),
             returns=returns_on(days, times, equity),
-            market=returns_on(days, times, buy_and_hold(times, prices, book)),
+            market=returns_on(days, times, buy_and_hold(times, total_return(prices, watch.actions), book)),
             warmed=run.warmed,
             trial=trial_of(book, start, end, counts[OrderFilled], float(equity[-1])),
         )

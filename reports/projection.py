@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from quorum.agents.common.actions import new_level, restated
 from quorum.agents.common.money import ZERO, add, plain, subtract
 from quorum.agents.common.sizing import When, proposed_again
 from quorum.reports.handlers import handlers_of
@@ -20,6 +21,7 @@ from quorum.reports.resting import Placed, level_of, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import PAYMENTS
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 
@@ -229,6 +231,16 @@ class Projection:
 
     def _adds(self, fill: execution.OrderFilled) -> bool:
         return fill.key in self.positions and (self.positions[fill.key].quantity > 0) == (fill.side == "buy")
+
+    def on_action_applied(self, event: ActionApplied) -> None:
+        if event.action != "split":
+            return
+        for name, working in self.orders.items():
+            if working.order.instrument == event.key and working.order.seq < event.seq:
+                order, filled = restated(working.order, working.filled, event)
+                self.orders[name] = replace(working, order=order, filled=filled)
+        if entered := self._entry_prices.get(event.key):
+            self._entry_prices[event.key] = entered[0], new_level(entered[1], event) or ZERO
 
     def on_position_changed(self, event: accounting.PositionChanged) -> None:
         self.cash = event.cash

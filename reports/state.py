@@ -87,6 +87,7 @@ class InstrumentState(msgspec.Struct, frozen=True, kw_only=True):
     """Null if flat, and on spot."""
     rate: Decimal = Decimal(1)
     """What one unit of its currency is worth in the book's; 0 if that is not known."""
+    is_delisted: bool = False
 
 
 class BookState(msgspec.Struct, frozen=True, kw_only=True):

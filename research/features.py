@@ -43,7 +43,7 @@ def features(
             raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
     sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code, may_compile=True)
-    frames = open_archive(sources.archive, built, sources.start_ns, sources.end_ns).frames()
+    frames = open_archive(sources.archive, built, sources.start_ns, sources.end_ns).unsplit_frames()
     rows = [complete(made.advance(frame)) for frame in frames]
     if not any(map(len, rows)):
         raise ArchiveError(f"{sources.archive}: has too few bars for all features to get a value; use a longer period")

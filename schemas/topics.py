@@ -12,6 +12,7 @@ import msgspec
 from quorum.schemas.base import Event
 from quorum.schemas.events import (
     accounting,
+    actions,
     control,
     decisions,
     execution,
@@ -129,6 +130,16 @@ TOPICS: tuple[Topic, ...] = (
     Topic(
         name="funding",
         events=(market.FundingSettled,),
+        written_by=("prices",),
+        read_by=("sequencer", "prices"),
+        key="instrument",
+        partitions=1,
+        retention_days=30,
+        is_input=True,
+    ),
+    Topic(
+        name="actions",
+        events=(actions.ActionTaken,),
         written_by=("prices",),
         read_by=("sequencer", "prices"),
         key="instrument",
@@ -273,7 +284,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="orders",
-        events=(execution.OrderRequested, execution.CancelRequested, execution.ReleaseRequested),
+        events=(execution.OrderRequested, execution.CancelRequested, execution.ReleaseRequested, actions.ActionApplied),
         written_by=("desk",),
         read_by=("executor", "venue"),
     ),

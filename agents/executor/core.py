@@ -17,7 +17,7 @@ from decimal import localcontext
 
 from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.executor import entries, log, markets, protection, reconcile, reports, trades
+from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -104,7 +104,7 @@ def _on_tick(state: State) -> list[m.Command]:
     for inst in state.instruments.values():
         if inst.unbooked:  # a trade may have waited long enough
             trades.book_trades(state, inst)
-        if (inst.orders or inst.live or inst.releases) and not state.is_read_only:
+        if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
             _settle(state, inst)
             tasks += _changes(state, inst)
         if inst.is_listed:
@@ -120,6 +120,9 @@ def _on_tick(state: State) -> list[m.Command]:
 
 def _settle(state: State, inst: InstrumentState) -> None:
     """Write what follows from the state and the time. No order ends while one of its placements may still trade."""
+    if inst.actions:
+        actions.settle(state, inst)
+        return
     if inst.releases:
         markets.release(state, inst)
         return
@@ -140,6 +143,8 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     """Return what to place and to cancel. An entry waits until nothing else in its instrument needs doing."""
     if not (inst.opened_at and inst.is_listed):
         return []
+    if inst.actions:
+        return actions.tasks(inst)
     if inst.releases:
         return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
     tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]

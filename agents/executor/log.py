@@ -8,6 +8,7 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
+from quorum.agents.common.actions import book_action, new_level, new_lots, restated
 from quorum.agents.common.money import ZERO, plain, total
 from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.position import Position, change_position
@@ -15,6 +16,7 @@ from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import Difference, InstrumentState, Lot, Order, Placed, State
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
     EXTERNAL,
     CancelRequested,
@@ -24,6 +26,7 @@ from quorum.schemas.events.execution import (
     OrderExpired,
     OrderFilled,
     OrderRejected,
+    OrderRequested,
     OrderRole,
     OrderType,
     PositionAdjusted,
@@ -122,10 +125,17 @@ def take(state: State, request: Request) -> None:
     state.seen[request.id] = request.seq
     if len(state.seen) > MAX_SEEN:
         state.forgotten_seq = max(state.forgotten_seq, state.seen.pop(next(iter(state.seen))))
-    if isinstance(request, ReleaseRequested):
-        if inst:
-            inst.releases[request.id] = request
-        return
+    if isinstance(request, OrderRequested):
+        _take_order(state, inst, request)
+    elif inst and isinstance(request, ReleaseRequested):
+        inst.releases[request.id] = request
+    elif inst and isinstance(request, ActionApplied):
+        state.payable += [request] if request.cash else []
+        if request.action != "dividend":
+            inst.actions[request.id] = request, state.arrivals
+
+
+def _take_order(state: State, inst: InstrumentState | None, request: OrderRequested) -> None:
     state.arrivals += 1
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
@@ -167,6 +177,7 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
             inst.booked[event.id] = event.occurred_at
             inst.other += event.quantity
             state.balance = None if event.reason == "trade" else state.balance
+            _follow(inst, event.cause)
         case FundingPaid():
             inst.booked[event.id] = event.occurred_at
             inst.funding_until = max(inst.funding_until, event.occurred_at)
@@ -279,6 +290,27 @@ def _adjust(state: State, inst: InstrumentState, event: PositionAdjusted) -> Non
         inst.live, inst.past, inst.shortfall = {}, {}, ZERO
     order = inst.orders.get(event.order)
     _trade(state, inst, event.quantity, event.price, order.lot if order else event.order)
+
+
+def _follow(inst: InstrumentState, cause: str) -> None:
+    """Restate the position, and the orders from before a corporate action. A restart has read the later ones too."""
+    if cause not in inst.actions:
+        return
+    action, last = inst.actions.pop(cause)
+    position = Position(quantity=inst.position, cost=inst.cost)
+    book_action(position, action)
+    inst.position, inst.cost, inst.last_price = position.quantity, position.cost, action.price
+    inst.live, inst.shortfall = {}, ZERO
+    left = abs(inst.position)
+    for lot in inst.lots.values():
+        lot.first_price, lot.quantity = (
+            new_level(lot.first_price, action) or ZERO,
+            min(new_lots(lot.quantity, action), left),
+        )
+        left -= lot.quantity
+    for order in inst.orders.values():
+        if order.arrival <= last:
+            order.request, order.filled = restated(order.request, order.filled, action)
 
 
 def _trade(state: State, inst: InstrumentState, change: Decimal, price: Decimal, own_lot: str) -> None:

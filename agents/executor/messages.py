@@ -6,6 +6,7 @@ from typing import Any
 
 from msgspec import Struct
 
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
 from quorum.schemas.venue import Placement
 
@@ -105,5 +106,5 @@ class Answer(Struct, frozen=True):
     result: Any
 
 
-Request = OrderRequested | CancelRequested | ReleaseRequested
+Request = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied
 Input = Request | Kill | Tick | Answer

@@ -36,6 +36,8 @@ from quorum.schemas.venue import Holdings
 
 BALANCE_TOLERANCE = Decimal("0.0001")
 """Share of the account by which the balance may drift in a day, since venues round amounts in their own ways."""
+PAYABLE_NS = 90 * NS_PER_DAY
+"""Time from an ex-date within which the cash is expected."""
 
 
 def reads(state: State) -> list[Command]:
@@ -113,7 +115,7 @@ def _agree(state: State, inst: InstrumentState, balance: Decimal | None) -> None
 
 
 def _is_comparable(inst: InstrumentState) -> bool:
-    return inst.is_reachable and (inst.is_steady or not inst.opened_at)
+    return inst.is_reachable and not inst.actions and (inst.is_steady or not inst.opened_at)
 
 
 def _has_lost_placement(inst: InstrumentState) -> bool:
@@ -220,6 +222,11 @@ def _drift(state: State, balance: Decimal) -> Difference | None:
     market = next(inst.market for inst in state.instruments.values() if inst.is_listed)
     size = max(abs(expected), *(abs(inst.cost) for inst in state.instruments.values()))
     if abs(balance - expected) <= size * BALANCE_TOLERANCE:
+        return None
+    state.payable = [each for each in state.payable if each.observed_at > state.now - PAYABLE_NS]
+    owed, change = [each.cash for each in state.payable], balance - expected
+    if abs(change) <= abs(total(cash for cash in owed if cash * change > ZERO)) + size * BALANCE_TOLERANCE:
+        state.balance = None  # any part counts, since tax may be withheld; the new balance is the reference
         return None
     text = f"the balance is {balance} {market.quote}, but the book's trades lead to {plain(expected)}"
     advice = "Look for a transfer, interest or a charge at the venue. Change the book's `cash` if it should count."

@@ -15,6 +15,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.messages import Command, instrument_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderRequested, OrderRole, ReleaseRequested, Side
 from quorum.schemas.events.placements import DifferenceKind, PlacementStatus
 from quorum.schemas.venue import Market, OrderReport, Placement, Quote, TradeReport
@@ -169,6 +170,8 @@ class InstrumentState(Struct):
     """For funding: the book's share of the account's position, from each of the recent times on."""
     releases: dict[str, ReleaseRequested] = {}
     """Write-offs that are not carried out yet."""
+    actions: dict[str, tuple[ActionApplied, int]] = {}
+    """Splits and delistings that are not followed yet, each with the `arrival` of the last order before it."""
     opened_at: int = 0
     """When book and venue first agreed. Nothing is placed before."""
     agreed_at: int = 0
@@ -199,6 +202,8 @@ class InstrumentState(Struct):
     """Change of the holding that the last reconciliation found no trade for."""
     quote: Quote | None = None
     quoted_at: int = 0
+    first_bid: Decimal | None = None
+    """The first bid since the split that is waiting."""
     shortfall: Decimal = ZERO
     """Part of the position that the venue has twice reported not to hold."""
     is_confirmed: bool = False
@@ -306,6 +311,8 @@ class State(Struct):
     arrivals: int = 0
     balance: Decimal | None = None
     """Expected balance in the book's currency, counting the full cost of positions as paid."""
+    payable: list[ActionApplied] = []
+    """Corporate actions whose cash the book has counted. The account gets it on a pay date that nobody here knows."""
     day: int = 0
     entries_today: int = 0
     pnl_today: Decimal = ZERO

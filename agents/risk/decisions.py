@@ -31,6 +31,7 @@ from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.routing import choose_listing
 from quorum.agents.risk.sizer import last_price, resize, size_entry, size_exit
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked, KillSwitchPulled, TradeConfirmed, TradeDeclined, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.lifecycle import BookChanged
@@ -244,6 +245,12 @@ def on_kill_switch_pulled(risk: Risk, event: KillSwitchPulled) -> list[Event]:
 def on_book_changed(risk: Risk, event: BookChanged) -> list[Event]:
     """Reject trades that await confirmation, so that they are sized under the new settings."""
     return _reject_all(risk, event, Denial("new settings"))
+
+
+def on_action_applied(risk: Risk, event: ActionApplied) -> list[Event]:
+    """Reject the trades in old shares that await confirmation."""
+    k, denial = risk.index_of[event.key], Denial("the position has changed since")
+    return [] if event.action == "dividend" else _reject_all(risk, event, denial, lambda sizing: sizing.index == k)
 
 
 def on_trade_withdrawn(risk: Risk, event: TradeWithdrawn) -> list[Event]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from quorum.agents.rollout.agent import NEXT, Question, Rollout, Round, Trial
 from quorum.agents.rollout.record import Outcome, TrackRecord, accuracy_of, deterioration, silence
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.rollout import VOTING, CandidateScored, Stage
@@ -55,6 +56,15 @@ def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:
             question.answers[event.model] = side, view.price(k)
             asked.due = max(asked.due, asked.ends_at if side else 0)
     rollout.reset_due()
+    return ()
+
+
+def on_action_applied(rollout: Rollout, event: ActionApplied) -> Iterable[Event]:
+    """Restate the prices of the answers that are not scored yet."""
+    rounds = (asked for trial in rollout.state.trials.values() for asked in trial.rounds)
+    for question in (question for asked in rounds for question in asked.questions.values()):
+        if question.instrument == event.key and event.action != "delisting":
+            question.answers = {model: (side, at * event.factor) for model, (side, at) in question.answers.items()}
     return ()
 
 

@@ -31,6 +31,8 @@ from quorum.agents.frame import Columns, Floats
 """Columns of a table of closed bars."""
 IS_OPEN, DONE_UNTIL, FORMING_WIDTH = TIME + 1, TIME + 2, len(Forming._fields)
 """Further columns of a forming bar; see Forming."""
+HAS_ENDED = DONE_UNTIL + 1
+"""Column of the bars that form in step, in place of their feed: 1 once the instrument is delisted."""
 Prices = tuple[float, float, float, float, float]
 
 
@@ -116,7 +118,7 @@ def aligned(bars: Floats, forming: Floats, bar_s: int) -> Floats:
             n = finish(forming, k, table, n, bars[i, ROW], float(n))
         is_complete = start >= done
         for other in range(len(forming)):
-            if forming[other, TIME] != start and (forming[other, CLOSE] or not done):
+            if forming[other, TIME] != start and (forming[other, CLOSE] or not done) and not forming[other, HAS_ENDED]:
                 is_complete = False
         if is_complete:
             n = finish_all(forming, table, n, bars[i, ROW], start, bar_s)

@@ -78,6 +78,10 @@ class MarketState(State, kw_only=True):
     """Id of each instrument's last event, if its producer assigned it."""
     tones: list[Tone] = []
     """Vetted texts within the window, oldest first."""
+    actions: dict[str, int] = {}
+    """Day since 1970 of the last corporate action, by `KIND INSTRUMENT`."""
+    began_at: int = 0
+    """When a live book began. Earlier corporate actions do not concern it."""
     ingestion: IngestionState
 
     @cached_property

@@ -61,6 +61,8 @@ class PortfolioState(Timed, kw_only=True):
     realised: Decimal = ZERO
     fees: Decimal = ZERO
     totals: Totals = msgspec.field(default_factory=Totals)
+    filled_at: dict[str, int] = {}
+    """When the last fill was observed, by instrument."""
     side_before: int = 0
     """Side of the position before the last `PositionChanged`."""
     trade_pnl: Decimal | None = None

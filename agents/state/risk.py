@@ -16,7 +16,9 @@ from quorum.agents.common.sizing import NO_LONGER_FITS, Sizing
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
 
-Source = Literal["operator", "breaker", "close", "roll", "expiry", "settings", "confirmation", "refusal", "recheck"]
+Source = Literal[
+    "operator", "breaker", "close", "roll", "expiry", "settings", "delisting", "confirmation", "refusal", "recheck"
+]
 Effect = Literal["flat", "no_increase", "confirm", "none"]
 """The book must be flat, may only reduce, needs a person's consent to increase, or is only told. None of these blocks a
 reduction or a stop."""

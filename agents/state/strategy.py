@@ -72,6 +72,8 @@ class RuleState(Answers, kw_only=True):
     has_warned: bool = False
     targets: dict[str, float] = {}
     """With `exits.follow_rule`: the take-profit that the rule last set, by instrument."""
+    shares: dict[str, float] = {}
+    """Number of shares that one has become since the rule began, for each instrument that has been split."""
 
 
 class Answered(msgspec.Struct):

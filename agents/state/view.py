@@ -24,8 +24,9 @@ from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
 from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.fields import LATEST_NS
 
@@ -291,6 +292,13 @@ class View:
             if each.source == "breaker" and each.effect in effects:
                 return each.reason
         return ""
+
+    def is_new_action(self, event: ActionTaken) -> bool:
+        """Return whether a corporate action is no repeat, and is about one of the book's listed spot instruments."""
+        k, last_day = self.index_of.get(event.key), self.market.actions.get(f"{event.action} {event.key}", 0)
+        if k is None or self.book.instruments[k].kind != "spot" or self.risk.constraint("delisting", event.key):
+            return False
+        return event.occurred_at // NS_PER_DAY > last_day and event.occurred_at >= self.market.began_at
 
     # Texts
 

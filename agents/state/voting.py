@@ -65,6 +65,8 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
     price: float = 0.0
     """Price of the instrument, as shown in the question."""
     atr: float = 0.0
+    factor: float = 1.0
+    """What splits since then have multiplied prices by."""
 
 
 class ConsensusState(Timed, kw_only=True):

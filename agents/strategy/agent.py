@@ -217,6 +217,7 @@ class Strategy(Agent[StrategyState]):
                 if key in state.series:
                     reindex.rows(state.series[key], part)
             ahead.restart(values, forming)
+            ahead.use_shares(state.shares, self.index_of)
             state.sides = [None if isnan(ahead.wanted(k).position) else side for k, side in enumerate(state.sides)]
             state.due = min(state.ends_at)
 

@@ -7,10 +7,11 @@ ahead is dropped and the state goes back to the desk's row.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 
 import numpy as np
 
+from quorum.agents.common.actions import without_splits
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import BAR, REASON, SHOWN, WANTED, Evaluate, Results
@@ -28,6 +29,9 @@ class Ahead:
         """`tone` returns the number of texts and their sentiment for an instrument and a time."""
         self.graph, self._evaluate, self._tone = graph, evaluate, tone
         self._span = FEWEST_ROWS
+        self._shares: dict[int, float] = {}
+        self._unsplit: tuple[Frame, Frame] | None = None
+        """The last frame, and the same as the rule sees it."""
         self.restart(graph.initial(), graph.nothing_forming())
 
     def restart(self, values: Floats, forming: Floats) -> None:
@@ -43,11 +47,16 @@ class Ahead:
         state = self._after
         if self._frame is not None and self._at < self._hi:
             state = self._before
-            closed = self.graph.closed_bars(self._frame.columns, self._lo, self._at, state[1])
+            closed = self._closed(self._frame, self._lo, self._at, state[1])
             self._evaluate(self._bars[: len(closed)], state[0])
             self._span = max(FEWEST_ROWS, self._span // 4)
         self.restart(*state)
         return state
+
+    def use_shares(self, shares: Mapping[str, float], index_of: Mapping[str, int]) -> None:
+        """Show the rule the price of so many shares of these instruments, from the desk's row on."""
+        self.rewind()
+        self._shares, self._unsplit = {index_of[key]: n for key, n in shares.items() if key in index_of}, None
 
     def next_row(self, frame: Frame, lo: int, *, any_change: bool) -> int:
         """Return the first row from `lo` on that the desk must not skip.
@@ -69,7 +78,12 @@ class Ahead:
 
     def wanted(self, k: int) -> Wanted:
         """Return what the rule wants for an instrument, as of the desk's row."""
-        return Wanted(*self._wanted[k].tolist())
+        wanted = Wanted(*self._wanted[k].tolist())
+        if shares := self._shares.get(k):
+            return wanted._replace(
+                stop=wanted.stop / shares, target=wanted.target / shares, limit=wanted.limit / shares
+            )
+        return wanted
 
     def changes(self) -> Iterator[tuple[int, str, list[float]]]:
         """Yield instrument, reason and shown values of each change on the row that the desk has just applied."""
@@ -81,13 +95,21 @@ class Ahead:
         """Return why the rule failed on the row that the desk has just applied, or an empty string."""
         return self._results.failure if self._fails_at == self._at - 1 else ""
 
+    def _closed(self, frame: Frame, lo: int, hi: int, forming: Floats) -> Floats:
+        if self._shares:
+            if self._unsplit is None or self._unsplit[0] is not frame:
+                splits = ((frame.instruments[k], 0, shares) for k, shares in self._shares.items())
+                self._unsplit = frame, without_splits(frame, splits)
+            frame = self._unsplit[1]
+        return self.graph.closed_bars(frame.columns, lo, hi, forming)
+
     def _run(self, frame: Frame, lo: int) -> None:
         if self._hi - self._lo == self._span and self._at == self._hi:
             self._span = min(2 * self._span, MOST_ROWS)
         values, forming = self.rewind()
         self._frame, self._lo, self._at, self._hi = frame, lo, lo, min(lo + self._span, len(frame))
         values, forming = self._after = values.copy(), forming.copy()
-        bars = self.graph.closed_bars(frame.columns, lo, self._hi, forming)
+        bars = self._closed(frame, lo, self._hi, forming)
         for bar in bars if self.graph.reads_texts else ():
             now = frame.observed_at.item(int(bar[b.ROW]))
             bar[b.TEXTS], bar[b.SENTIMENT] = self._tone(int(bar[b.INSTRUMENT]), now)

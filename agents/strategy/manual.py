@@ -73,10 +73,11 @@ def _objection(strategy: Strategy, event: TradeRequested) -> str:
 def _entry_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
     row, settings = strategy.view.market.rows[k], strategy.book.strategy
     price, missing = row.item(PRICE), strategy.book.features.atr - int(row.item(BARS))
-    if strategy.book.instruments[k].kept_flat:
-        return (
-            f"{event.instrument} is set to `{'closing' if strategy.book.instruments[k].closing else 'traded: false'}`"
-        )
+    if (instrument := strategy.book.instruments[k]).kept_flat or strategy.view.risk.constraint(
+        "delisting", instrument.id
+    ):
+        setting = "closing" if instrument.closing else "traded: false"
+        return f"{event.instrument} is {f'set to `{setting}`' if instrument.kept_flat else 'delisted'}"
     if strategy.view.orders.sides[k] == SIDE_OF[event.target]:
         return f"the book is already {event.target} and cannot add to a position; request `flat` first"
     if not event.stop_price and not settings.stop_atr:

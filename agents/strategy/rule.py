@@ -138,6 +138,9 @@ def on_history_given(strategy: Strategy, event: HistoryGiven) -> Iterable[Event]
     if strategy.state.rule.has_failed:
         text = f"{strategy.file} has failed; correct it or resume the book, then send the history again"
         return (strategy.refusal(event, text),)
+    if strategy.state.rule.shares:
+        text = f"{strategy.file} counts in shares from before a split, unlike history, so it warms up on live bars"
+        return (strategy.refusal(event, text),)
     ahead = _ahead(strategy)
     try:
         adopt(ahead.graph, tuple(strategy.index_of), event.series, ahead.rewind(), event.observed_at // NS_PER_S)

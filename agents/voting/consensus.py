@@ -15,6 +15,7 @@ from collections.abc import Iterable, Sequence
 from math import fsum
 
 from quorum.agents.common.accuracy import EQUAL, WHOLE, weights_of
+from quorum.agents.common.actions import with_levels
 from quorum.agents.common.levels import plausible
 from quorum.agents.state.voting import OpenQuestion, takes_side, voting_setup
 from quorum.agents.voting.agent import Voting, next_deadline
@@ -226,7 +227,7 @@ def _reached(
         stop_price=nearest_stop(stops) if stops else None,
         target_price=nearest_target(targets) if targets else None,
     )
-    return [voting.derive(reached, cause)]
+    return [voting.derive(reached if question.factor == 1.0 else with_levels(reached, question.factor), cause)]
 
 
 def _in_words(vote: Vote) -> str:

@@ -98,6 +98,11 @@ class Excursions:
         self._free[prediction.index].append(self._slots.pop(prediction.number))
         return extremes
 
+    def scale(self, k: int, factor: float) -> None:
+        """Multiply the ranges of the `k`-th instrument by a factor."""
+        self.read()
+        self._ranges[k] *= factor
+
     def queue(self, frame: Frame, lo: int, hi: int) -> None:
         """Queue rows [lo, hi), which have just been applied. Only one frame is kept."""
         if frame is not self._frame or lo != self._hi:

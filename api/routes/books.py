@@ -18,6 +18,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import NotFoundError, QuorumError
 from quorum.schemas.events import accounting, decisions, execution
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
@@ -38,6 +39,7 @@ GROUPS: dict[Group, tuple[type[Event], ...]] = {
         *_in_topics("control", "proposals", "risk-decisions", "alerts", "books"),
         execution.OrderFilled,
         execution.FundingPaid,
+        ActionApplied,
     ),
     "orders": (*_in_topics("orders", "fills"), accounting.PositionChanged),
     "votes": tuple(kind for kind in _in_topics("verdicts", "signals") if kind not in _VETTING),

@@ -139,7 +139,7 @@ def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Eve
     from quorum.storage.archive.sources import open_archive
 
     source, frames = open_archive(place, book, None, None), []
-    for frame in source.frames():
+    for frame in source.unsplit_frames():
         frames.append(frame)
         if sum(map(len, frames)) >= events:
             break

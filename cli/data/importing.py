@@ -42,7 +42,7 @@ With names of your own, and with what a file does not tell:
 Texts; use --check to see the report without writing anything:
   quorum import tweets.jsonl.gz --key BTC --source some_account --check
 """
-KINDS = ("bars", "ticks", "funding", "tweets", "news")
+KINDS = ("bars", "ticks", "funding", "actions", "tweets", "news")
 Paths = Annotated[
     list[Path], typer.Argument(help=f"Files or folders. A first word may say what they contain: {', '.join(KINDS)}.")
 ]
@@ -179,7 +179,7 @@ def _files(paths: list[Path]) -> list[Path]:
 
 def _warnings(reports: list[Report]) -> Iterator[str]:
     """Yield warnings that follow only from all files together. Raises ArchiveError if all are empty."""
-    empty = [report.source for report in reports if not report.rows_read]
+    empty = [report.source for report in reports if not report.rows_read and report.kind != "actions"]
     if empty and len(empty) == len(reports):
         raise ArchiveError(f"{_shortened(empty)}: no data found; nothing was written")
     if empty:
@@ -244,7 +244,7 @@ def _line(report: Report) -> str:
     from quorum.connectors.importers.report import printable
 
     if not report.rows_read:
-        return f"{printable(report.source)}: empty, skipped"
+        return f"{printable(report.source)}: {'no corporate actions' if report.kind == 'actions' else 'empty'}, skipped"
     outside = f", {report.rows_outside:,} outside the requested time" if report.rows_outside else ""
     rows = f"{report.rows_kept:,} of {report.rows_read:,} rows kept, {report.rows_dropped:,} dropped{outside}"
     return f"{printable(report.source)}: {_recognized(report)}; {rows}, {report.first} to {report.last}"
@@ -275,6 +275,8 @@ def _rows(report: Report) -> Iterator[tuple[str, str]]:
     for reason, dropped in report.dropped.items():
         yield "dropped", f"{dropped.rows:,}: {reason} ({dropped.example})"
     yield "span", f"{report.first} to {report.last}"
+    if report.actions:
+        yield "actions", ", ".join(f"{kind} {count:,}" for kind, count in report.actions.items())
     if report.out_of_order:
         yield "out of order", f"{report.out_of_order:,} rows were not in time order and have been sorted"
     if report.gaps:

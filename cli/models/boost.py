@@ -51,7 +51,7 @@ def boost(
     settings = read_settings(book, overrides)
     plain = build_book(without_votes(settings, untrained), book)
     source = archive_of(plain, book, archive)
-    frames = open_archive(source, plain, start_ns, end_ns).frames()
+    frames = open_archive(source, plain, start_ns, end_ns).unsplit_frames()
     examples = train.examples_of(FeatureRows(plain, untrained, may_compile=True), frames, horizon)
     with Bar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))

@@ -74,6 +74,7 @@ CHECKS: dict[str, tuple[Check, ...]] = {
     ),
     "tweets": _TIMES,
     "news": _TIMES,
+    "actions": _TIMES,
     "funding": (*_TIMES, _bounded("rate", FUNDING_RATE)),
     "trades": (
         *_TIMES,

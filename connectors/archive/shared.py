@@ -1,4 +1,4 @@
-"""The files that imported bars of a day or longer share: one a year, since a source has only a few hundred rows in it.
+"""The files that imported daily bars share, and corporate actions: one a year, since a source has few rows in it.
 
 Their column `source` has the digest that other files have in their name. Their content does not depend on the order in
 which the sources were written.
@@ -20,32 +20,38 @@ from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.schemas.errors import ArchiveError
 
 SHARED = "shared"
-SHARED_FILE = f"bars-{SHARED}.parquet"
-_STORED = SCHEMAS["bars"].append(pa.field("source", pa.string()))
-_PLAIN = _STORED.set(0, pa.field("key", pa.string()))
-_ORDER = [(name, "ascending") for name in ("observed_at", "key", "number", "source")]
 
 
-def write_shared(root: Path, tables: Mapping[str, pa.Table], gone: Collection[str]) -> Counter[str]:
-    """Replace the bars of sources, given by digest, and delete those of `gone`. Returns how many files each is in.
+def shared_file(kind: str) -> str:
+    """Return the name of the shared files of `bars` or `actions`."""
+    return f"{kind}-{SHARED}.parquet"
+
+
+def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Collection[str]) -> Counter[str]:
+    """Replace the rows of sources, given by digest, and delete those of `gone`. Returns how many files each is in.
 
     Raises ArchiveError and StoreError.
     """
+    stored = SCHEMAS[kind].append(pa.field("source", pa.string()))
+    plain = stored.set(stored.get_field_index("key"), pa.field("key", pa.string()))
+    order = [(name, "ascending") for name in ("observed_at", "key", "number" if kind == "bars" else "id", "source")]
     store, replaced = FolderStore(root), pa.array([*tables, *gone], pa.string())
     named = (table.append_column("source", pa.repeat(digest, len(table))) for digest, table in tables.items())
-    new = pa.concat_tables([_PLAIN.empty_table(), *named]).combine_chunks()
+    new = pa.concat_tables([plain.empty_table(), *named]).combine_chunks()
     years = new.append_column("year", pc.year(new["observed_at"].cast(pa.timestamp("ns"))))
-    parts = {f"bars/year={year}/{SHARED_FILE}": [rows.drop_columns("year")] for year, rows in by_value(years, "year")}
+    parts = {
+        f"{kind}/year={year}/{shared_file(kind)}": [rows.drop_columns("year")] for year, rows in by_value(years, "year")
+    }
     counts = Counter(digest for (rows,) in parts.values() for digest in pc.unique(rows["source"]).to_pylist())
     store.create(".lock", b"")
     with (root / ".lock").open("rb") as lock:
         lock_file(lock, wait=True)  # two imports at once would each lose the other's rows
-        for key in (each.key for each in store.list("bars/") if each.key.endswith(f"/{SHARED_FILE}")):
+        for key in (each.key for each in store.list(f"{kind}/") if each.key.endswith(f"/{shared_file(kind)}")):
             if key in parts or pc.any(pc.is_in(read_rows(store, key, ["source"])[0], replaced)).as_py():
-                old = read_rows(store, key, _PLAIN.names).cast(_PLAIN)
+                old = read_rows(store, key, plain.names).cast(plain)
                 parts.setdefault(key, []).append(old.filter(pc.invert(pc.is_in(old["source"], replaced))))
         files = {key: pa.concat_tables(each) for key, each in parts.items()}
-        store.put_all([(key, encoded(rows.sort_by(_ORDER).cast(_STORED))) for key, rows in files.items() if len(rows)])
+        store.put_all([(key, encoded(rows.sort_by(order).cast(stored))) for key, rows in files.items() if len(rows)])
         for key in (key for key, rows in files.items() if not len(rows)):
             store.delete(key)
     return counts

@@ -214,9 +214,20 @@ class IbFeed(FeedSettings, frozen=True, kw_only=True, tag="ib"):
     """Longest gap that is repaired, in seconds."""
 
 
-Kind = ExchangeFeed | IbFeed | XFeed | NewsApiFeed | RssFeed | FilesFeed | WebhookFeed
+class ActionsFeed(FeedSettings, frozen=True, kw_only=True, tag="actions"):
+    """Corporate actions from a file that lists them in advance. Each is published when its ex-date begins."""
+
+    path: Name
+    instrument: Name
+    """Event key, as in `--instrument` of an import: `{symbol}/USD@ib`."""
+    tz: Name
+    """Time zone of the exchange."""
+
+
+Kind = ActionsFeed | ExchangeFeed | IbFeed | XFeed | NewsApiFeed | RssFeed | FilesFeed | WebhookFeed
 _FEEDS = {
     ExchangeFeed: "exchange:Exchange",
+    ActionsFeed: "actions:Actions",
     IbFeed: "ib:InteractiveBrokers",
     XFeed: "x:X",
     NewsApiFeed: "newsapi:NewsApi",

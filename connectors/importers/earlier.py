@@ -4,7 +4,7 @@ a command may import thousands of files.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.folders import TOPIC_FOLDERS, source_digest, write
-from quorum.connectors.archive.shared import SHARED_FILE, read_rows, write_shared
+from quorum.connectors.archive.shared import read_rows, shared_file, write_shared
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.importers.report import Report, printable
 from quorum.connectors.store.protocol import FolderStore, Store
@@ -25,9 +25,9 @@ from quorum.schemas.errors import ArchiveError
 REPORTS = "_reports"
 """Folder of the archive with the import reports. Readers skip it."""
 UNMODELED = "_unmodeled"
-"""Folder with a copy of each report that has `Report.unmodeled`, so that a replay need not read all the others."""
-Source = tuple[Report, pa.Table]
-"""The report of a source, and its rows in the columns of the archive."""
+"""Folder with a copy of each report that has `unmodeled` or `prices`, so that a replay need not read all the others."""
+Source = tuple[Report, pa.Table, pa.Table]
+"""The report of a source, its rows in the columns of the archive, and the corporate actions that it tells."""
 
 
 class PreviousImports:
@@ -63,7 +63,7 @@ class PreviousImports:
         """Yield some columns of each file of a source."""
         files = self._files_of(report.kind)
         own = files[_stem(report) + ".parquet"]
-        for key in sorted(own or files[SHARED_FILE]):
+        for key in sorted(own or files[shared_file(report.kind)]):
             table = read_rows(self._store, key)
             yield (table if own else table.filter(pc.equal(table["source"], _digest(report)))).select(columns)
 
@@ -71,8 +71,8 @@ class PreviousImports:
         """Write sources and their reports, and yield these. Daily bars are collected up to a size, to share files."""
         waiting: list[Source] = []
         size = 0
-        for report, table in sources:
-            waiting.append((report, table))
+        for report, table, actions in sources:
+            waiting.append((report, table, actions))
             size += table.nbytes
             if size > most_bytes or not _is_shared(report):
                 yield from self._store_together(waiting)
@@ -80,12 +80,15 @@ class PreviousImports:
         yield from self._store_together(waiting)
 
     def _store_together(self, sources: list[Source]) -> list[Report]:
-        kept = [(report, table) for report, table in sources if table.num_rows]
+        kept = [(report, table) for report, table, _ in sources if table.num_rows]
         older = [self.versions_of(report) for report, _ in kept]
         same = [self._reports_of(report.kind)[report.path].get(self._path(report)) for report, _ in kept]
-        gone = {_digest(each) for each in chain(same, *older) if each and _is_shared(each)}
-        shared = {_digest(report): table for report, table in kept if _is_shared(report)}
-        years = write_shared(self._root, shared, gone) if shared or gone else {}
+        gone = {_digest(each) for each in chain(same, *older) if each and each.interval_ns >= NS_PER_DAY}
+        shared = {_digest(report): table for report, table in kept if report.interval_ns >= NS_PER_DAY}
+        years = write_shared(self._root, "bars", shared, gone) if shared or gone else Counter()
+        told = {_digest(report): actions for report, _, actions in sources if actions.num_rows}
+        if (gone := {_digest(each) for each in chain(same, *older) if each and each.actions}) or told:
+            years += write_shared(self._root, "actions", told, gone)
         for (report, table), versions in zip(kept, older, strict=True):
             keys = [] if _is_shared(report) else write(self._root, report.kind, table, name_of(report))
             for version in versions:
@@ -93,14 +96,14 @@ class PreviousImports:
                 report.notes.append(f"replaces an earlier import of this file ({version.rows_kept:,} rows)")
             report.files = len(keys) or years[_digest(report)]
             self._save(report, keys)
-        return [report for report, _ in sources]
+        return [report for report, *_ in sources]
 
     def _save(self, report: Report, files: Sequence[str]) -> None:
         """Write a source's report, and delete those of its own files that are not in `files`."""
         path = self._path(report)
         copy = self._root / UNMODELED / path.name
         copy.unlink(missing_ok=True)
-        for each in (path, copy) if report.unmodeled else (path,):
+        for each in (path, copy) if report.unmodeled or report.prices else (path,):
             each.parent.mkdir(exist_ok=True)
             with atomic_write(each) as part:
                 part.write_bytes(msgspec.json.format(msgspec.json.encode(report), indent=2) + b"\n")
@@ -165,12 +168,12 @@ def _digest(report: Report) -> str:
 
 
 def _is_shared(report: Report) -> bool:
-    return report.interval_ns >= NS_PER_DAY
+    return report.interval_ns >= NS_PER_DAY or report.kind == "actions"
 
 
 def name_of(report: Report) -> str:
     """Return a source's name, which depends on its content and not on its path, so that a file imported twice counts
     once.
     """
-    keys = report.keys if report.kind in ("bars", "trades", "quotes", "funding") else []
+    keys = report.keys if report.kind in ("bars", "trades", "quotes", "funding", "actions") else []
     return "|".join((report.source, report.source_sha256, *keys))

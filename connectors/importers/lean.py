@@ -1,25 +1,32 @@
 """QuantConnect LEAN's data files: zipped CSV without a header, in `TYPE/MARKET/RESOLUTION`.
 
 Files of one day have it in their name, and the milliseconds since midnight in their first column. Equity prices are
-integers in units of 1/10,000.
+integers in units of 1/10,000. They are raw, and filed by ticker: `map_files` says which company had it when, and
+`factor_files` has that company's dividends and splits.
 """
 
 from __future__ import annotations
 
 import re
+from collections import defaultdict
+from collections.abc import Iterator
 from datetime import datetime
+from functools import lru_cache
+from itertools import pairwise
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from quorum.connectors.importers.actions import Told, simplest, starts_of
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.mapping import Picked
 from quorum.connectors.importers.names import OHLC
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import SUSPICIOUS
-from quorum.connectors.importers.symbols import symbol_in
+from quorum.connectors.importers.symbols import instruments, symbol_in
 from quorum.connectors.importers.values import floats, mostly, times
 from quorum.connectors.importers.vendors import Vendor
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
@@ -30,6 +37,7 @@ _ZONES = {"usa": "America/New_York", "india": "Asia/Kolkata", "fxcm": "Etc/GMT+5
 """Zones by market. Those of the others are UTC."""
 _TYPES = ("equity", "forex", "cfd", "crypto", "cryptofuture", "future")
 _INTERVALS = {"tick": 0, "second": NS_PER_S, "minute": NS_PER_MIN, "hour": 60 * NS_PER_MIN, "daily": NS_PER_DAY}
+_STILL_LISTED = "2049"
 _FLAGS = "exchange condition suspicious"
 _BID, _ASK = (" ".join(f"{side}_{field}" for field in (*OHLC, "size")) for side in ("bid", "ask"))
 
@@ -49,7 +57,7 @@ def pick_lean(path: Path, member: str, table: pa.Table, batch: Batch) -> Picked:
             raise ArchiveError(f"not a LEAN path; expected {'|'.join(_TYPES)}/MARKET/RESOLUTION/SYMBOL/{path.name}")
         security, market, resolution = "", "", ""
     zone = _ZONES.get(market, "UTC") if market else ""
-    batch.vendor = Vendor("LEAN", zone, scale=10_000 if security in ("equity", "") else 1)
+    batch.vendor = Vendor("LEAN", zone, scale=10_000 if security in ("equity", "") else 1, is_raw=security == "equity")
     batch.settings = replace(batch.settings, interval_ns=_INTERVALS.get(resolution, batch.settings.interval_ns))
     is_quotes = day[2] == "quote" if day else table.num_columns > len(_BID.split()) * 2
     if resolution == "tick":
@@ -70,6 +78,9 @@ def pick_lean(path: Path, member: str, table: pa.Table, batch: Batch) -> Picked:
         batch.report.kind = "quotes" if is_quotes else "trades"
     if day:
         picked["ts"] = _times(day[1], picked["ts"])
+    if security == "equity":
+        days = pa.repeat(day[1], len(table)) if day else pc.utf8_slice_codeunits(picked["ts"], 0, 8)
+        picked["symbol"] = _companies(path.resolve().parents[2 if day else 1] / "map_files", symbol, days, batch)
     return _last_quotes(picked, batch) if "bid_open" in picked and has_trades else _unflagged(picked, batch)
 
 
@@ -107,3 +118,58 @@ def _unflagged(picked: Picked, batch: Batch) -> Picked:
         return picked
     batch.report.drop(SUSPICIOUS, count, f"row {picked[ROW].filter(flagged)[0]}")
     return {name: column.filter(pc.invert(flagged)) for name, column in picked.items()}
+
+
+# Factor and map files
+
+
+def is_lean_actions(path: Path) -> bool:
+    """Return whether a file is a factor file or a map file, judging by its folder."""
+    return path.suffix == ".csv" and path.resolve().parent.name in ("factor_files", "map_files")
+
+
+def lean_actions(path: Path, batch: Batch) -> Iterator[Told]:
+    """Yield the dividends and splits of a factor file, or the delisting in a map file. Raises ArchiveError."""
+    *_, market, folder, _ = path.resolve().parts
+    batch.report.format, rows = f"LEAN {folder[:-1].replace('_', ' ')}", _lines(path)
+    key = instruments({"symbol": pa.chunked_array([[path.stem.upper()]])}, batch, 1)[0][0].as_py()
+    try:
+        before = np.array([f"{day[:4]}-{day[4:6]}-{day[6:]}" for day, *_ in rows], "datetime64[D]")
+        starts = starts_of(pa.chunked_array([np.busday_offset(before, 1, "backward")]), _ZONES.get(market, ""))
+        if folder == "map_files":
+            yield from [Told(key, starts[-1], "delisting")] if rows[-1][0] < _STILL_LISTED else []
+            return
+        factors = ([float(cell) for cell in row[1:4]] for row in rows)
+        for at, ((paid, split, close), (next_paid, next_split, _)) in zip(starts, pairwise(factors), strict=False):
+            if (ratio := simplest(next_split / split)) != 1:
+                yield Told(key, at, "split", ratio)
+            if paid != next_paid:
+                yield Told(key, at, "dividend", round(close / ratio * (1 - paid / next_paid), 6))
+    except (ValueError, ArithmeticError):
+        form = "date,ticker" if folder == "map_files" else "date,price factor,split factor,reference price"
+        raise ArchiveError(f"is not of the form {form}") from None
+
+
+def _lines(path: Path) -> list[list[str]]:
+    return [line.split(",") for line in path.read_text("utf-8-sig", "replace").split()]
+
+
+@lru_cache(1)
+def _holders(folder: Path) -> dict[str, list[tuple[str, str, str]]]:
+    """Return, by ticker, the companies that had it, each with two days that its own lie between."""
+    found = defaultdict(list)
+    for path in sorted(folder.glob("*.csv")):
+        rows = [row for row in _lines(path) if len(row) > 1]
+        for n, (before, (last, ticker, *_)) in enumerate(pairwise(rows)):
+            found[ticker.upper()].append((path.stem.upper(), before[0] + "+" * (n > 0), last))  # from the day after
+    return found
+
+
+def _companies(folder: Path, ticker: str, days: pa.Array, batch: Batch) -> pa.ChunkedArray:
+    """Return the company of each row, by the name of its map file. One that has none must not pass for another."""
+    names = pa.repeat(f"{ticker}.0" if (folder / f"{ticker.lower()}.csv").is_file() else ticker, len(days))
+    for company, first, last in _holders(folder).get(ticker, ()):
+        names = pc.if_else(pc.and_(pc.greater_equal(days, first), pc.less_equal(days, last)), company, names)
+    if (found := sorted(pc.unique(names).drop_null().to_pylist())) != [ticker]:
+        batch.note(f"by the map files, the ticker {ticker} stands for {' and '.join(found)}")
+    return names if isinstance(names, pa.ChunkedArray) else pa.chunked_array([names])

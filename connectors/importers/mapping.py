@@ -29,6 +29,7 @@ REQUIRED = {
     "funding": ("rate",),
     "news": ("title",),
     "tweets": ("text",),
+    "actions": ("action",),
 }
 """Columns besides a time that make a kind of row. A table is of the first kind that fits."""
 _STAND_INS = ("adjusted", "bid", "ask")
@@ -84,6 +85,8 @@ def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:
 
 
 def _is_complete(kind: str, named: dict[str, str]) -> bool:
+    if kind == "actions":
+        return not named.keys().isdisjoint(("action", "dividend", "split"))
     others = (f"{each}_" for each in _STAND_INS if kind == "bars")
     if kind == "bars" and "adjusted_close" in named and named.keys() >= set(OHLC[:3]):
         return True

@@ -8,17 +8,18 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from quorum.connectors.importers.actions import ACTIONS, note_adjustment
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.clocks import Subject, bar_times, event_times, with_times
 from quorum.connectors.importers.mapping import Picked
-from quorum.connectors.importers.measures import ACTIONS
 from quorum.connectors.importers.names import OHLC
 from quorum.connectors.importers.numbers import numbers
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import BLANK
 from quorum.connectors.importers.symbols import instruments, of_symbol
 from quorum.connectors.importers.values import booleans, floats, integers, is_text, sides, times
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, market_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, base_of, market_id
+from quorum.schemas.currencies import NATIONAL, is_coin
 from quorum.schemas.errors import ArchiveError
 
 _SIDES = tuple(f"{side}_{price}" for side in ("bid", "ask") for price in OHLC)
@@ -42,8 +43,9 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     if kind == "bars":
         columns |= bar_times(picked, batch, subject)
         columns |= _bar_prices(columns, batch)
-        if batch.report.interval_ns >= NS_PER_DAY and not is_pair:
-            _note_adjustment(columns, batch, is_own="close" in picked)
+        is_money = is_pair and any(is_coin(key) or base_of(key) in NATIONAL for key in keys.dictionary.to_pylist())
+        if (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]:
+            note_adjustment(columns, batch, is_own="close" in picked)
     else:
         columns |= event_times(picked, batch, subject)
     if kind == "trades":
@@ -131,21 +133,6 @@ def _bar_prices(columns: Picked, batch: Batch) -> Picked:
         needed = bound(own, found["open"], found["close"])
         found[price] = pc.if_else(pc.less_equal(pc.abs(pc.subtract(needed, own)), pc.multiply(own, NOISE)), needed, own)
     return found
-
-
-def _note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
-    """Say whether the closes are adjusted. Those that are finer than any exchange quotes them have been computed."""
-    close = columns["close"].to_numpy(zero_copy_only=False)
-    with np.errstate(all="ignore"):
-        is_computed = np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3  # some are 32-bit floats
-    if is_own and "adjusted_close" in columns:
-        batch.report.prices = "unadjusted"
-        batch.note("prices are not adjusted for dividends, as the file's other close is; they may be for splits")
-    elif is_computed or not is_own:
-        batch.report.prices = "adjusted"
-        batch.note(f"prices {'look' if is_own else 'are'} adjusted for splits or dividends: nobody traded at them")
-    else:
-        batch.note("the file does not show whether its prices are adjusted for splits and dividends")
 
 
 def _require_settled(at: pa.ChunkedArray) -> None:

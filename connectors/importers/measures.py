@@ -31,16 +31,10 @@ PRICED = {
 }
 """Columns by kind from which gaps and outliers are computed."""
 OPEN_WEEKS = 4
-ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
-"""Columns of bars that show corporate actions. They are read only to warn of them."""
-ROUNDING = 0.001
-"""Relative change in the ratio of adjusted to actual closes that the rounding of prices may explain."""
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
 _NOTES: dict[Unmodeled, str] = {
-    "dividends": "the file shows dividends or splits on {:,} days; a replay books none of them, so import prices whose"
-    " open, high, low and close are all adjusted",
     "skipped bars": "{:,} bars overlap the one before so far that a book skips them (--interval)",
 }
 
@@ -105,32 +99,15 @@ def kept_below_zero(batch: Batch) -> Mask:
 
 
 def _unmodeled(table: pa.Table) -> dict[Unmodeled, list[int]]:
-    """Return when one instrument's bars show what the archive cannot hold. No dividends are worth noting too."""
+    """Return when one instrument's bars show what the archive cannot hold."""
     at = table["observed_at"].to_numpy()
     noted: dict[Unmodeled, list[int]] = {}
-    if not set(ACTIONS).isdisjoint(table.column_names):
-        noted["dividends"] = at[_pay_dividends(table)].tolist()
     if {"adjusted_close", "split"}.isdisjoint(table.column_names) and (found := _follow_splits(table)).any():
         noted["splits"] = at[1:][found].tolist()
     places = table["number"].to_numpy() // table["interval_ns"][0].as_py()
     if (found := places[1:] == places[:-1]).any():  # a book takes them for repeats
         noted["skipped bars"] = at[1:][found].tolist()
     return noted
-
-
-def _pay_dividends(table: pa.Table) -> Mask:
-    """Return which bars open without a dividend or after a split, by the columns that show it."""
-    shown = {name: table[name].to_numpy() for name in ACTIONS if name in table.column_names}
-    close, found = table["close"].to_numpy(), np.zeros(table.num_rows, np.bool_)
-    with np.errstate(all="ignore"):  # the columns are unchecked
-        if "adjusted_close" in shown:
-            found[1:] |= np.abs(np.diff(np.log(shown["adjusted_close"] / close))) > ROUNDING
-        for paid in shown.keys() & {"dividend", "capital_gain"}:
-            found |= shown[paid] > 0
-        if "split" in shown:  # many sources list a split, but have already divided the earlier prices by it
-            ratio = np.abs(np.log(shown["split"][1:]))
-            found[1:] |= (ratio > 0) & (np.abs(np.diff(np.log(close))) > ratio / 2)
-    return found
 
 
 def _follow_splits(table: pa.Table) -> Mask:

@@ -76,6 +76,15 @@ _NAMES = {
         "ts": f"funding_time fundingtime calc_time ts {_TIME}",
         "rate": "rate funding_rate fundingrate last_funding_rate",
     },
+    "actions": {
+        "ts": f"ex_date ex_dividend_date exdate effective_date execution_date ts {_TIME}",
+        "symbol": _SYMBOL,
+        "action": "action action_type",
+        "value": "value amount",
+        "dividend": f"{_BARS['dividend']} cash_amount",
+        "capital_gain": _BARS["capital_gain"],
+        "split": _BARS["split"],
+    },
     "news": {
         "ts": f"ts published_at published {_TIME}",
         "observed_at": _RECEIVED,

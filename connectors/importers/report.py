@@ -69,8 +69,10 @@ class Report(msgspec.Struct, kw_only=True):
     rows_kept: int = 0
     interval_ns: int = 0
     """Length of bars; 0 for other kinds."""
-    prices: Literal["", "unadjusted", "adjusted"] = ""
-    """Whether the closes of daily bars are adjusted for dividends, if the file shows it."""
+    prices: Literal["", "raw", "unadjusted", "adjusted"] = ""
+    """If known: `raw` bars are as traded, `unadjusted` list their dividends, `adjusted` include them."""
+    actions: dict[str, int] = {}
+    """Numbers of corporate actions, by kind."""
     dropped: dict[str, Dropped] = {}
     out_of_order: int = 0
     """Number of rows that followed a later one. They have been sorted."""

@@ -12,12 +12,13 @@ from msgspec.structs import replace
 
 from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
 from quorum.connectors.files.plain import file_sha256, is_inside
+from quorum.connectors.importers.actions import actions_of, filled, listed_actions
 from quorum.connectors.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
 from quorum.connectors.importers.binance import is_recording, read_binance
 from quorum.connectors.importers.clocks import with_times
 from quorum.connectors.importers.earlier import PreviousImports, Source
 from quorum.connectors.importers.examine import examine
-from quorum.connectors.importers.lean import is_lean, pick_lean
+from quorum.connectors.importers.lean import is_lean, is_lean_actions, lean_actions, pick_lean
 from quorum.connectors.importers.mapping import pick
 from quorum.connectors.importers.market import market_batch
 from quorum.connectors.importers.raw import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
@@ -86,17 +87,17 @@ def import_files(
         found, skews_ms[path] = _examined(batches, skew_ms), skew_ms
         for batch in batches:
             vetting.add(batch)
-        room -= sum(table.nbytes for _, table in found)
+        room -= sum(table.nbytes for _, table, _ in found)
         if room >= 0 or len(paths) == 1:
             held[path] = found
     vetting.finish()
 
     def sources() -> Iterator[Source]:
         for path in paths:
-            found = held.pop(path) if path in held else _examined(_read(path, root, settings), skews_ms[path])
-            yield from found or [(_new_report(path, root, settings), NO_ROWS)]
+            found = held.pop(path) if path in held else _examined(read_batches(path, root, settings), skews_ms[path])
+            yield from found or [(_new_report(path, root, settings), NO_ROWS, NO_ROWS)]
 
-    yield from (report for report, _ in sources()) if dry else previous.store(sources(), HELD_BYTES)
+    yield from (report for report, *_ in sources()) if dry else previous.store(sources(), HELD_BYTES)
 
 
 def _with_skews(
@@ -108,7 +109,7 @@ def _with_skews(
     """
     latencies = {}
     for path in paths:
-        batches = _read(path, root, settings)
+        batches = read_batches(path, root, settings)
         ticks = [batch for batch in batches if batch.received and TOPIC_FOLDERS[batch.kind] == "ticks"]
         if ticks and settings.clock_skew_ms == "auto":
             latencies[path] = [latencies_ns(batch) for batch in ticks]
@@ -117,11 +118,11 @@ def _with_skews(
         progress(path)(path.stat().st_size)
     skew_ms = clock_skew_ms([each for found in latencies.values() for each in found])
     for path in latencies:
-        yield path, _read(path, root, settings), skew_ms
+        yield path, read_batches(path, root, settings), skew_ms
 
 
 def _examined(batches: list[Batch], skew_ms: int) -> list[Source]:
-    return [(batch.report, examine(shifted(batch, skew_ms))) for batch in batches]
+    return [(batch.report, examine(shifted(batch, skew_ms)), actions_of(batch)) for batch in batches]
 
 
 def _new_report(path: Path, root: Path, settings: Settings) -> Report:
@@ -129,7 +130,7 @@ def _new_report(path: Path, root: Path, settings: Settings) -> Report:
     return Report(source=path.name, path=place, source_sha256=file_sha256(path, ArchiveError), kind=settings.kind)
 
 
-def _read(path: Path, root: Path, settings: Settings) -> list[Batch]:
+def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
     """Return the batches of a file. Raises ArchiveError, which names the file."""
     named = replace(settings, instrument=settings.instrument.replace("{file}", path.name.partition(".")[0]))
     whole = _new_report(path, root, settings)
@@ -160,9 +161,14 @@ def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Bat
     table, report = read_table(data, path, batch.report), batch.report
     if not table.num_rows and not report.dropped:
         return
+    if is_lean_actions(path):
+        yield filled(batch, lean_actions(path, batch))
+        return
     batch.vendor = vendor_of(member, table)
     picked = pick_lean(path, member, table, batch) if is_lean(path, table) else pick(table, batch)
-    if batch.kind not in TEXT_KINDS:
+    if batch.kind == "actions":
+        yield filled(batch, listed_actions(picked, batch))
+    elif batch.kind not in TEXT_KINDS:
         report.format += f" from {batch.vendor.name}" if batch.vendor.name else ""
         yield market_batch(picked, batch)
     elif report.format.endswith(LEGACY_ENCODINGS):

@@ -25,6 +25,8 @@ class Vendor(NamedTuple):
     """Order of day, month and year."""
     scale: int = 1
     """What prices that are all integers have been multiplied by."""
+    is_raw: bool = False
+    """Whether prices are known to be those that were traded."""
 
 
 UNKNOWN = Vendor()
@@ -34,6 +36,8 @@ _VENDORS = {
     r"\nGmt time,": Vendor("Dukascopy", "UTC", order="dmy"),
     r"\nLocal time,.*\n.* GMT": Vendor("Dukascopy", order="dmy"),
     r"\nDate,Time,Open,High,Low,Close,Up,Down": Vendor("TradeStation", dates_close=True, order="mdy"),
+    r",Dividends,Stock Splits|,Stock Splits [^,]": Vendor("Yahoo"),
+    r"\A[^\n]*_unadjusted\.csv\n": Vendor(is_raw=True),
     r"Close/Last,": Vendor("Nasdaq", order="mdy"),
     r",rtype,publisher_id,": Vendor("Databento", scale=10**9),
     r"<TICKVOL>|<FLAGS>|,tick_volume,|,time_msc,|\n1,2,.*\n\d{4}\.\d\d\.\d\d,\d\d:\d\d,": Vendor("MetaTrader", SERVER),

@@ -16,6 +16,7 @@ from quorum.connectors.archive.folders import SCHEMAS
 from quorum.connectors.lake.rebuild import SIDES, Rebuilt, of_events, of_quotes, of_trades
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
@@ -120,7 +121,12 @@ def _fields(events: Sequence[Event], names: str) -> dict[str, Sequence[Any]]:
     return {name: [getattr(event, name) for event in events] for name in names.split()}
 
 
-_FLAT: dict[str, type[Event]] = {"tweets": TweetPosted, "news": NewsPublished, "funding": FundingSettled}
+_FLAT: dict[str, type[Event]] = {
+    "tweets": TweetPosted,
+    "news": NewsPublished,
+    "funding": FundingSettled,
+    "actions": ActionTaken,
+}
 """Kinds whose columns are the fields of their event."""
 _MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] = {
     "trades": (lambda _: "trade", of_trades),

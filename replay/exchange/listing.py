@@ -11,6 +11,7 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
+from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, restated
 from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
@@ -31,6 +32,7 @@ from quorum.replay.exchange.matching import (
 from quorum.replay.exchange.path import Leg, Moment, beyond, ways
 from quorum.replay.exchange.state import Working
 from quorum.schemas.base import Event, derived_id
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
     PASSED,
     OrderCanceled,
@@ -115,6 +117,33 @@ class Listing:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
         seen = self._clearing.tape.read()
         order.awaits_row = awaits_row(order, seen, self.index, self.calendar, self.held.orders.values())
+
+    def follow(self, action: ActionApplied) -> list[Event]:
+        """Restate the position and the orders after a corporate action, and cancel those that cannot go on."""
+        held, at, events = self.held, action.observed_at, list[Event]()
+        book_action(held, action)
+        self._clearing.pay(self._clearing.rates.currency(self.index), action.cash.copy_negate())
+        if action.action == "delisting":
+            return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
+        self._clearing.tape.read().last_price[self.index] *= action.factor
+        if action.action == "split":
+            held.entry_price = new_level(held.entry_price, action) or ZERO
+            for order in [*held.orders.values()]:
+                self._restate(order, action)
+                if not order.open:
+                    events.append(self.end(order, at, at, NO_LOT_LEFT))
+        return events
+
+    def _restate(self, order: Working, split: ActionApplied) -> None:
+        old = order.request
+        new, filled = restated(old, subtract(old.quantity, order.open), split)
+        order.request, order.open = new, plain(subtract(new.quantity, filled))
+        if not (old.trigger_distance and new.trigger_distance):
+            order.level = float(new.limit_price or new.trigger_price or ZERO)
+        elif not order.is_dormant:  # entry and distance are rounded apart, as the book does
+            away, back = (add, subtract) if triggers_above(order) else (subtract, add)
+            entered = new_level(back(exact(order.level), old.trigger_distance), split)
+            order.level = float(away(entered or ZERO, new.trigger_distance))
 
     # The path of a row
 

@@ -25,6 +25,7 @@ from quorum.replay.exchange.path import moment_of
 from quorum.replay.exchange.state import ExchangeState, empty_state
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderAccepted, OrderRejected, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 
@@ -216,6 +217,14 @@ class SimulatedExchange:
         listing = self._by_name.get(rate.key)
         events = self._clearing.fund(listing.index, rate) if listing else []
         self._review()
+        return events
+
+    def on_action(self, action: ActionApplied) -> list[Event]:
+        """Follow a corporate action that the book has applied, and return the cancels that it causes."""
+        listing = self._by_name[action.instrument]
+        events = listing.follow(action)
+        self._review()
+        self._refresh(listing)
         return events
 
     def on_time(self, now: int) -> list[Event]:

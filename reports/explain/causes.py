@@ -11,6 +11,7 @@ from quorum.reports.explain.describe import describe
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
@@ -138,7 +139,9 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
 def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
     """Yield the fill behind a position, the request behind a cancel, or the rate behind a payment."""
     if isinstance(event, accounting.PositionChanged):
-        yield timeline.get(event.cause, ("fills",)) or event.cause
+        yield timeline.get(event.cause, ("fills", "orders")) or event.cause
+    elif isinstance(event, ActionApplied):
+        yield timeline.get(event.cause, ("actions",)) or event.cause
     elif isinstance(event, execution.OrderCanceled):
         requests = timeline.up_to(event.seq, MAX_SEARCHED, (execution.CancelRequested,))
         yield from (each for each in requests if each.order == event.order)

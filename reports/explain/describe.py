@@ -26,6 +26,7 @@ from quorum.schemas.events import (
     trades,
     verdicts,
 )
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.market import FundingSettled
 
 MAX_CHARS = 400
@@ -216,6 +217,10 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderRequested: _order,
     execution.OrderFilled: _fill,
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
+    ActionTaken: lambda e: (
+        f"{e.key} had a {e.action}" + f" of {e.value:g}" * bool(e.value) + (e.symbol and f" to {e.symbol}")
+    ),
+    ActionApplied: lambda e: f"A {e.action} turned {e.held:f} {e.key} into {e.quantity:f} and {signed(e.cash)} in cash",
     execution.FundingPaid: lambda e: (
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))}"
         f" of {e.reason or 'funding'} on {e.currency or e.key}"

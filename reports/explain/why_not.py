@@ -103,6 +103,8 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
         yield Obstacle("halt", f"The book has stopped: {state.failure}.")
     if state.halt:
         yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
+    own = (each for each in state.instruments if each.instrument == instrument.id)
+    yield from (Obstacle("halt", "The instrument is delisted.") for each in own if each.is_delisted)
     if instrument.kept_flat:
         why, name = ("leaving the book", "closing") if instrument.closing else ("not traded", "traded")
         yield Obstacle("halt", f"The instrument is {why}.", setting=f"instruments.{name}")

@@ -5,7 +5,7 @@ Pure functions of arrays. Times are ns since 1970 (UTC), ascending; values are i
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -15,6 +15,7 @@ from quorum.agents.common.rates import Rates
 from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.actions import ActionApplied
 
 
 class Curve(NamedTuple):
@@ -108,6 +109,29 @@ def _market_week(priced_days: Ints) -> Ints:
     monday, friday = (bool((_weekday(priced_days) == day).any()) for day in (0, 4))
     shift = 0 if monday and friday else -1 if monday else 1 if friday else 0
     return (np.arange(5) + shift) % 7
+
+
+def total_return(
+    prices: Mapping[str, tuple[Ints, Floats]], actions: Mapping[str, Sequence[ActionApplied]]
+) -> dict[str, tuple[Ints, Floats]]:
+    """Return the value of one first share of each instrument, through its corporate actions.
+
+    A dividend buys more shares without a fee, at the last price less the dividend. After a delisting, cash is left.
+    """
+    values = dict(prices)
+    for name in actions.keys() & prices.keys():
+        at, value = prices[name][0], prices[name][1].copy()
+        for action in actions[name]:
+            before = int(at.searchsorted(action.observed_at, "right"))
+            if action.action != "delisting":
+                value[before:] /= action.factor
+            elif before:
+                paid = value[before - 1] * action.factor
+                at, value = np.append(at[:before], action.observed_at), np.append(value[:before], paid)
+            else:
+                at, value = at[:0], value[:0]
+        values[name] = at, value
+    return values
 
 
 def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book) -> Floats:

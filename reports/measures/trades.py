@@ -10,21 +10,24 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import reduce
 from operator import attrgetter
 from typing import Literal, NamedTuple, get_args
 
 import numpy as np
 
-from quorum.agents.common.money import ZERO, divide, exact
+from quorum.agents.common.actions import in_new_shares, per_new_share, restated
+from quorum.agents.common.money import ONE, ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats
 from quorum.reports.resting import level_of
-from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import Prices, RunDir
@@ -68,13 +71,30 @@ class RoundTrip:
     quantity: Decimal = ZERO
     """Largest quantity held."""
     gross: Decimal = ZERO
-    """Realized result of the prices, before fees and funding."""
+    """Realized result of the prices and the dividends, before fees and funding."""
     fees: Decimal = ZERO
     funding: Decimal = ZERO
     """Funding, swaps and fees for borrowing; negative if more was received."""
+    shares: Decimal = ONE
+    """What splits have made of one share since the first fill. Quantities and prices are those of the last shares."""
+    dividends: Decimal = ZERO
+    """Per share of the first fill."""
+    is_delisted: bool = False
     fills: int = 0
     entries: _Leg = field(default_factory=_Leg)
     exits: _Leg = field(default_factory=_Leg)
+
+    def follow(self, action: ActionApplied, multiplier: Decimal) -> None:
+        """Count in new shares after a split, and take a delisting as an exit."""
+        self.shares = in_new_shares(self.shares, action)
+        for counted in (self, self.entries, self.exits):
+            counted.quantity = in_new_shares(counted.quantity, action)
+        if action.action == "dividend":
+            self.dividends += action.cash / action.held / multiplier * self.shares
+        elif not action.quantity:
+            self.is_delisted = action.action == "delisting"
+            self.exits.quantity += abs(in_new_shares(action.held, action))
+            self.exits.value += abs(action.cash) / multiplier
 
     @property
     def entry_price(self) -> Decimal:
@@ -163,8 +183,11 @@ class Trading:
         self.stop_cost = self.stop_slippage = ZERO
         """What all stops cost against their triggers, and the part of it that the venue's slippage caused."""
         self._orders, self._slip = orders, exact(book.venue.slippage_bps) / 10_000
-        self._entered: dict[str, Decimal] = {}
-        """Price of the first fill of each entry."""
+        self.actions: dict[str, list[ActionApplied]] = defaultdict(list)
+        self._latest: dict[str, ActionApplied] = {}
+        """The last of them that has met a position. It sets the price until the next sample."""
+        self._entered: dict[str, OrderFilled] = {}
+        """The first fill of each entry."""
         self._open: dict[str, RoundTrip] = {}
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
 
@@ -174,8 +197,11 @@ class Trading:
         Raises ArchiveError if the log accounts for a fill that its journal does not contain.
         """
         bookings: Iterator[Booking] = run.events(JOURNAL, *get_args(Booking))
+        actions = {each.id: each for each in run.events("orders", ActionApplied)}
+        for action in actions.values():
+            self.actions[action.key].append(action)
         for position in run.events("portfolio", PositionChanged):
-            event = next((each for each in bookings if each.id == position.cause), None)
+            event = actions.get(position.cause) or next((each for each in bookings if each.id == position.cause), None)
             if event is None:
                 raise ArchiveError(
                     f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
@@ -184,7 +210,7 @@ class Trading:
             if isinstance(event, OrderFilled):
                 yield Fill(event, position, self._equity(event, position, prices))
 
-    def add(self, event: Booking, position: PositionChanged) -> None:
+    def add(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
         """Add a booking."""
         if position.rate:
             currency = (isinstance(event, FundingPaid) and event.currency) or self._currency[position.instrument]
@@ -195,7 +221,7 @@ class Trading:
         else:
             self._add_to_trip(event, position)
 
-    def _add_to_trip(self, event: Booking, position: PositionChanged) -> None:
+    def _add_to_trip(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
         """The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
@@ -208,6 +234,9 @@ class Trading:
                 trip.funding -= position.realised_pnl
         elif trip:
             trip.gross += position.realised_pnl
+            if isinstance(event, ActionApplied):
+                self._latest[name] = event
+                trip.follow(event, self.multiplier[name])
         if has_ended:
             self.closed.append(self._open.pop(name))
             self.closed[-1].closed_at = at
@@ -237,15 +266,26 @@ class Trading:
         self.traded_notional += size * abs(fill.price)
         order = self._orders.get(fill.order)
         if order and order.role == "entry":
-            self._entered.setdefault(order.id, fill.price)
-        if order and order.order_type == "stop" and (trigger := self.trigger(order)) is not None:
+            self._entered.setdefault(order.id, fill)
+        if order and order.order_type == "stop" and (trigger := self.trigger(order, fill)) is not None:
             self.stop_fills[order.purpose] += 1
             self.stop_cost += way * (fill.price - trigger) * size
             self.stop_slippage += abs(fill.price) * self._slip * size
 
-    def trigger(self, order: OrderRequested) -> Decimal | None:
-        """Return the trigger of a stop or target. A distance is measured from the first fill of its entry."""
-        return level_of(order, self._entered.get(order.protects)) if order.trigger_distance else order.trigger_price
+    def trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
+        """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
+        entered = self._entered.get(order.protects)
+        for split in self._splits(order, fill):
+            order, _ = restated(order, ZERO, split)
+        start = self.carried(entered.price, entered, fill) if entered else None
+        return level_of(order, start) if order.trigger_distance else order.trigger_price
+
+    def carried(self, price: Decimal, since: Event, fill: OrderFilled) -> Decimal:
+        """Return a price from the time of an event, per share of a later fill."""
+        return reduce(per_new_share, self._splits(since, fill), price)
+
+    def _splits(self, since: Event, fill: OrderFilled) -> list[ActionApplied]:
+        return [e for e in self.actions.get(fill.key, ()) if e.action == "split" and since.seq < e.seq < fill.seq]
 
     def point_value(self, position: PositionChanged) -> Decimal:
         """Return what one unit of quantity per unit of price was worth in the book's currency at a booking."""
@@ -273,6 +313,9 @@ class Trading:
             held, price = self.positions[name], fill.price
             if held is not position:
                 price = held.average_price if (sample := _sample(prices, name, at)) is None else exact(sample)
+                if action := self._latest.get(name):
+                    sampled, acted = prices[name][0].searchsorted((at, action.observed_at), "right")
+                    price = action.price if sampled <= acted else price
             rate = self.rate(name, prices, at) if name in self._currency else 1
             equity += price * held.quantity * self.multiplier[name] * rate
         return equity.quantize(EQUITY_STEP)

@@ -1,13 +1,13 @@
 """Finds what a run's markets do that a replay does not model, and says so for each instrument.
 
-A replay knows no corporate actions, and it takes a daily bar to last from
+A replay takes a daily bar to last from
 midnight to midnight. Most of that is right for crypto, so most checks apply only to markets that close.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import numpy as np
@@ -17,10 +17,12 @@ from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendars, entry_hours, weekday_of
 from quorum.agents.common.rates import MAX_RATE_AGE_NS, Rates
 from quorum.agents.frame import Floats, Ints
+from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.watch import Holdings, TradingWatch
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.currencies import money_of
+from quorum.schemas.events.actions import ActionApplied
 
 Noted = Mapping[str, Mapping[str, list[int]]]
 """What imports have noted, by instrument; see `Report.unmodeled`."""
@@ -57,6 +59,7 @@ class _Market(NamedTuple):
     end: int
     most_at: Ints
     """Times of the instrument with the most prices."""
+    actions: Sequence[ActionApplied]
 
     @property
     def bar_ns(self) -> int:
@@ -89,13 +92,15 @@ def unmodeled(
     end = max((int(at[-1]) for at, _ in prices.values() if len(at)), default=0)
     most_at = max((at for at, _ in prices.values()), key=len, default=_NO_PRICES[0])
     found: dict[str, dict[str, str]] = {}
+    prices = total_return(prices, {k: [e for e in own if e.action != "delisting"] for k, own in watch.actions.items()})
     for instrument, calendar, hours in (
         zip(book.instruments, calendars(book), entry_hours(book), strict=True) if end else ()
     ):
         name = instrument.id
         at, price = prices.get(name, _NO_PRICES)
+        holdings, actions = watch.holdings[name], watch.actions.get(name, ())
         market = _Market(
-            book, instrument, calendar, hours, at, price, watch.holdings[name], noted.get(name, {}), end, most_at
+            book, instrument, calendar, hours, at, price, holdings, noted.get(name, {}), end, most_at, actions
         )
         for kind, detail in _faults(market):
             found.setdefault(kind, {})[name] = detail
@@ -118,10 +123,20 @@ _CONSEQUENCES = {
         "the bars close on other days than those of another instrument, which cuts each return in two and makes"
         " volatility and Sharpe ratio wrong; import bars with the same dates"
     ),
-    "split": "the price jumps as in a split, which a replay takes for a gain or a loss; import adjusted prices",
+    "split": "the price jumps as in a split, which counted as a gain or a loss; import the corporate actions",
     "dividends": (
-        "the imported file shows dividends or splits, which a replay does not book, for buy and hold either; the result"
-        " is wrong unless open, high, low and close are all adjusted"
+        "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
+        " the corporate actions"
+    ),
+    "included": (
+        "corporate actions were left out, because the prices seem to include them already; any other dividends must be"
+        " per share of those prices"
+    ),
+    "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
+    "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
+    "assumed": (
+        "the prices end, so it was taken as delisted, at its last price; if holders got less, import the delisting with"
+        " its price"
     ),
     "carry": "positions earned and paid no dividends or interest; the result is wrong unless the prices include them",
     "negative": "the import dropped prices below zero, so no stop, mark or breaker saw them",
@@ -135,7 +150,7 @@ _CONSEQUENCES = {
         " closed; see the volume and venue.max_volume_pct"
     ),
     "ended": (
-        "the prices end before the run does, and no delisting is simulated; a position keeps its last price and its"
+        "the prices end before the run does, and no delisting was imported; a position keeps its last price and its"
         " share of the limits, and a rule that compares instruments decides a bar late"
     ),
     "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
@@ -224,9 +239,13 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
             yield kind, _days(times)
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
+    for kind in ("included", "disputed", "assumed", "unapplied"):
+        if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
+            yield kind, _days([at + 1 for at in times])
+    is_listed = all(each.action != "delisting" for each in market.actions)
     pauses, last, holdings = np.diff(market.at), int(market.at[-1]), market.holdings
     usual = max(2 * market.step_ns, min(int(pauses.max(initial=0)), LONGEST_CLOSE_NS // 2))
-    if market.end - last > usual and (holdings.was_held(last) or market.instrument.kind != "future"):
+    if is_listed and market.end - last > usual and (holdings.was_held(last) or market.instrument.kind != "future"):
         yield "ended", _days([last]) + ", with a position open" * holdings.was_held(last)
     if holdings.exit_at and np.count_nonzero(market.at > holdings.exit_at) > 1:
         yield "stuck", f"since {_days([holdings.exit_at])}"
@@ -274,11 +293,16 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     least = 1 if closes else LARGEST_USUAL_MOVE
     jumps = market.at[1:][(np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE) & (ratios > least)].tolist()
     gaps = [each for each in market.noted.get("splits", ()) if market.at[0] < each]
+    for action in market.actions:  # it explains the gap before the next price, and a delisting all later ones
+        following = market.at[market.at > action.observed_at][: None if action.action == "delisting" else 1]
+        explained = range(action.observed_at, int(following.max(initial=0)) + NS_PER_DAY)
+        gaps = [each for each in gaps if each not in explained]
+        jumps = [each for each in jumps if each not in explained or action.action != "delisting"]
     by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
     if by_day and (closes or market.bar_ns > NS_PER_DAY):  # weeks and months do not show whether a market closes
         yield "split", _days(list(by_day.values()))
     held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held)
-    if closes and held_ns >= LONG_HOLD_NS and "dividends" not in market.noted:
+    if closes and held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
         yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
 
 

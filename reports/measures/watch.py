@@ -16,6 +16,7 @@ import msgspec
 
 from quorum.agents.common.money import total
 from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.market.actions import NOT_APPLIED
 from quorum.agents.strategy.rule import NOT_AMENDED, NOT_SHORTABLE
 from quorum.formats import moment
 from quorum.reports.handlers import handlers_of
@@ -25,6 +26,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import (
     HALTING,
@@ -54,6 +56,16 @@ class Derivatives(msgspec.Struct, kw_only=True):
     settlements: int
 
 
+class Actions(msgspec.Struct, kw_only=True):
+    """The corporate actions that met a position."""
+
+    dividends_received: float
+    """Negative if shorts paid more."""
+    dividends: int
+    splits: int
+    delistings: int
+
+
 def _funding_times(opened_at: int, closed_at: int) -> range:
     """Return the funding times during a position. Within a minute of a fill, latency decides whether it was held."""
     return range((opened_at + NS_PER_MIN) // FUNDING_NS + 1, (closed_at - NS_PER_MIN) // FUNDING_NS + 1)
@@ -77,6 +89,8 @@ class Holdings:
     """Times from flat to flat. An open position ends at 0."""
     approved_at: list[int] = field(default_factory=list)
     expired_at: list[int] = field(default_factory=list)
+    unapplied_at: list[int] = field(default_factory=list)
+    """Times of the corporate actions that the book could not apply."""
     refused: Counter[str] = field(default_factory=Counter)
     """Numbers of refused entries, by reason and limit."""
     exit_at: int = 0
@@ -147,11 +161,14 @@ class TradingWatch:
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
         self.holdings: dict[str, Holdings] = defaultdict(Holdings)
+        self.actions: dict[str, list[ActionApplied]] = {}
+        """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
         """The order that filled last, by instrument."""
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
         self._projection = Projection()
+        self._dividends = Decimal(0)
         self._forced: list[PositionChanged] = []
         self.overnight: dict[str, float] = {}
         """What nights have cost, by the reason."""
@@ -164,6 +181,7 @@ class TradingWatch:
         topics: tuple[Iterator[Event], ...] = (
             run.events(JOURNAL, BookPaused, KillSwitchPulled, BookResumed, OrderCanceled, OrderExpired),
             run.events("alerts", AlertRaised),
+            run.events("orders", ActionApplied),
             run.events("portfolio", PositionChanged),
             run.events("risk-decisions", TradeApproved, TradeRejected, BreakerTripped, BreakerReset),
         )
@@ -184,6 +202,8 @@ class TradingWatch:
     def on_position_changed(self, event: PositionChanged) -> None:
         if event.reason == "funding":
             self._funding.append(event)
+        elif event.reason == "dividend":
+            self._dividends += event.realised_pnl
         elif event.reason and event.reason in PAYMENTS:
             self.overnight[event.reason] = self.overnight.get(event.reason, 0.0) - float(event.realised_pnl)
         else:
@@ -195,6 +215,9 @@ class TradingWatch:
                 self._longest_pause = max(self._longest_pause, at - self._last_fill)
             self._last_fill, self._filling[event.instrument] = at, event.order
         self._projection.apply(event)
+
+    def on_action_applied(self, event: ActionApplied) -> None:
+        self.actions.setdefault(event.key, []).append(event)
 
     def on_order_expired(self, event: OrderExpired) -> None:
         self.holdings[event.key].expired_at.append(event.observed_at)
@@ -210,6 +233,8 @@ class TradingWatch:
 
     def on_alert_raised(self, event: AlertRaised) -> None:
         self.was_not_amended |= event.text == NOT_AMENDED
+        if NOT_APPLIED in event.text and event.key in event.text:
+            self.holdings[event.key].unapplied_at.append(event.observed_at)
 
     def on_trade_approved(self, event: TradeApproved) -> None:
         self.holdings[event.instrument].approve(event)
@@ -313,6 +338,12 @@ class TradingWatch:
             liquidations=forced.count("liquidation"),
             settlements=forced.count("settlement"),
         )
+
+    def corporate_actions(self) -> Actions | msgspec.UnsetType:
+        """Return their totals, unless there were none."""
+        met = Counter(f"{each.action}s" for own in self.actions.values() for each in own if each.held)
+        counts = {name: met[name] for name in ("dividends", "splits", "delistings")}
+        return Actions(dividends_received=float(self._dividends), **counts) if met else msgspec.UNSET
 
     def forced_closes(self, currency: str) -> Iterator[str]:
         """Yield a sentence for each position that the venue closed."""

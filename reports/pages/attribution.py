@@ -19,6 +19,7 @@ from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.cents import in_cents
+from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.trades import RoundTrip
 from quorum.reports.pages.results import Results
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
@@ -216,18 +217,21 @@ def _sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> d
         "funding": -results.trading.funding,
     }
 
-    drift = {name: _Drift(*sampled) for name, sampled in results.prices.items() if sampled[1].min() > 0}
+    values = total_return(results.prices, results.trading.actions)
+    drift = {name: _Drift(*sampled) for name, sampled in values.items() if len(sampled[0]) and sampled[1].min() > 0}
     sizes = expected = returned = ZERO
     for trip in trips:
-        first = intended[trip.entries.orders[0]] if trip.entries.orders else trip.entry_price
+        first = intended[trip.entries.orders[0]] / trip.shares if trip.entries.orders else trip.entry_price
         if trip.closed_at is None:
             last, until = _last_price(results, trip), int(results.marks.times[-1])
+        elif trip.is_delisted:
+            last, until = trip.exit_price or ZERO, trip.closed_at
         else:
             last, until = intended[trip.exits.orders[-1]] if trip.exits.orders else first, trip.closed_at
         sign = 1 if trip.side == "long" else -1
         sizes += trip.quantity * first * trip.multiplier
         expected += sign * drift[trip.instrument].over(until - trip.opened_at) if trip.instrument in drift else ZERO
-        returned += sign * (last / first - 1) if first else ZERO
+        returned += sign * ((last + trip.dividends / trip.shares) / first - 1) if first else ZERO
     size = sizes / len(trips) if trips else ZERO
     return {
         "market": size * expected,
@@ -248,11 +252,11 @@ def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
     order = results.reasons.orders.get(fill.order)
     if order is None or fill.liquidity == "maker":
         return fill.price
-    if trigger := results.trading.trigger(order):
+    if trigger := results.trading.trigger(order, fill):
         return trigger
     approval = results.reasons.approvals.get(order.approval)
     if approval and (approval.instrument, approval.side) == (order.instrument, order.side):
-        return approval.price or fill.price
+        return results.trading.carried(approval.price, approval, fill) or fill.price
     return fill.price
 
 

@@ -12,6 +12,7 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.actions import DELISTED
 from quorum.agents.frame import Floats, Ints
 from quorum.formats import percent, price, short_id, signed, span
 from quorum.reports.explain.describe import describe, one_line
@@ -59,7 +60,12 @@ def numbered_trades(results: Results) -> list[Listed]:
     trips = sorted([*results.trading.closed, *results.trading.open()], key=lambda t: (t.opened_at, t.instrument))
     why = results.reasons.why
     return [
-        Listed(n, trip, why(trip.entries.orders[0]), results.reasons.why_closed(trip.exits.orders))
+        Listed(
+            n,
+            trip,
+            why(trip.entries.orders[0]),
+            DELISTED if trip.is_delisted else results.reasons.why_closed(trip.exits.orders),
+        )
         for n, trip in enumerate(trips, start=1)
     ]
 

@@ -11,7 +11,7 @@ from quorum.agents.frame import Floats
 from quorum.reports.explain.evidence import Reasons
 from quorum.reports.measures import caveats
 from quorum.reports.measures.calibration import calibrations
-from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown
+from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import (
     Decisions,
     ModelRecord,
@@ -24,7 +24,7 @@ from quorum.reports.measures.marks import Marks, Priced, curve_of, marks_of
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.reports.measures.trades import Fill, Trading, iso, parse_iso
 from quorum.reports.measures.unmodeled import unmodeled
-from quorum.reports.measures.watch import Derivatives, Stop, TradingWatch
+from quorum.reports.measures.watch import Actions, Derivatives, Stop, TradingWatch
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -74,6 +74,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """Paid for `borrowing`, `swap` and `interest`; negative if received."""
     derivatives: Derivatives | msgspec.UnsetType = msgspec.UNSET
     """Left out if the book trades only spot."""
+    corporate_actions: Actions | msgspec.UnsetType = msgspec.UNSET
+    """Left out if none met a position."""
 
 
 class Unlogged(Ended, kw_only=True):
@@ -138,7 +140,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
     trading = Trading(book, reasons.orders)
     fills = list(trading.read(run, prices))
-    held = buy_and_hold(marks.times, prices, book)
+    held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
     outcomes = list(run.events("portfolio", OutcomeMeasured)) if is_full else []
     decisions = read_decisions(run, calibrations(outcomes))
@@ -208,6 +210,7 @@ def _ended(
         ),
         "stopped": watch.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,
+        "corporate_actions": watch.corporate_actions(),
         "derivatives": watch.derivatives(book),
         "run": {name: fact for name, fact in facts.items() if name not in ("interrupted", "log_sha256", "timing")},
         "timing": dict(sorted(facts.get("timing", {}).items())),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -163,10 +163,13 @@ class Market(dict[str, Prices]):
         """Return the journal position of the last market event observed up to a time, or 0."""
         return max((each.seqs.item(row) for each in self.values() if (row := each.row_by(at)) >= 0), default=0)
 
-    def highest_value(self, exposures: Sequence[Exposure], after: int, until: int) -> float | None:
+    def highest_value(
+        self, exposures: Sequence[Exposure], last: Mapping[str, float], after: int, until: int
+    ) -> float | None:
         """Return the highest value of positions at the prices between two journal entries; None if there are none.
 
-        It counts the values that the drawdown breaker checks; see `agents.scan.rows.weigh`.
+        It counts the values that the drawdown breaker checks; see `agents.scan.rows.weigh`. `last` has the
+        prices at `after` that a corporate action may have restated.
         """
         spans = {name: (each.row_at(after) + 1, each.row_at(until) + 1) for name, each in self.items()}
         held = {each.instrument for each in exposures if each.instrument}
@@ -188,7 +191,9 @@ class Market(dict[str, Prices]):
             if name in needed:
                 rows = each.seqs.searchsorted(seqs, "right") - 1
                 is_whole &= (each.times[rows] == times) | (name not in held)
-                prices[name] = each.prices[np.stack((rows, before))]
+                prices[name] = each.prices[both := np.stack((rows, before))]
+                if name in last:
+                    prices[name][both < spans[name][0]] = last[name]
         values = np.zeros((2, len(seqs)))
         for amount, name, pairs in exposures:
             value = amount * prices[name]

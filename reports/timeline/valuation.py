@@ -8,6 +8,7 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
+from quorum.agents.common.actions import with_levels
 from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.margin import Holding, liquidation_price
@@ -22,6 +23,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, lifecycle, verdicts
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.predictions import PredictionExpired
 from quorum.schemas.events.rollout import ModelStageChanged
 
@@ -39,6 +41,7 @@ class Valuation:
         self._midnight, self._cost_usd = 0, ZERO
         self._balances: dict[str, Decimal] = {}
         self._follow_currencies()
+        self._actions: dict[str, ActionApplied] = {}
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
         self._votes: dict[str, QuestionEnd] = {}
@@ -87,7 +90,8 @@ class Valuation:
             for name in self._projection.positions
         ]
         held += [Exposure(float(self._balances.get(name, 0)), "", pairs) for name, pairs in self._pairs.items()]
-        highest = self._market.highest_value([each for each in held if each.amount], self._peak_seq, seq)
+        last = {name: self._price(name, self._peak_seq) or 0.0 for name in self._actions}
+        highest = self._market.highest_value([each for each in held if each.amount], last, self._peak_seq, seq)
         self._peak_seq = seq
         if highest is not None:
             self._peak = max(self._peak, float(self._balances.get(self.book.currency, self._cash(seq))) + highest)
@@ -100,6 +104,18 @@ class Valuation:
         elif NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN):  # no mark is due at midnight
             self._projection.begin_day(began, subtract(self._equity(self._market.seq_by(began)), self.book.cash))
 
+    def _price(self, instrument: str, seq: int) -> float | None:
+        action, prices = self._actions.get(instrument), self._market.get(instrument)
+        if (
+            action
+            and action.action != "delisting"
+            and prices
+            and action.seq <= seq
+            and prices.row_at(action.seq) == prices.row_at(seq)
+        ):
+            return float(action.price) or None
+        return self._market.price(instrument, seq)
+
     def _units(self, instrument: str) -> Decimal:
         multiplier = next((each.multiplier for each in self.book.instruments if each.id == instrument), Decimal(1))
         return multiply(self._projection.positions[instrument].quantity, multiplier)
@@ -107,7 +123,7 @@ class Valuation:
     def _equity(self, seq: int) -> Decimal:
         equity = self._cash(seq)
         for instrument in self._projection.positions:
-            price = self._market.price(instrument, seq)
+            price = self._price(instrument, seq)
             if price is None:
                 return self._marked
             equity = add(
@@ -163,7 +179,7 @@ class Valuation:
                 del self._signals[name]
 
     def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentState:
-        price, last = self._market.price(name, seq), self._market.last_event(name, seq, self.book.name)
+        price, last = self._price(name, seq), self._market.last_event(name, seq, self.book.name)
         held, signal = self._projection.positions.get(name), self._signals.get(name)
         gain = multiply(self._units(name), subtract(exact(price), held.average_price)) if held and price else None
         return InstrumentState(
@@ -176,6 +192,7 @@ class Valuation:
             unrealised_pnl=None if gain is None else plain(converted(gain, self._rate(name, seq))),
             rate=plain(self._rate(name, seq)),
             position_event=held.id if held else "",
+            is_delisted=name in self._actions and self._actions[name].action == "delisting",
             last_vote=self._votes.get(name),
             signal=signal,
             wanted=self._wanted.get(name),
@@ -201,7 +218,7 @@ class Valuation:
         )
 
     def _holding(self, instrument: Instrument, seq: int) -> Holding:
-        held, price = self._projection.positions[instrument.id], self._market.price(instrument.id, seq)
+        held, price = self._projection.positions[instrument.id], self._price(instrument.id, seq)
         rate = self._rate(instrument.id, seq)
         cost = converted(multiply(self._units(instrument.id), held.average_price), rate)
         return Holding(instrument, held.quantity, cost, exact(price) if price else held.average_price, rate)
@@ -280,11 +297,16 @@ class Valuation:
         if event.rule == "drawdown" and event.reason != "operator":
             self._peak, self._peak_seq = float(self._equity(event.seq)), event.seq
 
+    def on_action_applied(self, event: ActionApplied) -> None:
+        self._actions[event.key] = event
+        if event.action == "split" and event.key in self._signals:
+            self._signals[event.key] = with_levels(self._signals[event.key], event.factor)
+
     def on_equity_marked(self, event: accounting.EquityMarked) -> None:
         self._marked = event.equity
         if float(event.equity) > self._peak and not self._market.seq_by(event.observed_at):
             self._peak = float(event.equity)  # all that is known of the time before the first price
 
 
-_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed
+_MOVES_EQUITY = accounting.PositionChanged, lifecycle.BookChanged, control.BookResumed, ActionApplied
 _HANDLERS = handlers_of(Valuation)

@@ -16,6 +16,7 @@ from quorum.agents.desk import Desk
 from quorum.research.gap.session import ORDER_KIND, Counterparts
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import RuleFailed
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested, forced_by
 from quorum.schemas.events.lifecycle import BookChangeRefused
@@ -81,8 +82,13 @@ class Account:
             elif isinstance(event, AlertRaised) and event.refuses:
                 self.refused.add(event.refuses)
 
-    def book(self, entry: Event, emitted: Iterable[Event], desk: Desk) -> None:
+    def book(self, entry: Event, emitted: list[Event], desk: Desk) -> None:
         """Record a journal entry if the desk has booked it."""
+        for action in (each for each in emitted if isinstance(each, ActionApplied) and each.held):
+            traded = Traded("", entry.occurred_at, entry.key, action.action)
+            traded = self.traded.setdefault(f"{entry.key} {action.action}", traded)
+            traded.quantity += action.quantity - action.held
+            traded.cost -= action.cash
         if not isinstance(entry, Booking) or not any(isinstance(each, PositionChanged) for each in emitted):
             return
         traded = self._traded(entry)

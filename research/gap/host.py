@@ -25,6 +25,7 @@ from quorum.research.gap.session import FRAME_ROWS, Market, Session, Timed
 from quorum.research.gap.steps import Step
 from quorum.research.gap.venue import Reports, Venue
 from quorum.schemas.base import Event
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked, TradeConfirmed, TradeDeclined, clock_id
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderRequested
@@ -175,6 +176,8 @@ class Host:
                 self._report(self._venue.submit(event))
             elif isinstance(event, CancelRequested):
                 self._report(self._venue.cancel(event))
+            elif isinstance(event, ActionApplied):
+                self._report(self._venue.on_action(event))
             elif isinstance(event, VerdictRequested):
                 self._push(self._voters.answer(event, self._desk.book, self._step))
             elif isinstance(event, ConfirmationRequested):

@@ -30,6 +30,7 @@ from quorum.research.gap.steps import Step
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, HistoryGiven
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled
@@ -40,7 +41,7 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
 from quorum.strategies.model.predictor import LATENCY_NS
 
-Published = TweetPosted | NewsPublished | FundingSettled
+Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken
 
 
 class Inputs:
@@ -61,7 +62,7 @@ class Inputs:
                     f"{archive}: has no market data for the session's period; run `quorum data download`"
                 )
             self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)
-            self._published = [*source.texts(), *source.funding()]
+            self._published = [*source.texts(), *source.funding(), *source.corporate_actions()]
         self._times = {(type(each), each.id): each.observed_at for each in self._published}
         self._changed_at_seq = [*session.books, NEVER][1]
 

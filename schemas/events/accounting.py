@@ -12,7 +12,9 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.verdicts import Action
 from quorum.schemas.fields import Amount, Name, NonNegativeFloat, NonPositiveFloat, PositiveInt, Regime, Share, Time
 
-Booked = Literal["funding", "borrowing", "swap", "interest", "fee", "dust", "write_off"]
+Booked = Literal[
+    "funding", "borrowing", "swap", "interest", "fee", "dust", "write_off", "split", "dividend", "delisting"
+]
 VOTE_NAME = "consensus"
 """The `model` of an outcome that measures the vote as a whole."""
 Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
@@ -20,7 +22,7 @@ Timeframe = Literal["1m", "5m", "15m", "30m", "1h", "4h", "1d", "1w"]
 
 
 class PositionChanged(Event, frozen=True, kw_only=True):
-    """A fill, an adjustment or funding was booked; `cause` is that event. Quantity is signed: negative is short."""
+    """A fill, an adjustment, a payment or a corporate action was booked; `cause` is that event. A short is negative."""
 
     instrument: Name
     order: Name

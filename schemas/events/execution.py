@@ -34,7 +34,7 @@ ExitKind = Literal[
 ]
 PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
 Overnight = Literal["borrowing", "swap", "interest"]
-PAYMENTS = ("funding", *get_args(Overnight))
+PAYMENTS = ("funding", "dividend", *get_args(Overnight))
 """Reasons of a `PositionChanged` that follows a `FundingPaid`."""
 EXTERNAL = "external/"
 """How the `order` of a fill begins if someone else has closed the book's position, or a part of it."""

@@ -48,7 +48,8 @@ class OtherHoldingChanged(Event, frozen=True, kw_only=True):
 
     quantity: Decimal
     """Signed change of what the account holds besides the book's position."""
-    reason: Literal["trade", "transfer"]
+    reason: Literal["trade", "transfer", "action"]
+    """With `action`, the executor has followed the split or the delisting that is its `cause`."""
 
 
 class AccountReconciled(Event, frozen=True, kw_only=True):

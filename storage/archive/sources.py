@@ -17,13 +17,17 @@ import msgspec
 import pyarrow as pa
 
 from quorum import jit
+from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.frame import Frame
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
+from quorum.connectors.importers.report import Report
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.topics import TOPIC_OF
+from quorum.storage.archive.actions import Actions
 from quorum.storage.archive.ahead import prefetch
 from quorum.storage.archive.files import READ_ROWS, WHOLE_BYTES, Place, SourceFile, can_skip, extent, keys
 from quorum.storage.archive.listing import ALWAYS
@@ -102,8 +106,9 @@ class Archive:
         """Whether the lake contains the journal of the book's own live session for this time span."""
         self._book = book
         self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
-        self._row_filter = RowFilter(frozenset(self.instruments), *self._closes.stored_span(start_ns, end_ns))
-        self._reader = RowReader(self.instruments, self._row_filter, self._record_digest)
+        self.actions = Actions(book, self.files, lambda: self._reports, self._closes, (start_ns, end_ns))
+        self._row_filter = RowFilter(frozenset(self.actions.keys), *self._closes.stored_span(start_ns, end_ns))
+        self._reader = RowReader(self.actions.keys, self._row_filter, self._record_digest)
         self._digests: dict[str, str] = {}
         self._first_files: Iterator[SourceFile] = iter(())
         """Kept, so that they are still fetched while the replay gets ready. It begins with the same files."""
@@ -141,6 +146,19 @@ class Archive:
         keys = frozenset(each.id for each in self._book.instruments if each.kind == "perpetual")
         return (rate for rate in (self._events(("funding",), keys) if keys else ()) if rate.observed_at >= self.span[0])
 
+    def corporate_actions(self) -> list[ActionTaken]:
+        """Return the corporate actions from the requested start on, or else from the first price on."""
+        return [
+            each
+            for each in self.actions.events
+            if each.observed_at >= (self._start_ns or self.span[0] - self._closes.reach_ns)
+        ]
+
+    def unsplit_frames(self, *, in_latest_shares: bool = False) -> Iterator[Frame]:
+        """Yield the frames as rules and models see them; see `without_splits`."""
+        splits = splits_among(self.corporate_actions())
+        return (without_splits(frame, splits, in_latest_shares=in_latest_shares) for frame in self.frames())
+
     def control(self) -> Iterator[Event]:
         """Return the commands to this book in the total order."""
         return self._events(("control",), frozenset((self._book.name,)))
@@ -159,11 +177,16 @@ class Archive:
         return max(self._start_ns, min(times)), min(self._end_ns, max(times))
 
     @cached_property
+    def _reports(self) -> list[Report]:
+        root = self._root
+        return list(unmodeled_reports(root.opened[0])) if not root.single_file and UNMODELED in root.folders else []
+
+    @cached_property
     def unmodeled(self) -> dict[str, dict[str, list[int]]]:
-        """What imports have noted in the time span, by instrument; see `Report.unmodeled`."""
-        found: dict[str, dict[str, list[int]]] = {}
-        root, span = self._root, range(self._start_ns, self._end_ns)
-        for report in unmodeled_reports(root.opened[0]) if not root.single_file and UNMODELED in root.folders else ():
+        """What imports have noted in the time span, by instrument; see `Report.unmodeled` and `Actions.noted`."""
+        found = {key: dict(noted) for key, noted in sorted(self.actions.noted.items())}
+        span = range(self._start_ns, self._end_ns)
+        for report in self._reports:
             for key in sorted(report.unmodeled.keys() & set(self.instruments)):
                 known = found.setdefault(key, {})
                 for kind, times in report.unmodeled[key].items():
@@ -230,7 +253,7 @@ class Archive:
         groups = in_batches(prefetch(sequence, self._row_filter), lambda file: file.size, GROUP_BYTES)
         while True:
             while len(waiting) < AHEAD and (group := next(groups, None)):
-                source = self._reader.rows(group, read_rows)
+                source: Iterator[Rows] = map(self.actions.renamed, self._reader.rows(group, read_rows))
                 waiting.append((source, pool.submit(next, source, None)))
             if not waiting:
                 return
@@ -272,7 +295,7 @@ class Archive:
 
 
 def archived_inputs(source: Archive) -> Generator[Event]:
-    """Merge an archive's texts, commands and funding rates in journal order.
+    """Merge an archive's texts, commands, funding rates and corporate actions in journal order.
 
     Close it after a replay, which ends with the prices: the garbage collector may print an error when it does that.
     """
@@ -280,5 +303,6 @@ def archived_inputs(source: Archive) -> Generator[Event]:
         source.control(),
         source.texts(),
         source.funding(),
+        source.corporate_actions(),
         key=lambda event: (event.observed_at, RANKS[TOPIC_OF[type(event)]]),
     )

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 import numpy as np
 
+from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.calendar import clocks
 from quorum.agents.common.snapshot import pack, unpack
@@ -18,7 +19,7 @@ from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_sha256
@@ -142,13 +143,15 @@ class LivePredictor:
         self._book, self._instruments = book.name, tuple(each.id for each in book.instruments)
         self._authority, self._seq, self._failure = Authority(), 0, ""
         self._settings = book
+        self._splits: dict[tuple[str, int], tuple[str, int, float]] = {}
+        """By instrument and day, since a feed may repeat them."""
 
     def read(self, entries: Iterable[Event]) -> None:
         """Advance the features by entries of a journal partition. An unanswered bar gives way to a newer one."""
         for is_history, run in groupby(self._own(entries), lambda entry: type(entry) is HistoryGiven):
             events: list[Any] = list(run)
             if not is_history:
-                self._advance(Frame.of_events(events, self._instruments))
+                self._advance(without_splits(Frame.of_events(events, self._instruments), self._splits.values()))
             for history in events if is_history else ():
                 self._adopt(history)
 
@@ -157,12 +160,14 @@ class LivePredictor:
         for entry in entries:
             if entry.book == self._book and entry.seq > self._seq:
                 self._seq = entry.seq
+                for split in splits_among((entry,)):
+                    self._splits.setdefault((entry.key, entry.occurred_at // NS_PER_DAY), split)
                 if type(entry) is HistoryGiven or (type(entry) in MARKET_EVENTS and entry.key in self._instruments):
                     yield entry
 
     def _adopt(self, history: HistoryGiven) -> None:
         graph, state = self.features.graph, (self.features.values, self.features.forming)
-        if not self._authority.refuse(self._settings, history):
+        if not self._authority.refuse(self._settings, history) and not self._splits:  # history is in today's shares
             with suppress(ValueError, msgspec.DecodeError):  # for other features; the desk says if these stay cold
                 adopt(graph, self._instruments, history.series, state, history.observed_at // NS_PER_S)
 

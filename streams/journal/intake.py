@@ -36,7 +36,7 @@ STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
-MARKET = frozenset({"ticks", "bars", "funding"})
+MARKET = frozenset({"ticks", "bars", "funding", "actions"})
 PUBLIC = MARKET | {"tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
 _LOWEST_PRICE: dict[type[Event], str] = {

@@ -33,6 +33,7 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import ArchiveError, StoppedError
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import CancelRequested, ReleaseRequested
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -260,6 +261,8 @@ def _describe(order: Order | None) -> str:
         return "does nothing"
     if isinstance(order, CancelRequested):
         return f"cancels order {order.order[:8]}"
+    if isinstance(order, ActionApplied):
+        return f"applies a {order.action} of {order.instrument}"
     if isinstance(order, ReleaseRequested):
         return f"writes off {order.instrument}"
     return f"places an order to {order.side} {order.quantity:f} {order.instrument} ({order.role}, {order.id[:8]})"

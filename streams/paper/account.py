@@ -29,6 +29,7 @@ from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import BookError, KafkaError
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookChangeRequested, ClockTicked
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -48,7 +49,7 @@ from quorum.streams.desk.progress import part_key, processed
 from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.rebuild import exchange_of
 
-Order = OrderRequested | CancelRequested | ReleaseRequested
+Order = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied
 Answer = OrderAnswer | FundingPaid
 MAX_WAITING = 100_000
 """Maximum number of entries kept while the desk is behind. Later ones are read again once it catches up."""
@@ -261,7 +262,9 @@ class PaperBook:
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:
-            if not (self._is_real or isinstance(order, ReleaseRequested)):  # only a real book writes off
+            if isinstance(order, ActionApplied) and not self._is_real:
+                self._queue_answers(self.exchange.on_action(order))
+            elif not (self._is_real or isinstance(order, ReleaseRequested)):  # only a real book writes off
                 submit = isinstance(order, OrderRequested)
                 self._queue_answers(self.exchange.submit(order) if submit else self.exchange.cancel(order))  # type: ignore[arg-type]
             del self._orders[order.id]

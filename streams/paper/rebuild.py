@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.common.money import subtract
 from quorum.agents.common.snapshot import pack
@@ -43,7 +44,9 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
         held, entry = state.held[order.index], orders.known(order.protects)
         if id in requests and entry and entry.filled and order.status != "requested" and not order.canceling:
             held.entry, held.entry_price = order.protects, entry.first_price
-            Listing(order.index, clearing).accept(requests[id], requests[id].observed_at)
+            levels = entry.protection[order.role]  # unlike the request, they have followed any split
+            terms = {"quantity": order.quantity, "trigger_price": levels.price, "trigger_distance": levels.distance}
+            Listing(order.index, clearing).accept(replace(requests[id], **terms), requests[id].observed_at)
             held.orders[id].open, held.orders[id].answers = order.left, now
         else:
             canceled[id] = state.instruments[order.index]

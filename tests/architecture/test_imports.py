@@ -38,7 +38,7 @@ def declared_modules() -> frozenset[str]:
         module
         for module, distributions in packages_distributions().items()
         if not wanted.isdisjoint(distribution.lower() for distribution in distributions)
-    ).union(extras)
+    ).union(name.removesuffix("-py") for name in extras)
 
 
 def test_every_package_is_assigned_to_a_layer() -> None:

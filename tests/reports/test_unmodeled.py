@@ -72,32 +72,6 @@ def test_a_vote_that_takes_a_moment_is_said_to_miss_the_open(tmp_path: Path) -> 
     assert "look ahead" not in str(summary_of(book)["caveats"])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("column", "before", "on", "after", "wants"),
-    [
-        ("Adj Close", 90, 90, 90, "LONG"),
-        ("ACME.Adjusted", 90, 90, 90, "LONG"),
-        ("Dividends", 0, 10, 0, "SHORT"),
-        ("Capital Gains", 0, 10, 0, "LONG"),
-        ("Stock Splits", 0, 1.11, 0, "LONG"),
-    ],
-)
-def test_a_dividend_in_the_file_reaches_the_replay(
-    tmp_path: Path, column: str, before: float, on: float, after: float, wants: str
-) -> None:
-    rows = zip(WEEKDAYS, [100] * 3 + [90] * 3, [before] * 3 + [on, after, after], strict=False)
-    text = f"Date,Open,High,Low,Close,Volume,{column}\n" + "".join(f"{a},{b},{b},{b},{b},1e9,{c}\n" for a, b, c in rows)
-    assert "dividends" in import_text(tmp_path, STOCK, text)
-    book = write_book(tmp_path, [STOCK], wants)
-    assert caveat(book, "shows dividends").startswith(f"{STOCK} (2024-03-07)")
-    import_text(tmp_path, OTHER, text)
-    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
-    assert "shows dividends" not in str(summary_of(book, "--to", "2024-03-07")["caveats"])
-    import_bars(tmp_path, STOCK, WEEKDAYS, FLAT)
-    assert "shows dividends" not in str(summary_of(book)["caveats"])
-
-
 @pytest.mark.parametrize(("after", "log"), [(14.5, "full"), (1010, "decisions"), (66, "none")])
 def test_a_split_is_named(tmp_path: Path, after: float, log: str) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS, [100] * 6 + [after] * 4)
@@ -210,7 +184,7 @@ def test_a_stock_held_for_long_is_said_to_pay_no_dividends(tmp_path: Path) -> No
 @pytest.mark.parametrize(("wants", "is_open"), [("LONG", True), ("SHORT", True), ("bar.instrument", False)])
 def test_prices_that_end_early_are_named(tmp_path: Path, wants: str, is_open: bool) -> None:
     import_bars(tmp_path, STOCK, WEEKDAYS[:3], FLAT)
-    import_bars(tmp_path, OTHER, WEEKDAYS, FLAT)
+    import_bars(tmp_path, OTHER, WEEKDAYS[:8], FLAT)  # a day more, and the first is taken as delisted
     found = caveat(write_book(tmp_path, [STOCK, OTHER], wants, risk={"order_pct": 10}), "prices end")
     assert found.startswith(f"{STOCK} (2024-03-06{', with a position open' * is_open}):")
 

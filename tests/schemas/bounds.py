@@ -47,13 +47,13 @@ NUMBERS = {
         TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
-        PlacementStarted.limit_price PlacementStarted.trigger_price
+        PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
         TradeApproved.target_distance TradeApproved.collar_price""",
     "size": """
-        PlacementStarted.quantity
+        PlacementStarted.quantity ActionApplied.lot_size
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """
@@ -64,9 +64,11 @@ NUMBERS = {
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
         EquityMarked.gross_exposure""",
-    "price or zero": "PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price",
-    "change": "PositionAdjusted.quantity",
+    "price or zero": """
+        PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price ActionTaken.value ActionApplied.price""",
+    "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity",
     "above zero": """
+        ActionApplied.new_shares ActionApplied.old_shares
         BookMoved.entries BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
@@ -80,7 +82,7 @@ NUMBERS = {
         ModelCallEnded.latency_ms OutcomeMeasured.best_pct
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
-        InstructionPart.sample
+        InstructionPart.sample ActionApplied.factor
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
         JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
@@ -116,7 +118,7 @@ NUMBERS = {
         TradeClosed.return_pct Neighbour.return_pct""",
     "money": """
         AccountReconciled.balance AccountReconciled.other_holding OtherHoldingChanged.quantity TradeClosed.pnl
-        OrderFilled.fee Clamp.value FundingPaid.amount
+        OrderFilled.fee Clamp.value FundingPaid.amount ActionApplied.cash
         PositionChanged.quantity PositionChanged.realised_pnl PositionChanged.fee PositionChanged.cash
         PositionChanged.total_realised_pnl PositionChanged.total_fees
         EquityMarked.equity EquityMarked.cash EquityMarked.unrealised_pnl EquityMarked.realised_pnl

@@ -9,6 +9,7 @@ import pytest
 from quorum.schemas.base import Event
 from quorum.schemas.events import (
     accounting,
+    actions,
     control,
     decisions,
     execution,
@@ -28,6 +29,7 @@ from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF, Topi
 
 MODULES = (
     accounting,
+    actions,
     control,
     decisions,
     execution,
@@ -81,6 +83,7 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
         "ticks",
         "bars",
         "funding",
+        "actions",
         "tweets",
         "news",
         "verdicts",
@@ -92,7 +95,7 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
 
 @pytest.mark.parametrize("kind", EVENT_TYPES, ids=lambda kind: kind.__name__)
 def test_event_types_have_past_tense_names_and_use_them_as_tags(kind: type[Event]) -> None:
-    participles = ("ed", "Reached", "Given", "Pulled", "Reset", "Found", "Paid", "Withdrawn")
+    participles = ("ed", "Reached", "Given", "Taken", "Pulled", "Reset", "Found", "Paid", "Withdrawn")
     assert kind.__name__.endswith(participles)
     assert kind.__struct_config__.tag == kind.__name__
     assert kind.__struct_config__.tag_field == "type"

@@ -30,6 +30,7 @@ import msgspec
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, RulesChanged, TradeConfirmed
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved
 from quorum.schemas.events.execution import (
@@ -44,6 +45,7 @@ from quorum.schemas.events.execution import (
 )
 from quorum.schemas.events.market import BarClosed
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
+from tests.simulation.actions import Action
 from tests.simulation.entries import Entries
 from tests.simulation.exits import mismanaged
 from tests.simulation.freshness import Freshness
@@ -109,6 +111,9 @@ class Checker:
         self._latest: Decision | None = None
         self._last_fill: dict[str, tuple[int, Decimal]] = {}
         self._approved_today: Counter[int] = Counter()
+        self._delisted: set[str] = set()
+        self._restated: dict[str, tuple[int, Decimal]] = {}
+        """Journal position of an instrument's last split or delisting, and the position after it."""
         self._confirmed: set[str] = set()
         self._realised = ZERO
         self._fills = self._now = 0
@@ -124,6 +129,7 @@ class Checker:
             OrderRequested: self._on_order,
             CancelRequested: self._on_cancel,
             OrderFilled: self._on_filled,
+            ActionTaken: self._on_action,
             FundingPaid: self._on_funding,
             PositionAdjusted: self._on_adjusted,
             OrderRejected: self._on_end,
@@ -156,7 +162,9 @@ class Checker:
         """Return all violations after the last event."""
         orders = list(self.orders.values())
         for instrument in self.book.instruments:
-            self.found += unprotected(self.book, instrument, orders, self._market, self.halts)
+            self.found += unprotected(
+                self.book, instrument, orders, self._market, self.halts, self._restated.get(instrument.id)
+            )
         self.found += self._intents.found + self._freshness.found + self._entries.found
         return sorted(self.found, key=lambda violation: violation.at)
 
@@ -167,7 +175,9 @@ class Checker:
 
     def halted(self, instrument: str) -> bool:
         """Return whether a halt currently forbids new risk on an instrument."""
-        return any(halt.end_seq is None and halt.key in (instrument, self.book.name) for halt in self.halts)
+        return instrument in self._delisted or any(
+            halt.end_seq is None and halt.key in (instrument, self.book.name) for halt in self.halts
+        )
 
     def is_busy(self, instrument: str) -> bool:
         """Return whether an instrument has a working entry or exit, or a schedule that is still running."""
@@ -282,6 +292,8 @@ class Checker:
         order.fills.append(fill)
         order.filled += fill.quantity
         self._fills += 1
+        if name in self._delisted:
+            self._report("delisted", fill, name, "an order filled after the delisting")
         if order.filled > order.request.quantity or fill.side != order.request.side:
             text = f"{fill.side} {order.filled} in all, of {order.request.side} {order.request.quantity}"
             self._report("overfilled", fill, name, text)
@@ -362,6 +374,30 @@ class Checker:
 
     def _on_funding(self, paid: FundingPaid) -> None:
         self._realised = self.accounts.fund(paid)
+
+    def _on_action(self, event: ActionTaken) -> None:
+        name, instrument = event.key, next(each for each in self.book.instruments if each.id == event.key)
+        if name in self._delisted:
+            return
+        action, before, orders = Action(event, instrument), self.accounts.price[name], self._orders_on(name)
+        self._realised, self._fills = action.book(self.accounts), self._fills + 1
+        self._intents.rescale(name, float(self.accounts.price[name] / before))
+        if event.action == "dividend":
+            return
+        self.found += unprotected(self.book, instrument, orders, self._market, self.halts, self._restated.get(name))
+        self._restated[name] = event.seq, self.accounts.quantity[name]
+        self._delisted |= set() if event.action == "split" else {name}
+        for order in orders:
+            action.restate(order)
+        if name in self._last_fill:
+            self._last_fill[name] = self._last_fill[name][0], action.price(self._last_fill[name][1])
+        for decision in self._decisions.values():
+            if name in decision.prices:
+                decision.prices[name] = action.price(decision.prices[name])
+            if decision.approval.instrument == name:
+                decision.approval = msgspec.structs.replace(
+                    decision.approval, price=action.price(decision.approval.price)
+                )
 
     def _on_adjusted(self, event: PositionAdjusted) -> None:
         self._realised = self.accounts.trade(event.key, event.quantity, event.price)

@@ -92,6 +92,11 @@ class Intents:
         else:
             self._follow_order(event, checker)
 
+    def rescale(self, instrument: str, factor: float) -> None:
+        """Let the averages follow a corporate action."""
+        self._calls[instrument].fast *= factor
+        self._calls[instrument].slow *= factor
+
     def _on_rejected(self, event: TradeRejected, call: Call, checker: Checker) -> None:
         """Expect a new proposal, and allow the pause that follows a refusal, even of a trade that was confirmed."""
         if event.proposal not in self._accepted:

@@ -12,7 +12,7 @@ from tests.simulation.accounts import ZERO
 End = OrderCanceled | OrderExpired | OrderRejected
 
 
-@dataclass(frozen=True)
+@dataclass
 class Decision:
     """An approval, with the equity, prices and limits known at that time."""
 

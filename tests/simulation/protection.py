@@ -34,14 +34,26 @@ RESOLUTION: dict[type[Event], int] = {BarClosed: 0, TradeTicked: 1, QuoteTicked:
 
 
 def unprotected(
-    book: Book, instrument: Instrument, orders: Sequence[Order], market: Iterable[Event], halts: Sequence[Halt]
+    book: Book,
+    instrument: Instrument,
+    orders: Sequence[Order],
+    market: Iterable[Event],
+    halts: Sequence[Halt],
+    restated: tuple[int, Decimal] | None = None,
 ) -> Iterator[Violation]:
-    """Yield violations: a position unprotected, open beyond its stop, or open after the kill switch."""
+    """Yield violations: a position unprotected, open beyond its stop, or open after the kill switch.
+
+    With `restated`, the check begins at that journal entry, a split or a delisting, with that position.
+    """
     instrument_orders = [order for order in orders if order.request.instrument == instrument.id]
     if any(order.fills for order in instrument_orders):
         position = Position(book, instrument, instrument_orders)
+        if restated:
+            position.begin_at(*restated)
         for row in market:
-            if row.key == instrument.id:
+            if row.key == instrument.id and restated and row.seq < restated[0]:
+                position.see(row)
+            elif row.key == instrument.id:
                 yield from position.process(row, halts)
 
 
@@ -67,11 +79,25 @@ class Position:
         self._touched: set[str] = set()
         self._reported: set[str] = set()
 
+    def see(self, row: Event) -> None:
+        """Note the kind of a market event."""
+        self._resolution = max(self._resolution, RESOLUTION[type(row)])
+
+    def begin_at(self, seq: int, held: Decimal) -> None:
+        """Skip the fills before a journal entry, which are in other shares."""
+        self._left = {name: order.request.quantity - order.filled for name, order in self._by_id.items()}
+        for _, _, order, fill in self._fills[::-1]:
+            if fill.seq > seq:
+                self._left[order.request.id] += fill.quantity
+            elif order.request.role == "entry":
+                self._entry, self._opened_at, self._known_at = order, fill.occurred_at, fill.observed_at
+        self._fills, self.held = [each for each in self._fills if each[1] > seq], held
+
     def process(self, row: Event, halts: Sequence[Halt]) -> Iterator[Violation]:
         """Advance to a market event and yield the violations at its time."""
         now = row.occurred_at
+        self.see(row)
         self._seen.append(_shown(row, sells=True)[1:3])
-        self._resolution = max(self._resolution, RESOLUTION[type(row)])
         while self._fills and self._fills[-1][0] <= now:
             _, _, order, fill = self._fills.pop()
             self._book(order, fill)
@@ -144,7 +170,7 @@ class Position:
             start = max(start, entry.fills[0].occurred_at) if entry is not None and entry.fills else inf
         if order.end is not None:
             return start, order.end.occurred_at
-        return start, inf if order.left else order.fills[-1].occurred_at
+        return start, inf if order.left or not order.fills else order.fills[-1].occurred_at
 
     def _works(self, order: Order, now: int) -> bool:
         start, end = self._lifetimes[order.request.id]

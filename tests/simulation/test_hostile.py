@@ -69,5 +69,14 @@ def test_the_seeds_cover_commands_breakers_and_order_outcomes() -> None:
     assert any(fill.order in stops for fill in fills)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(30))
+def test_corporate_actions_break_no_invariant(seed: int) -> None:
+    assert (
+        check_seed(seed, edits=False, exits=seed % 3 > 0, breakers=seed % 3 > 1, money=seed % 4 == 0, actions=True)[1]
+        == []
+    )
+
+
 def test_a_seed_reproduces_its_run() -> None:
     assert run(scenario_of(3)).events == came_of(3).events

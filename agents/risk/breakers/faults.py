@@ -15,6 +15,7 @@ from quorum.agents.risk.breakers.board import find, halt
 from quorum.agents.risk.breakers.invariants import broken_by, implausible, is_owners, misadjusted
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.decisions import Breaker, RuleFailed
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
@@ -35,6 +36,14 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> list[Event]:
 def on_position_adjusted(risk: Risk, event: PositionAdjusted) -> list[Event]:
     """Block new positions after an adjustment that opens a position. It is still booked."""
     return _on_broken(risk, event, misadjusted(event, risk.view.portfolio.quantity(risk.index_of[event.key])))
+
+
+def on_action_taken(risk: Risk, event: ActionTaken) -> list[Event]:
+    """Block new positions after a split that is reported late: stops and indicators have taken it for a move."""
+    view = risk.view
+    is_split = event.action == "split" and view.is_new_action(event)
+    is_late = is_split and view.priced_at(risk.index_of[event.key]) > event.occurred_at
+    return _on_broken(risk, event, "its split was reported after its first new price; compare the position" * is_late)
 
 
 def _on_broken(risk: Risk, event: Event, broken: str) -> list[Event]:

@@ -96,4 +96,4 @@ def _of_run(run: RunDir, source: str, recipe: Recipe) -> Iterator[Example | None
         raise ArchiveError(f"{run.root}: its archive {replayed.archive} is gone; restore it, or replay the book again")
     book = run.book()
     archive = open_archive(places[0], book, replayed.start_ns, replayed.end_ns)
-    yield from concept_examples(archive.frames(), book.features.bar_s, source)
+    yield from concept_examples(archive.unsplit_frames(), book.features.bar_s, source)

@@ -7,6 +7,7 @@ from random import Random
 
 import pytest
 
+from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
 from quorum.api.chart import chart_of
 from quorum.reports.explain.causes import chain_of
@@ -16,11 +17,14 @@ from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import book_of
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import TOPIC_OF
-from quorum.strategies.runtime import live
+from quorum.strategies.runtime import REPLAY, live
 from quorum.streams.ops.overview import Overview
 from tests.reports.timeline.truth import assert_equal
+from tests.simulation import hostile
+from tests.simulation.actions import with_actions
 from tests.simulation.changing import SimulatedRun
 from tests.simulation.edits import RULES
 from tests.simulation.test_changing import SEEDS, run_of
@@ -128,3 +132,20 @@ def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
     for instrument in timeline.market:
         times = chart_of(timeline, instrument, timeline.time_at(1), timeline.now, 50).candles.time_s
         assert times == sorted(set(times))
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_corporate_actions_leave_one_state_in_bulk_after_a_restart_and_in_the_timeline(seed: int) -> None:
+    scenario, events = hostile.run(with_actions(hostile.managed_scenario_of(seed)))
+    journal = [each for each in events if type(each) in hostile.INPUTS]
+    timeline, desk, derived = Timeline(scenario.book), Desk(scenario.book, REPLAY), list[Event]()
+    timeline.last_seq = len(journal)
+    add_events(timeline, events)
+    for entry in journal:
+        derived += desk.apply(entry)
+        if entry.observed_at <= scenario.frame.observed_at[-1]:  # after that, answers arrive without a clock
+            assert_equal(timeline.state_at(entry.seq), desk)
+        if isinstance(entry, ActionTaken):
+            saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
+            desk.restore(saved)
+    assert derived == [each for each in events if type(each) not in hostile.INPUTS]

@@ -1,0 +1,96 @@
+"""What a corporate action does to positions, orders and prices. The book and its executors all follow these rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from decimal import Decimal
+
+from msgspec.structs import replace
+
+from quorum.agents.common.money import ZERO, add, divide, floor_to_step, multiply, negative, plain, subtract, to_tick
+from quorum.agents.common.position import Position, change_position
+from quorum.agents.frame import BAR, QUOTE, TRADE, Frame, index_of
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.execution import OrderRequested
+
+DELISTED = "the instrument is delisted"
+NO_LOT_LEFT = "a split has left less than a lot"
+_COLUMNS = {BAR: (slice(4), slice(4, 5)), TRADE: (slice(1), slice(1, 2)), QUOTE: (slice(2), slice(2, 4))}
+"""Prices and sizes among the values of each kind of row."""
+Splits = Iterable[tuple[str, int, float]]
+"""Instrument, time in ns, and new shares per old one."""
+
+
+def in_new_shares(quantity: Decimal, split: ActionApplied) -> Decimal:
+    """Return what a quantity has become, with fractions."""
+    return divide(multiply(quantity, split.new_shares), split.old_shares)
+
+
+def per_new_share(price: Decimal, split: ActionApplied) -> Decimal:
+    """Return what a price or a distance has become, without rounding it to a tick."""
+    return divide(multiply(price, split.old_shares), split.new_shares)
+
+
+def new_level(price: Decimal | None, split: ActionApplied) -> Decimal | None:
+    """Return what a limit, a trigger or a distance has become, at the nearest tick."""
+    return price and plain(to_tick(per_new_share(price, split), split.tick_size))
+
+
+def new_lots(quantity: Decimal, split: ActionApplied, *, opens: bool = False) -> Decimal:
+    """Return a quantity in whole lots: rounded down if it may open a position, else up, so that stops cover it all."""
+    shares = in_new_shares(quantity, split)
+    whole = floor_to_step(shares, split.lot_size)
+    return plain(whole if opens or whole == shares else add(whole, split.lot_size))
+
+
+def new_progress(quantity: Decimal, filled: Decimal, split: ActionApplied, *, opens: bool) -> tuple[Decimal, Decimal]:
+    """Return an order's quantity and its filled part in new shares. An entry may have nothing left."""
+    done = new_lots(filled, split)
+    return add(done, new_lots(max(subtract(quantity, filled), ZERO), split, opens=opens)), done
+
+
+def restated(order: OrderRequested, filled: Decimal, split: ActionApplied) -> tuple[OrderRequested, Decimal]:
+    """Return an order and its filled part in new shares."""
+    quantity, filled = new_progress(order.quantity, filled, split, opens=not order.reduce_only)
+    levels = ("limit_price", "trigger_price", "trigger_distance")
+    return replace(
+        order, quantity=quantity, **{name: new_level(getattr(order, name), split) for name in levels}
+    ), filled
+
+
+def with_levels(vote: ConsensusReached, factor: float) -> ConsensusReached:
+    """Return a vote with its stop and its target multiplied by a factor."""
+    stop, target = (price and price * factor for price in (vote.stop_price, vote.target_price))
+    return replace(vote, stop_price=stop, target_price=target)
+
+
+def book_action(position: Position, action: ActionApplied) -> Decimal:
+    """Change a position as the book has changed its own. Return the PnL that this realizes."""
+    shares = in_new_shares(action.held, action)
+    position.quantity = add(subtract(position.quantity, action.held), shares)
+    if shares == action.quantity:
+        return action.cash
+    return change_position(position, subtract(action.quantity, shares), negative(action.cash))
+
+
+def splits_among(events: Iterable[object]) -> list[tuple[str, int, float]]:
+    """Return the `Splits` among any events."""
+    return [(e.key, e.occurred_at, e.value) for e in events if type(e) is ActionTaken and e.action == "split"]
+
+
+def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = False) -> Frame:
+    """Return a frame whose prices and sizes are per share from before all the splits, or else from after them.
+
+    The first needs no knowledge of later splits, so whatever was computed from earlier rows stays valid.
+    """
+    values = frame.values
+    for key, at, ratio in splits:
+        is_own = frame.instrument == index_of(frame.instruments).get(key, -1)
+        rows = (is_own & ((frame.occurred_at > at) != in_latest_shares)).nonzero()[0]
+        values, factor = values.copy() if values is frame.values else values, 1 / ratio if in_latest_shares else ratio
+        for kind, (prices, sizes) in _COLUMNS.items():
+            of_kind = rows[frame.kind[rows] == kind]
+            values[of_kind, prices] *= factor
+            values[of_kind, sizes] /= factor
+    return frame if values is frame.values else Frame(frame.instruments, *frame.columns[:-1], values, frame.ids)

@@ -1,0 +1,65 @@
+"""Follows a split or a delisting that the book has applied.
+
+Some brokers cancel resting orders at a split and others adjust them, so the executor takes its own down. It places
+them again once the venue quotes the new shares: an old quote would trigger a restated stop or target. Until then it
+places nothing in the instrument, and does not compare the position.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, in_new_shares, per_new_share
+from quorum.agents.common.money import plain
+from quorum.agents.executor.log import end, report, write
+from quorum.agents.executor.messages import ReadQuote
+from quorum.agents.executor.state import WATCH_NS, Difference, InstrumentState, State
+from quorum.agents.executor.tasks import Rank, Task
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import OrderCanceled
+from quorum.schemas.events.placements import OtherHoldingChanged
+
+
+def tasks(inst: InstrumentState) -> list[Task]:
+    """Return the cancels and the quote that an action waits for."""
+    quote = Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
+    return [*(Task(Rank.CANCEL, placed) for placed in inst.live.values()), quote]
+
+
+def settle(state: State, inst: InstrumentState) -> None:
+    """Follow the oldest action, once nothing can trade on the old terms and the venue shows the new ones."""
+    action, last = next(iter(inst.actions.values()))
+    is_split = action.action == "split"
+    if inst.releases:  # an operator's write-off is the way out, so it waits for no quote
+        is_ready = not (inst.live and inst.is_reachable)
+    else:
+        is_ready = not inst.live and inst.is_steady and (not is_split or _quotes_new_shares(inst, action))
+    if inst.is_listed and (inst.position or inst.orders) and not is_ready:
+        return
+    if inst.position != action.held:
+        text = f"the book applied a {action.action} to {action.held}, but the position is now {plain(inst.position)}"
+        advice = "Close it at the venue, and take it out of the book with `quorum control write-off`."
+        report(state, Difference("position", action.key, text, advice))
+    for order in list(inst.orders.values()):
+        is_old_entry = order.role == "entry" and order.arrival <= last
+        if not is_split or (is_old_entry and in_new_shares(order.left, action) < action.lot_size):
+            end(state, order, OrderCanceled, NO_LOT_LEFT if is_split else DELISTED)
+    change = plain(in_new_shares(inst.other, action) - inst.other if is_split else action.held)
+    write(
+        state,
+        OtherHoldingChanged,
+        f"{action.id}/followed",
+        action.key,
+        cause=action.id,
+        quantity=change,
+        reason="action",
+    )
+    inst.first_bid, inst.is_confirmed, state.round, state.reconcile_at = None, False, [], 0
+    inst.doubt()
+
+
+def _quotes_new_shares(inst: InstrumentState, split: ActionApplied) -> bool:
+    """Return whether the bid is nearer to the new price than to the old one, or has moved since the split."""
+    if inst.quote is None or inst.quoted_at <= split.observed_at:
+        return False
+    bid = inst.quote.bid
+    inst.first_bid = inst.first_bid or bid
+    return bid != inst.first_bid or abs(bid - split.price) < abs(per_new_share(bid, split) - split.price)

@@ -1,0 +1,39 @@
+"""Lets the rule, the last vote and a managed position follow a split.
+
+Nobody knows which numbers in a user's indicator are prices. So a rule goes on seeing the price of the share that the
+book began with, and the levels that it returns are converted back.
+"""
+
+from __future__ import annotations
+
+from quorum.agents.common.actions import in_new_shares, new_level, new_lots, per_new_share, with_levels
+from quorum.agents.series.bars import HAS_ENDED
+from quorum.agents.state.strategy import Managed
+from quorum.agents.strategy.agent import Strategy
+from quorum.schemas.base import Event
+from quorum.schemas.events.actions import ActionApplied
+
+
+def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, ...]:
+    """Follow a split. After a delisting, a rule that compares instruments no longer waits for this one's bars."""
+    state, ahead, key = strategy.state, strategy.ahead, event.key
+    if ahead and event.action == "delisting":
+        ahead.rewind()[1][1, strategy.index_of[key], HAS_ENDED] = 1.0
+    if event.action != "split":
+        return ()
+    if ahead and ahead.rewind()[1][0, strategy.index_of[key]].any():  # it has seen the old shares
+        state.rule.shares[key] = state.rule.shares.get(key, 1.0) * event.new_shares / event.old_shares
+        state.rule.targets.pop(key, None)
+        ahead.use_shares(state.rule.shares, strategy.index_of)
+    if key in state.votes:
+        state.votes[key] = with_levels(state.votes[key], event.factor)
+    if key in state.exits.positions:
+        _restate(state.exits.positions[key], event)
+    return ()
+
+
+def _restate(position: Managed, split: ActionApplied) -> None:
+    for name in ("first_price", "atr", "stop", "added_at", "fraction_per_unit"):
+        setattr(position, name, per_new_share(getattr(position, name), split))
+    position.target_price = new_level(position.target_price, split)
+    position.largest, position.untaken = in_new_shares(position.largest, split), new_lots(position.untaken, split)

@@ -1,0 +1,23 @@
+"""Keeps a split or a dividend from counting as a move for or against a voter."""
+
+from __future__ import annotations
+
+from quorum.agents.voting.agent import Voting
+from quorum.schemas.base import Event
+from quorum.schemas.events.actions import ActionApplied
+
+
+def on_action_applied(voting: Voting, event: ActionApplied) -> tuple[Event, ...]:
+    """Restate the prices of open questions and predictions."""
+    state, k = voting.state, voting.index_of[event.key]
+    if event.action == "delisting":
+        return ()
+    state.questions.asked_price[k] *= event.factor
+    voting.excursions.scale(k, event.factor)
+    for prediction in state.outcomes.open:
+        if prediction.index == k:
+            prediction.price *= event.factor
+    for question in state.consensus.open.values():
+        if question.instrument == event.key and event.action == "split":
+            question.factor *= event.factor
+    return ()

@@ -1,0 +1,244 @@
+"""Reads corporate actions: from a list of them, or from the columns beside a file's bars.
+
+An action is stored at the start of its ex-date in UTC, or at local midnight if that is known and later. Both lie after
+the daily bar before, whether that ends with its session or with its day in UTC.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from fractions import Fraction
+from math import log
+from typing import NamedTuple, cast, get_args
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.compute as pc
+from msgspec.structs import replace
+
+from quorum.connectors.archive.columns import Floats
+from quorum.connectors.archive.folders import SCHEMAS, by_value
+from quorum.connectors.importers.batch import Batch
+from quorum.connectors.importers.dates import as_iso
+from quorum.connectors.importers.mapping import Picked
+from quorum.connectors.importers.raw import NO_ROWS, ROW
+from quorum.connectors.importers.report import printable, utc
+from quorum.connectors.importers.symbols import instruments, of_symbol
+from quorum.connectors.importers.values import is_text, strings, times
+from quorum.schemas.base import NS_PER_DAY, market_id
+from quorum.schemas.checks import EARLIEST_NS, check
+from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.schemas.events.actions import ActionKind, ActionTaken
+
+ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
+"""Columns of bars that show corporate actions."""
+LEAST_SPLIT = 1.24
+"""Smallest ratio by which an adjusted close tells a split. Less is taken as a dividend, which is worth the same."""
+FLOAT_NOISE = 2e-5
+"""Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
+_STORED = SCHEMAS["actions"].set(1, pa.field("key", pa.string()))
+
+
+class Told(NamedTuple):
+    """An action as a source tells it."""
+
+    key: str
+    at: int
+    action: str
+    value: float = 0.0
+    symbol: str = ""
+
+
+def action_id(key: str, action: str, at: int, source: str) -> str:
+    """Return the id of an action. It ends with its source, so that a replay can tell who told it."""
+    return f"{market_id(key, action, at // NS_PER_DAY)}/{source[:12]}"
+
+
+def order_of(event: ActionTaken) -> tuple[int, str, int]:
+    """Return the key that sorts actions in the order in which they take effect."""
+    return event.observed_at, event.key, get_args(ActionKind).index(event.action)
+
+
+def at_local_midnight(events: Sequence[ActionTaken], zone: str) -> list[ActionTaken]:
+    """Move the actions that have only a date to the start of that day at their exchange."""
+    starts = times(pa.chunked_array([[each.occurred_at for each in events]], pa.timestamp("ns")), zone).to_pylist()
+    pairs = zip(events, starts, strict=True)
+    return [e if e.observed_at % NS_PER_DAY else replace(e, occurred_at=at, observed_at=at) for e, at in pairs]
+
+
+def shows_split(fall: float, ratio: float) -> bool:
+    """Return whether a price that was divided by `fall` is better explained with a split than without."""
+    return fall > 0 and abs(log(fall / ratio)) < abs(log(fall))
+
+
+def simplest(ratio: float, error: float = 2e-4) -> float:
+    """Return the simplest ratio of whole numbers within a relative error, since sources round 1/3."""
+    if 0 < ratio < 1:
+        return 1 / simplest(1 / ratio, error)
+    near = (float(Fraction(ratio).limit_denominator(most)) for most in (1, 4, 20))
+    return next((each for each in near if abs(each - ratio) <= error * ratio), ratio)
+
+
+def distributions(dividends: Floats, gains: Floats) -> Floats:
+    """Return what a fund paid on each day. For some, Yahoo's dividends include the capital gains, so are never less."""
+    return dividends if (dividends >= gains).all() else dividends + gains
+
+
+def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
+    """Return the events of a source. Different dividends of one day add up. Raises ArchiveError."""
+    events: dict[str, ActionTaken] = {}
+    for key, at, action, value, symbol in dict.fromkeys(told):
+        name, what = action_id(key, action, at, source), f"the {action} of {key} on {utc(at)[:10]}"
+        if name in events and action != "dividend":
+            raise ArchiveError(f"{what} is there twice, with different values; keep one")
+        whole = float(f"{value + events[name].value:.12g}") if name in events else value
+        kind = cast("ActionKind", action)
+        events[name] = ActionTaken(
+            id=name, key=key, occurred_at=at, observed_at=at, action=kind, value=whole, symbol=symbol
+        )
+        try:
+            check(events[name])
+        except RefusedError as error:
+            raise ArchiveError(f"{what}: {error}; correct the file") from None
+    return list(events.values())
+
+
+def _table(told: Iterable[Told], batch: Batch) -> pa.Table:
+    events = events_of(told, batch.report.source_sha256)
+    return pa.table({name: [getattr(each, name) for each in events] for name in _STORED.names}, _STORED)
+
+
+def filled(batch: Batch, told: Iterable[Told]) -> Batch:
+    """Fill a batch with a list of actions. Raises ArchiveError."""
+    table = _table((each for each in told if each.at > EARLIEST_NS), batch)  # no prices can be stored before either
+    batch.report.kind, batch.report.rows_read = "actions", len(table) + batch.report.rows_dropped
+    batch.table = table.append_column(ROW, pa.array(range(1, len(table) + 1), pa.int64()))
+    return batch
+
+
+def actions_of(batch: Batch) -> pa.Table:
+    """Return the actions of a batch that has been examined, and count them in its report."""
+    table = batch.table
+    if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
+        table = _table((each for key, bars in by_value(table, "key") for each in _beside(key, bars, batch)), batch)
+    elif batch.kind != "actions":
+        return NO_ROWS
+    batch.report.actions = dict(sorted(Counter(table["action"].to_pylist()).items()))
+    return table.select(_STORED.names)
+
+
+# Lists
+
+
+def starts_of(days: pa.ChunkedArray, zone: str) -> list[int]:
+    """Return when actions with these ex-dates take effect, in ns."""
+    dates = pc.floor_temporal(times(days, "").cast(pa.timestamp("ns")), unit="day")
+    return list(pc.max_element_wise(times(dates, ""), times(dates, zone or "UTC")).to_pylist())
+
+
+def listed_actions(picked: Picked, batch: Batch) -> Iterator[Told]:
+    """Yield the actions of a table that has a column `action`, or one for each kind. Raises ArchiveError."""
+    picked = of_symbol(picked, batch)
+    days = as_iso(picked["ts"], None, batch)
+    if is_text(days.type):  # only the local date counts
+        days = pc.replace_substring_regex(days, r"^(\d{4}-\d\d-\d\d).*", r"\1")
+    elif getattr(days.type, "tz", None):
+        days = pc.local_timestamp(days)
+    batch.used.add("tz")
+    keys = instruments(picked, batch, len(days))[0].to_pylist()
+    cells = {name: strings(picked[name]).fill_null("") for name in (ROW, "action", "value", *ACTIONS) if name in picked}
+    for key, at, row in zip(keys, starts_of(days, batch.settings.tz), pa.table(cells).to_pylist(), strict=True):
+        number = row.pop(ROW)
+        if at is None:
+            raise ArchiveError(f"row {number}: its date cannot be read; write it as 2024-01-31")
+        is_list = "action" in row
+        for action, text in [(row["action"], row.get("value", ""))] if is_list else row.items():
+            try:
+                told = _told(key, at, action.strip().lower().replace("capital_gain", "dividend"), text.strip())
+            except (ValueError, ArithmeticError):
+                raise ArchiveError(
+                    f"row {number}: {printable(f'{action} {text}')!r} is no corporate action; write dividend 0.25,"
+                    " split 4:1, rename NEW, or delisting with or without a price"
+                ) from None
+            if is_list or told.value not in (0, told.action == "split"):
+                yield told
+
+
+def _told(key: str, at: int, action: str, text: str) -> Told:
+    if action not in get_args(ActionKind) or (action == "rename" and not text):
+        raise ValueError(action)
+    if action == "rename":
+        return Told(key, at, action, symbol=text if "@" in text else text + re.sub("^[^/@]*", "", key))
+    if action == "split":
+        new, _, old = re.sub(r"/|[- ]for[- ]", ":", text).partition(":")
+        return Told(key, at, action, float(new) / float(old) if old else simplest(float(new or 0)))
+    value = float(text or 0)
+    return Told(key, at, "bankruptcy" if action == "delisting" and text and not value else action, value)
+
+
+# Columns beside bars
+
+
+def note_adjustment(columns: Picked, batch: Batch, *, is_own: bool) -> None:
+    """Say whether daily closes are adjusted. Those that are finer than any exchange quotes them have been computed."""
+    close = columns["close"].to_numpy(zero_copy_only=False)
+    if "dividend" in columns and len(paid := np.flatnonzero(columns["dividend"].to_numpy() > 0)) and paid[-1]:
+        close = close[: paid[-1]]  # later ones are never adjusted
+    with np.errstate(all="ignore"):
+        is_computed = np.mean(np.abs(np.round(close, 4) - close) > 1.2e-7 * close) > 1 / 3  # some are 32-bit floats
+    is_known = not is_own or batch.vendor.name == "Yahoo"  # yfinance drops `Adj Close` when it adjusts
+    if (is_own and "adjusted_close" in columns) or (columns.keys() & ACTIONS[1:3] and not (is_computed or is_known)):
+        batch.report.prices = "unadjusted"
+        batch.note("prices are not adjusted for dividends, so a replay pays those that the file shows")
+    elif batch.vendor.is_raw:
+        batch.report.prices = "raw"
+        batch.note("prices are as they were traded, so a replay needs their corporate actions")
+    elif is_computed or is_known:
+        batch.report.prices = "adjusted"
+        batch.note(f"prices {'are' if is_known else 'look'} adjusted for splits or dividends, so a replay applies none")
+    else:
+        batch.note("the file does not show whether its prices are adjusted for splits and dividends")
+
+
+def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
+    """Yield the actions that one instrument's bars show, except those that their prices include."""
+    at, close, noted = bars["observed_at"].to_numpy(), bars["close"].to_numpy(), batch.report.unmodeled
+    noted.setdefault(key, {})["dividends"] = []
+    if batch.report.prices == "adjusted":
+        return
+    shown = {name: np.nan_to_num(bars[name].to_numpy(), posinf=0) for name in ACTIONS if name in bars.column_names}
+    paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
+    paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
+    if has_adjusted:
+        falls, noise = _adjustments(close, shown["adjusted_close"])
+        is_split, moves = np.abs(np.log(falls)) > log(LEAST_SPLIT), np.abs(falls - 1) > noise
+        if "dividend" in shown:
+            paid = np.where(moves | (paid < 2 * noise * close[:-1]), paid, 0)
+        elif np.count_nonzero(moves & ~is_split & (falls < 1)) > 1 + np.count_nonzero(moves) // 10:
+            noted[key]["dividends"], batch.report.prices = at[1:][moves].tolist(), ""
+            batch.note(f"{key}: the adjusted close is no multiple of the close, so it tells no dividends or splits")
+            return
+        else:
+            is_paid = moves & (np.isin(ratios, (0, 1)) if "split" in shown else ~is_split)
+            paid = np.where(is_paid, np.round(close[:-1] * (1 - 1 / falls), 6), 0)
+        for i in np.flatnonzero(is_split & (paid < close[:-1] / 10)) if "split" not in shown else ():
+            ratios[i] = simplest(falls[i], noise[i])
+    else:
+        falls = close[:-1] / bars["open"].to_numpy()[1:]
+    starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
+    for i in np.flatnonzero(ratios > 0) if batch.vendor.name != "Yahoo" else ():
+        if shows_split(falls[i], ratios[i]):  # many sources list a split, and have divided the earlier prices by it
+            yield Told(key, starts[i], "split", simplest(float(ratios[i])))
+    yield from (Told(key, starts[i], "dividend", float(paid[i])) for i in np.flatnonzero(paid > 0))
+
+
+def _adjustments(close: Floats, adjusted: Floats) -> tuple[Floats, Floats]:
+    """Return what corporate actions divided the price by before each bar but the first, and the error of rounding."""
+    is_known = (adjusted > 0) & (close > 0)
+    step = next((10.0**-n for n in range(2, 7) if np.allclose(np.round(adjusted, n), adjusted, 1e-12, 0)), 0.0)
+    known = np.maximum.accumulate(np.where(is_known, np.arange(len(close)), is_known.argmax()))
+    close, adjusted = (np.where(is_known, each, 1.0)[known] for each in (close, adjusted))
+    factors, errors = adjusted / close, step / 2 * (1 / adjusted + 1 / close)
+    return factors[1:] / factors[:-1], errors[1:] + errors[:-1] + FLOAT_NOISE

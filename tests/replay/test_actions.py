@@ -1,0 +1,284 @@
+"""Dividends, splits, renames and delistings, from the imported file to the summary."""
+
+from __future__ import annotations
+
+import csv
+import json
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from math import prod
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pyarrow.parquet as pq
+import pytest
+
+from quorum.formats import moment
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.rundir import RunDir
+from tests.cli.commands import quorum, refusal
+from tests.cli.markets import dates, import_text, summary_of, write_book
+
+STOCK, OTHER = "ACME/USD@us", "ELSE/USD@us"
+DAYS = dates("2024-04-01", 120, weekdays=True)
+NERVOUS = {"max_drawdown_pct": 1, "max_daily_loss_pct": 1, "flash_move_pct": 1, "max_rolling_loss_pct": 1}
+
+
+def bars(folder: Path, prices: Sequence[float], name: str = STOCK, **more: Sequence[float]) -> str:
+    """Import bars of one price each, with further columns. A price of 0 leaves the day out."""
+    rows = zip(DAYS, prices, prices, prices, prices, [1e9] * len(prices), *more.values(), strict=False)
+    head = ("Date,Open,High,Low,Close,Volume", *(each.replace("_", " ") for each in more))
+    return import_text(folder, name, "\n".join(",".join(map(str, row)) for row in (head, *rows) if 0 not in row[1:2]))
+
+
+def actions(folder: Path, *rows: tuple[int, str], file: str = "actions.csv") -> None:
+    (folder / file).write_text("date,symbol,action,value\n" + "".join(f"{DAYS[day]},{row}\n" for day, row in rows))
+    result = quorum("import", folder / file, "--instrument", "{symbol}/USD@us", "--into", folder / "archive")
+    assert result.code == 0, result
+
+
+def replayed(folder: Path, wants: str = "LONG", names: Sequence[str] = (STOCK,), **changes: Any) -> dict[str, Any]:
+    changes = {"instruments": [{"id": each, "lot_size": 1} for each in names]} | changes
+    return summary_of(write_book(folder, names, wants, **changes))
+
+
+def returns(summary: dict[str, Any]) -> tuple[float, ...]:
+    """Return the book's total return and that of buy and hold, in percent."""
+    return tuple(round(summary[name]["total_return_pct"], 2) for name in ("metrics", "buy_and_hold"))
+
+
+def positions(folder: Path) -> list[Decimal]:
+    return [each.quantity for each in RunDir(folder / "run").events("portfolio", PositionChanged)]
+
+
+def on_day_3(value: float, otherwise: float = 0) -> list[float]:
+    return [otherwise] * 3 + [value] + [otherwise] * 2
+
+
+@pytest.mark.parametrize("wants", [pytest.param("LONG", marks=pytest.mark.slow), "SHORT"])
+@pytest.mark.parametrize(
+    ("after", "columns"),
+    [
+        (90, {"Adj_Close": [90] * 6, "Dividends": on_day_3(10)}),
+        (90, {"Adj_Close": [90] * 6}),
+        (90, {"Capital_Gains": on_day_3(10)}),
+        (25, {"Adj_Close": [25] * 6}),
+        (300, {"splitFactor": on_day_3(0.3333, 1)}),
+        (45, {"adjClose": [45] * 6, "divCash": on_day_3(5), "splitFactor": on_day_3(2, 1)}),
+        pytest.param(100, {"Dividends": on_day_3(10), "Stock_Splits": on_day_3(2)}, id="adjusted by yfinance"),
+        pytest.param(100, {"Adj_Close": [100] * 6, "Dividends": on_day_3(10), "split": on_day_3(2)}, id="adjusted"),
+    ],
+)
+def test_an_action_beside_the_bars_changes_no_equity(tmp_path: Path, wants: str, after: int, columns: Any) -> None:
+    bars(tmp_path, [100] * 3 + [after] * 3, **columns)
+    summary = replayed(tmp_path, wants, breakers=NERVOUS)
+    assert (*returns(summary), round(summary["metrics"]["max_drawdown_pct"], 1)) == (0, 0, 0)
+    assert "BreakerTripped" not in RunDir(tmp_path / "run").counts("risk-decisions")
+    assert "split" not in str(summary["caveats"])
+
+
+@pytest.mark.parametrize(
+    ("prices", "columns", "told", "caveat"),
+    [
+        ([100] * 3 + [90] * 3, {"Adj_Close": [90] * 6}, "dividend,10", ""),
+        ([100] * 3 + [90] * 3, {"Adj_Close": [90] * 6}, "dividend,40", "disagree"),
+        ([100] * 3 + [90] * 3, {}, "dividend,10", ""),
+        ([99.999912] * 6, {}, "dividend,10", "include them"),
+        ([100] * 6, {}, "split,2:1", "include them"),
+    ],
+)
+def test_no_action_counts_twice(tmp_path: Path, prices: list[float], columns: Any, told: str, caveat: str) -> None:
+    actions(tmp_path, (3, f"ACME,{told}"), file="first.csv")
+    bars(tmp_path, prices, **columns)
+    actions(tmp_path, (3, f"ACME,{told}"), (3, "ELSE,dividend,1"))
+    summary = replayed(tmp_path)
+    assert returns(summary) == (0, 0)
+    assert caveat in str(summary["caveats"])
+
+
+def test_a_new_version_of_a_file_replaces_its_actions(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 6, Dividends=on_day_3(10))
+    bars(tmp_path, [100] * 6)
+    assert "corporate_actions" not in replayed(tmp_path)
+
+
+def test_only_a_position_from_before_the_ex_date_gets_the_dividends_of_the_day(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 6)
+    actions(tmp_path, (1, "ACME,dividend,7"), (2, "ACME,dividend,1"), (2, "ACME,dividend,2"))
+    assert replayed(tmp_path)["corporate_actions"]["dividends_received"] == 3000
+
+
+def test_a_waiting_entry_follows_a_split_and_a_fraction_is_paid_out(tmp_path: Path) -> None:
+    bars(tmp_path, [100, 50, 50, 150, 150, 150])
+    actions(tmp_path, (1, "ACME,split,2"), (3, "ACME,split,1-for-3"))
+    assert (replayed(tmp_path)["end_equity"], positions(tmp_path)) == (100_000, [2000, 666])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("calendar", ["XNYS", "XASX", "XTKS"])
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_an_action_falls_between_two_sessions(tmp_path: Path, calendar: str, is_listed: bool) -> None:
+    bars(tmp_path, [0, 100, 100, 45, 45, 45], **({} if is_listed else {"split": on_day_3(2), "dividend": on_day_3(5)}))
+    actions(tmp_path, (6, "ACME,delisting,50"), *([(3, "ACME,dividend,5"), (3, "ACME,split,2")] if is_listed else []))
+    summary = replayed(tmp_path, instruments=[{"id": STOCK, "calendar": calendar}], breakers=NERVOUS, mark_every_min=60)
+    assert (returns(summary), positions(tmp_path)) == ((10, 11.11), [1000, 2000, 2000, 0])
+    assert summary["metrics"]["max_drawdown_pct"] == 0
+    assert "split" not in str(summary["caveats"])
+
+
+RULE = """from quorum import FLAT, LONG, SHORT, Want, rule
+from quorum.indicators import atr, ema, obv, sar
+@rule
+def wanted(bar, last, mean=ema(5), stop=sar(), size=atr(3), flow=obv() - ema(4, obv())):
+    side = LONG if (bar.close > mean) + (bar.close > stop) + (flow > 0) > 1 else SHORT
+    return Want(side, stop=bar.close - side * size, target=bar.close + 3 * side * size)
+"""
+MODEL = """import numpy as np
+from quorum import model
+from quorum.indicators import roc
+@model(load=lambda: None)
+def wanted(bar, fitted, rise=roc(5)):
+    return np.sign(rise)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rule", [RULE, MODEL, ""], ids=["rule", "model", "ema_cross"])
+def test_a_book_trades_raw_prices_with_splits_as_it_trades_adjusted_ones(tmp_path: Path, rule: str) -> None:
+    found = []
+    for ratios in ({}, {day: 4 if day % 2 else 1 / 4 for day in range(11, 120, 7)}):
+        (folder := tmp_path / str(len(ratios))).mkdir()
+        random, price, shares, text = Random(1), 400, 1.0, "date,open,high,low,close,volume,split\n"
+        for n, day in enumerate(DAYS):
+            first, price, shares = price, price + random.randint(-9, 9), shares * ratios.get(n, 1)
+            prices = (each / shares for each in (first, max(first, price) + 2, min(first, price) - 2, price))
+            text += f"{day},{','.join(map(str, prices))},{1e9 * shares},{ratios.get(n, 1)}\n"
+        import_text(folder, STOCK, text)
+        book = write_book(
+            folder,
+            [STOCK],
+            instruments=[{"id": STOCK, "tick_size": "0.000001", "lot_size": "0.000001"}],
+            features={"ema_fast": 2, "ema_slow": 5, "atr": 3},
+            strategy={"rule": "rule.py" if rule else "ema_cross", "stop_atr": 2},
+            risk={"order_pct": 20},
+            exits={"trail_atr": 1.1, "add_every_atr": 0.6, "take_profits": [{"at_atr": 0.9, "close_pct": 30}]},
+        )
+        (folder / "rule.py").write_text(rule)
+        equity, run = summary_of(book)["end_equity"], folder / "run"
+        found.append((round(equity), [(e.observed_at, e.side) for e in RunDir(run).events("journal", OrderFilled)]))
+        assert quorum("audit", run, *(("--code", folder / "rule.py") if rule else ())).code == 0
+        assert quorum("replay", book, "--out", run, "--force").code == 0
+    assert found[0] == found[1]
+    assert len(found[0][1]) > 30
+
+
+def test_a_replay_follows_a_rename_and_ignores_the_other_owners_of_both_symbols(tmp_path: Path) -> None:
+    bars(tmp_path, [100, 100, 100, 7, 7, 7])
+    bars(tmp_path, [3, 3, 3, 110, 105, 105], OTHER)
+    actions(tmp_path, (3, "ACME,rename,ELSE"), (2, "ELSE,dividend,1"), (4, "ELSE,dividend,5"), (5, "ACME,delisting,"))
+    assert returns(replayed(tmp_path)) == (10, 10)
+    assert "lists both" in refusal("replay", write_book(tmp_path, [STOCK, OTHER]))
+
+
+@pytest.mark.parametrize(("price", "gain"), [("", 0), ("120", 20), ("0", -100)])
+def test_a_delisting_closes_the_position_for_good(tmp_path: Path, price: str, gain: int) -> None:
+    bars(tmp_path, [100, 100, 100, 0, 7, 8, 9])
+    actions(tmp_path, (3, f"ACME,delisting,{price}"))
+    assert (returns(replayed(tmp_path)), positions(tmp_path)) == ((gain, gain), [1000, 0])
+
+
+@pytest.mark.slow
+def test_a_delisting_counts_when_it_ends_the_data(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 5)
+    actions(tmp_path, (5, "ACME,delisting,40"))
+    assert returns(replayed(tmp_path)) == (-60, -60)
+    assert quorum("replay", tmp_path / "book.yaml", "--out", tmp_path / "reported").code == 0
+
+
+@pytest.mark.parametrize("parameters", ["", "others=across(close)"])
+def test_prices_that_end_free_their_room(tmp_path: Path, parameters: str) -> None:
+    bars(tmp_path, [50] * 3)
+    bars(tmp_path, range(100, 114), OTHER)
+    wants = "LONG if bar.instrument == 0 or bar.close >= 108 else FLAT"
+    summary = replayed(tmp_path, wants, [STOCK, OTHER], parameters=parameters)
+    assert returns(summary)[0] == 3.67
+    assert "taken as delisted" in str(summary["caveats"])
+
+
+@pytest.mark.parametrize("row", ["merger,1", "split,", "split,1:0", "split,nan", "dividend,-1", "dividend,", "rename,"])
+def test_an_unclear_action_is_refused(tmp_path: Path, row: str) -> None:
+    (tmp_path / "a.csv").write_text(f"date,symbol,action,value\n2024-01-05,ACME,{row}\n")
+    assert row.partition(",")[0] in refusal("import", tmp_path / "a.csv", "--into", tmp_path / "archive")
+
+
+def import_lean(folder: Path, lean: Path, *tickers: str) -> None:
+    parts = ("daily", "factor_files", "map_files")
+    files = [path for part in parts for ticker in tickers for path in (lean / part).glob(f"{ticker.lower()}.*")]
+    assert quorum("import", *files, "--instrument", "{symbol}/USD@us", "--into", folder / "archive").code == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ticker", ["AAPL", "SPY", "IBM"])
+def test_23_years_agree_with_leans_factors(tmp_path: Path, shared_data: Callable[[str], Path], ticker: str) -> None:
+    """Both for buy and hold, and for a book's own shares and payments, were these reinvested at the ex-date's close."""
+    lean, name = shared_data("lean/equity/usa"), f"{ticker}/USD@us"
+    import_lean(tmp_path, lean, ticker)
+    summary, run = replayed(tmp_path, names=[name]), RunDir(tmp_path / "run")
+    _, paid, split, _ = next(csv.reader((lean / f"factor_files/{ticker.lower()}.csv").read_text().split()))
+    (at, closes), held = run.prices()[name], positions(tmp_path)
+    payments = [each for each in run.events("orders", ActionApplied) if each.action == "dividend"]
+    bought = prod(1 + float(e.cash / e.held) / closes[at.searchsorted(e.observed_at, "right")] for e in payments)
+    rise = closes[-1] / closes[0]
+    growths = (
+        rise / float(paid) / float(split),
+        1 + returns(summary)[1] / 100,
+        rise * float(held[-1] / held[0]) * bought,
+    )
+    leans, *ours = (100 * (each ** (365.25 / summary["days"]) - 1) for each in growths)
+    print(f"{ticker}, % a year: LEAN {leans:.4f}, buy and hold {ours[0]:.4f}, book {ours[1]:.4f}")  # noqa: T201
+    assert ours == pytest.approx([leans] * 2, abs=0.01)
+
+
+@pytest.mark.slow
+def test_the_fund_that_took_a_ticker_is_another_instrument(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
+    import_lean(tmp_path, shared_data("lean/equity/usa"), "AAA")
+    replayed(tmp_path, names=["AAA.1/USD@us", "AAA/USD@us"], risk={"order_pct": 1})
+    changes = [e for e in RunDir(tmp_path / "run").events("portfolio", PositionChanged) if e.reason != "dividend"]
+    assert [(e.key[:-7], moment(e.observed_at)[:7], e.reason) for e in changes] == [
+        ("AAA.1", "2002-05", None),
+        ("AAA.1", "2007-05", "delisting"),
+        ("AAA", "2020-09", None),
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("file", ["yahoo/orcl-1995-2014.txt", "yfinance-history/CALM-1d-no-bad-divs.csv"])
+@pytest.mark.parametrize("columns", [7, 9])
+def test_buy_and_hold_is_yahoos_adjusted_close(
+    tmp_path: Path, shared_data: Callable[[str], Path], file: str, columns: int
+) -> None:
+    rows = [line.split(",")[:columns] for line in shared_data(f"formats/{file}").read_text().splitlines()]
+    import_text(tmp_path, STOCK, "\n".join(map(",".join, rows)))
+    assert returns(replayed(tmp_path))[1] == pytest.approx(100 * (float(rows[-1][5]) / float(rows[1][5]) - 1), abs=0.02)
+
+
+@pytest.mark.slow
+def test_stockbenchs_equal_weights(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
+    """Bought at the first open and marked at the closes, without costs; first without dividends, as published."""
+    folder, options = shared_data("stockbench"), ("--instrument", "{symbol}/USD@us", "--into", tmp_path / "archive")
+    names = json.loads(quorum("import", folder / "prices.parquet", *options, "--json").out)["keys"]
+    bar = {(row["symbol"], str(row["date"])[:10]): row for row in pq.read_table(folder / "prices.parquet").to_pylist()}
+    # An order is sized at the close before its open, so equal weights at the open take a rule that knows the gaps.
+    sizes = tuple(bar[name[:-7], "2025-02-28"]["close"] / bar[name[:-7], "2025-03-03"]["open"] / 2 for name in names)
+    book = write_book(tmp_path, names, f"{sizes}[bar.instrument]", risk={"order_pct": 10, "max_exposure_pct": 110})
+    span = "--from", "2025-03-01", "--to", "2025-07-01T00:01"
+    figures = summary_of(book, *span)["metrics"]
+    assert (figures["total_return_pct"], figures["max_drawdown_pct"]) == pytest.approx((0.54, 14.08), abs=0.005)
+    held = {e.key[:-7]: float(e.quantity) for e in RunDir(tmp_path / "run").events("portfolio", PositionChanged)}
+    rows = csv.reader((folder / "dividends.csv").read_text().split())
+    owed = sum(held[ticker] * float(cash) for ticker, _, day, _, cash in rows if "2025-03-03" < day <= "2025-07-01")
+    assert quorum("import", folder / "dividends.csv", *options).code == 0
+    assert summary_of(book, *span)["corporate_actions"]["dividends_received"] == pytest.approx(owed, rel=1e-4)

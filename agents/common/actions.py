@@ -76,7 +76,7 @@ def book_action(position: Position, action: ActionApplied) -> Decimal:
 
 def splits_among(events: Iterable[object]) -> list[tuple[str, int, float]]:
     """Return the `Splits` among any events."""
-    return [(e.key, e.occurred_at, e.value) for e in events if type(e) is ActionTaken and e.action == "split"]
+    return [(e.key, e.occurred_at, e.per_share) for e in events if type(e) is ActionTaken and e.action == "split"]
 
 
 def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = False) -> Frame:

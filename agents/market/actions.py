@@ -51,10 +51,10 @@ def on_action_taken(market: Market, event: ActionTaken) -> Iterator[Event]:
         return
     if event.action in ("split", "dividend") and is_late and view.portfolio.filled_at.get(key, 0) > event.occurred_at:
         problem = "the book has traded since it took effect"
-    elif view.price(k) < 0.0 or (event.action == "dividend" and not is_late and 0.0 < view.price(k) <= event.value):
+    elif view.price(k) < 0.0 or (event.action == "dividend" and not is_late and 0.0 < view.price(k) <= event.per_share):
         problem = f"the last price is only {view.price(k):g}"
     if problem:
-        text = f"{key}: the {event.action} of {event.value:g} {NOT_APPLIED}, because {problem}"
+        text = f"{key}: the {event.action} of {event.per_share:g} {NOT_APPLIED}, because {problem}"
         yield market.emit(AlertRaised, event, key, severity="critical", text=text)
     else:
         yield _applied(market, event, k, is_late=is_late)
@@ -63,7 +63,7 @@ def on_action_taken(market: Market, event: ActionTaken) -> Iterator[Event]:
 def _applied(market: Market, event: ActionTaken, k: int, *, is_late: bool) -> ActionApplied:
     """Return the effects of an action. If it `is_late`, the last price shows it already."""
     instrument, held = market.book.instruments[k].at(event.observed_at), market.view.portfolio.quantity(k)
-    last, value, (new, old) = exact(market.view.price(k)), exact(event.value), event.ratio.as_integer_ratio()
+    last, value, (new, old) = exact(market.view.price(k)), exact(event.per_share), event.ratio.as_integer_ratio()
     if event.action == "dividend":
         price, quantity, cash = last if is_late or not last else subtract(last, value), held, multiply(held, value)
     elif event.action == "split":

@@ -93,10 +93,10 @@ def events_of(told: Iterable[Told], source: str) -> list[ActionTaken]:
         name, what = action_id(key, action, at, source), f"the {action} of {key} on {utc(at)[:10]}"
         if name in events and action != "dividend":
             raise ArchiveError(f"{what} is there twice, with different values; keep one")
-        whole = float(f"{value + events[name].value:.12g}") if name in events else value
+        whole = float(f"{value + events[name].per_share:.12g}") if name in events else value
         kind = cast("ActionKind", action)
         events[name] = ActionTaken(
-            id=name, key=key, occurred_at=at, observed_at=at, action=kind, value=whole, symbol=symbol
+            id=name, key=key, occurred_at=at, observed_at=at, action=kind, per_share=whole, symbol=symbol
         )
         try:
             check(events[name])

@@ -218,7 +218,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     execution.OrderFilled: _fill,
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
     ActionTaken: lambda e: (
-        f"{e.key} had a {e.action}" + f" of {e.value:g}" * bool(e.value) + (e.symbol and f" to {e.symbol}")
+        f"{e.key} had a {e.action}" + f" of {e.per_share:g}" * bool(e.per_share) + (e.symbol and f" to {e.symbol}")
     ),
     ActionApplied: lambda e: f"A {e.action} turned {e.held:f} {e.key} into {e.quantity:f} and {signed(e.cash)} in cash",
     execution.FundingPaid: lambda e: (

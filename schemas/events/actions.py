@@ -34,7 +34,7 @@ class ActionTaken(Event, frozen=True, kw_only=True):
 
     action: ActionKind
     """A bankruptcy is a delisting that pays nothing."""
-    value: PriceOrZero = 0.0
+    per_share: PriceOrZero = 0.0
     """Of a dividend, the cash per share. Of a split, the new shares per old one. Of a delisting, the cash per share, or
     0 for the last price."""
     symbol: Label = ""
@@ -43,14 +43,14 @@ class ActionTaken(Event, frozen=True, kw_only=True):
     @property
     def ratio(self) -> Fraction:
         """New shares per old one, exactly: 300 shares become 100 in a split of 1 for 3."""
-        return Fraction(self.value if self.action == "split" else 1).limit_denominator(MAX_RATIO)
+        return Fraction(self.per_share if self.action == "split" else 1).limit_denominator(MAX_RATIO)
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse an action that lacks what its kind needs."""
-        if self.action == "split" and not 1 / MAX_RATIO <= self.value <= MAX_RATIO:
-            return "value", f"{self.value:g} is not the number of new shares per old one"
-        if self.action == "dividend" and not self.value:
-            return "value", "is missing on a dividend"
+        if self.action == "split" and not 1 / MAX_RATIO <= self.per_share <= MAX_RATIO:
+            return "per_share", f"{self.per_share:g} is not the number of new shares per old one"
+        if self.action == "dividend" and not self.per_share:
+            return "per_share", "is missing on a dividend"
         if self.action == "rename" and self.symbol in ("", self.key):
             return "symbol", "must be the new id of the instrument"
         return None

@@ -119,7 +119,7 @@ class Actions:
             key, prices = self._book.instruments[name.place].id, {each.prices for each in sources}
             others = kept.setdefault((key, event.action), [])
             if same := next((each for each in others if _is_same(each, event)), None):
-                if not isclose(same.value, event.value, rel_tol=0.01):
+                if not isclose(same.per_share, event.per_share, rel_tol=0.01):
                     self._note(key, "disputed", event)
             elif _is_from(event, sources):
                 others.append(replace(event, key=key))
@@ -167,7 +167,7 @@ class Actions:
         if event.action != "split":
             return False
         before, after = (self._nearest_price(name.place, event.occurred_at, side) for side in (-1, 1))
-        return bool(before and after) and not shows_split(before / after, event.value)
+        return bool(before and after) and not shows_split(before / after, event.per_share)
 
     def _nearest_price(self, place: int, at: int, side: int) -> float:
         """Return an instrument's last price up to a time (side -1), or its first after it (1); 0 if there is none."""

@@ -41,7 +41,7 @@ def test_a_listed_split_and_dividend_count_once_and_the_stop_follows(tmp_path: P
         for _ in range(2):
             feed = Actions("listed", ActionsFeed(path=str(path), instrument=BTC, tz="UTC"))
             feed.publish(Mock(now=lambda: rig.now, put=rig.send))
-            rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", value=4.0))
+            rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=4.0))
             rig.trade(2, 249.5)
             rig.restart()
         changes = [(each.quantity, each.realised_pnl) for each in rig.events(PositionChanged)]
@@ -58,7 +58,7 @@ def test_a_late_split_halts_the_book_and_divides_no_price_twice(price: float, ap
         go_long(rig)
         late = {"occurred_at": rig.now + NS_PER_S // 2}
         rig.trade(2, price)
-        rig.send(ActionTaken(**rig.stamp() | late, key=BTC, action="split", value=1000 / price))
+        rig.send(ActionTaken(**rig.stamp() | late, key=BTC, action="split", per_share=1000 / price))
         rig.settle()
         assert [each.factor for each in rig.events(ActionApplied)] == applied
         assert "invariant" in {each.rule for each in rig.events(BreakerTripped)}

@@ -65,7 +65,8 @@ NUMBERS = {
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
         EquityMarked.gross_exposure""",
     "price or zero": """
-        PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price ActionTaken.value ActionApplied.price""",
+        PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price
+        ActionTaken.per_share ActionApplied.price""",
     "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity",
     "above zero": """
         ActionApplied.new_shares ActionApplied.old_shares

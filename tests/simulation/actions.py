@@ -39,7 +39,7 @@ def with_actions(scenario: Scenario) -> Scenario:
             price = frame.values.item(row, 3 if frame.kind[row] == BAR else 0)
             value = 1 / factor if kind == "split" else float(f"{price * (1 - factor):.3g}")
             actions[name] = ActionTaken(
-                id=name, key=instrument.id, occurred_at=at, observed_at=at, action=kind, value=value
+                id=name, key=instrument.id, occurred_at=at, observed_at=at, action=kind, per_share=value
             )
             for later in rows[rows > row]:
                 prices = frame.values[later, : {BAR: 4, QUOTE: 2, TRADE: 1}[frame.kind[later]]]
@@ -54,7 +54,7 @@ class Action:
     def __init__(self, event: ActionTaken, instrument: Instrument) -> None:
         self._event, self._instrument = event, instrument
         self._new, self._old = (
-            Fraction(event.value if event.action == "split" else 1).limit_denominator(1000).as_integer_ratio()
+            Fraction(event.per_share if event.action == "split" else 1).limit_denominator(1000).as_integer_ratio()
         )
 
     def lots(self, quantity: Decimal, rounding: str = ROUND_UP) -> Decimal:
@@ -70,7 +70,7 @@ class Action:
 
     def book(self, accounts: Accounts) -> Decimal:
         """Change the accounts, and return the realized PnL. Only a delisting may change equity."""
-        name, kind, value = self._event.key, self._event.action, Decimal(repr(self._event.value))
+        name, kind, value = self._event.key, self._event.action, Decimal(repr(self._event.per_share))
         held, price, cost = accounts.quantity[name], accounts.price[name], accounts.cost[name]
         shares, kept = (
             held * self._new / self._old,

@@ -41,6 +41,10 @@ class Exchange(Protocol):
     watch: Watch
     """Times and prices that could affect a working order."""
 
+    @property
+    def doubt(self) -> float:
+        """What all fills so far would have cost more at their pessimistic prices."""
+
     def submit(self, order: OrderRequested) -> list[Event]:
         """Place an order and return the resulting events."""
 

@@ -194,6 +194,7 @@ def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[s
     return {
         "market_events": engine.rows,
         "journal_entries": engine.seq,
+        "fill_doubt": round(engine.exchange.doubt, 8),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "doubles_dropped": source.dropped,

@@ -14,7 +14,7 @@ from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.orders import OrdersState, Schedule
 from quorum.agents.state.view import View
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ScheduleEnded, TradeApproved
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, OrderRole, OrderType, Side
@@ -128,11 +128,23 @@ class Orders(Agent[OrdersState]):
                 place_by=approval.place_by,
                 expires_at=approval.expires_at,
             )
+        if key in self.view.strategy.manual or (
+            self.view.market.tones and self._follows_news(order, cause.observed_at)
+        ):
+            draft = replace(draft, on_news=True)
         request = self.derive(draft, cause)
         self.state.working[request.id] = self.state.working_in.setdefault(order.index, {})[request.id] = order
         if role not in PROTECTIVE:
             self.update_side(order.index, self.view.portfolio.positions[order.index].quantity)
         return request
+
+    def _follows_news(self, order: Order, now: int) -> bool:
+        """Return whether a vote on news may have ended in the last minute, or a rule has read news since its bar."""
+        book, age = self.book, now - self.view.market.tones[-1].observed_at
+        if not isinstance(book.strategy.rule, str) and age < min(NS_PER_MIN, now % (book.features.bar_s * NS_PER_S)):
+            return True
+        asked_at = max(self.view.voting.questions.news_asked_at[k] for k in self.listings[order.index])
+        return now < asked_at + book.analysts.deadline_s * NS_PER_S + NS_PER_MIN
 
     def cancel_entries(self, cause: Event, reason: str, index: int | None, side: Side | None = None) -> list[Event]:
         """Cancel the entries that are still filling, and end their schedules. None is every instrument or side."""

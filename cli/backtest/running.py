@@ -92,6 +92,8 @@ def _rows(summary: Summary) -> Iterator[tuple[str, ...]]:
     own = summary.metrics.get
     for name, label in SHOWN:
         yield label, figure(own(name)), figure(summary.buy_and_hold.get(name))
+        if name == "total_return_pct" and summary.pessimistic_return_pct is not None:
+            yield "with pessimistic fills", figure(summary.pessimistic_return_pct)
     until = " before it was idle" if summary.stopped and summary.stopped.idle_days else ""
     yield f"mean exposure %{until}", figure(own("gross_exposure_pct")), figure(FULLY_INVESTED_PCT)
     yield "trades", figure(own("trades"), 0)

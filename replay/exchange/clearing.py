@@ -148,7 +148,7 @@ class Clearing:
             return []
         held = self.holding(k)
         hedges_at = self._hedges_priced_at(held) if moment.kind == BAR else []
-        is_newer = moment.kind == BAR and self.state.held[k].entered_at > moment.starts_at
+        is_newer = moment.kind == BAR and self.state.held[k].entered_at > moment.last_at
         at_close = bool(hedges_at) or is_newer  # a low says nothing of a hedged account, or of a later position
         if (at_close and not is_last) or moment.starts_at in hedges_at:
             return []  # a hedged account is judged once all its instruments have closed this bar
@@ -160,7 +160,7 @@ class Clearing:
             return []
         has_gapped = side * first <= side * float(level)
         held = held._replace(price=exact(first) if has_gapped and held.is_cross else level)
-        at = moment.starts_at if leg.phase == "open" else moment.occurred_at
+        at = max(moment.starts_at, self.state.held[k].entered_at) if leg.phase == "open" else moment.occurred_at
         return [self._close(k, held, LIQUIDATION, self._penalty(k, held), at, moment.observed_at)]
 
     def _hedges_priced_at(self, held: Holding) -> list[int]:

@@ -6,6 +6,7 @@ All results are exact decimals on the instrument's steps. Prices are rounded aga
 from __future__ import annotations
 
 from decimal import Decimal
+from math import sqrt
 
 import msgspec
 
@@ -27,6 +28,7 @@ from quorum.agents.frame import BAR, TRADE
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.path import Moment
 from quorum.replay.exchange.state import Tape, Working
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument, VenueSettings
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side
 
@@ -34,6 +36,16 @@ FEE_STEP = Decimal("1E-8")
 """Fees are rounded half to even to this step, the finest that venues use."""
 _NO_LIMIT = Decimal("Infinity")
 _PRICE_FIELD: dict[OrderType, str] = {"limit": "limit_price", "stop": "trigger_price", "take_profit": "trigger_price"}
+MINUTE_OVERRUN_PCT = 15.0
+"""Overrun of a stop on bars of a minute. Markets range from 1 to 41; see `python -m benchmarks.fills --stops`."""
+
+
+def usual_overrun_pct(bar_ns: float) -> float:
+    """Return how far a stop fills beyond its trigger on average, in percent of the way to the bar's worst price.
+
+    The trade that triggers a stop is the same in a bar of any length, while that way grows with the root of the length.
+    """
+    return min(100.0, round(MINUTE_OVERRUN_PCT * sqrt(NS_PER_MIN / bar_ns), 2))
 
 
 class Deal(msgspec.Struct, frozen=True, gc=False):
@@ -63,7 +75,7 @@ class Costs:
         self._per_unit, self._half_spread = fees.per_unit(instrument), _share(fees.spread_bps / 2)
         self._factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
-        self._overrun = percent_of(ONE, exact(venue.stop_overrun_pct))
+        self._overrun_pct = venue.stop_overrun_pct
         self.share = ZERO if venue.max_volume_pct is None else percent_of(ONE, exact(venue.max_volume_pct))
         """Part of a row's size that the book may take; 0 if there is no cap."""
 
@@ -100,7 +112,10 @@ class Costs:
     def reached(self, hit: Hit) -> Decimal:
         """Return the price that the market has reached when a hit fills: for a stop, that includes its overrun."""
         price = exact(hit.price)
-        return price if hit.worst is None else add(price, multiply(subtract(exact(hit.worst), price), self._overrun))
+        if hit.worst is None:
+            return price
+        pct = usual_overrun_pct(hit.bar_ns) if self._overrun_pct is None else self._overrun_pct
+        return add(price, percent_of(subtract(exact(hit.worst), price), exact(pct)))
 
     def fee_of_fill(self, order: Working, deal: Deal, _at: int, /) -> Decimal:
         """Return the fee of an order's next fill."""

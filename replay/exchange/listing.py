@@ -23,8 +23,10 @@ from quorum.replay.exchange.matching import (
     Hit,
     Prices,
     awaits_row,
+    doubt_of,
     first_hit,
     match,
+    meets_open,
     stays_marketable,
     triggers_above,
     would_lose,
@@ -101,6 +103,8 @@ class Listing:
             request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
         )
         state.accepted += 1
+        priced_at = self._clearing.tape.read().last_at
+        order.informed_at = request.observed_at if request.on_news else priced_at.item(priced_at.argmax())
         if request.trigger_distance is None:
             level = request.limit_price if request.order_type == "limit" else request.trigger_price
             order.level = float(level) if level else 0.0
@@ -177,10 +181,10 @@ class Listing:
         """
         waiting, arriving, ended = [], [], []
         for order in [*self.held.orders.values()]:
-            is_waiting = order.active_at <= moment.starts_at
+            is_waiting = meets_open(order, moment.starts_at, moment.occurred_at)
             if order.awaits_row and order.ends_at <= moment.occurred_at:
                 ended.append(order)
-            meets_at = moment.starts_at if is_waiting and order.awaits_row else moment.last_at
+            meets_at = max(moment.starts_at, order.active_at) if is_waiting and order.awaits_row else moment.last_at
             if not order.active_at <= meets_at < order.ends_at:
                 continue
             if order.request.post_only and (hit := match(order, moment, opening)) and hit.liquidity == "taker":
@@ -255,7 +259,7 @@ class Listing:
         order.may_take = order.is_taking = takes and stays_marketable(order, moment)
         if was_taking and moment.is_coarse:
             return
-        at = moment.starts_at if hit.phase == "open" else moment.occurred_at
+        at = max(moment.starts_at, order.active_at) if hit.phase == "open" else moment.occurred_at
         sent_at = at if hit.phase == "close" else moment.starts_at
         observed_at = max(at, sent_at + self._latency_ns, moment.observed_at)
         if request.protects and (entry := self.held.orders.get(request.protects)) and moment.last_at < entry.ends_at:
@@ -276,6 +280,10 @@ class Listing:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
             events.append(self._fill(order, deal, price, at, observed_at))
+            if moment.kind == BAR:
+                reached = hit.price if hit.worst is None else float(self._costs.reached(hit))
+                size = float(multiply(quantity, self._instrument.multiplier))
+                self.held.doubt += size * doubt_of(order, hit, moment, reached)
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed:

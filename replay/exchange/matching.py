@@ -7,7 +7,7 @@ Prices are compared as floats, as in the data; `replay.exchange.costs` computes 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from math import inf, nextafter
+from math import inf, nextafter, sqrt
 from typing import Literal
 
 import msgspec
@@ -16,12 +16,17 @@ from quorum.agents.common.calendar import Calendar
 from quorum.agents.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.path import Leg, Moment, Phase, next_bar
 from quorum.replay.exchange.state import Seen, Working
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import OrderType
 
 Liquidity = Literal["maker", "taker"]
 Prices = tuple[float, float, float, float]
 """The fields of `agents.scan.layout.Bounds`, as a plain tuple, which is faster to build."""
 _RANKS: dict[OrderType, int] = {"limit": 0, "stop": 1, "take_profit": 2}
+OPENING_SHARE = 0.1
+"""Part of a bar for which its open stands."""
+LONGEST_OPENING_NS = NS_PER_MIN
+"""A question that is scheduled a minute into a bar shows the voters texts from after the open."""
 
 
 class Hit(msgspec.Struct, frozen=True, gc=False):
@@ -32,12 +37,26 @@ class Hit(msgspec.Struct, frozen=True, gc=False):
     liquidity: Liquidity = "taker"
     worst: float | None = None
     """For a stop that was triggered inside a bar: the bar's worst price beyond the trigger."""
+    bar_ns: int = 0
+    """Length of that bar."""
+
+
+def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
+    """Return whether an order trades from the open of the row between these times.
+
+    That includes one that arrives just after a bar's open, which is a far better estimate of its price than the close.
+    It must know nothing newer than the open, or it would look ahead.
+    """
+    if order.active_at <= starts_at:
+        return True
+    delay = order.active_at - min(starts_at, order.request.observed_at)
+    return order.informed_at <= starts_at and delay < min(OPENING_SHARE * (ends_at - starts_at), LONGEST_OPENING_NS)
 
 
 def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None, working: Iterable[Working]) -> bool:
     """Return whether a bar that is not known yet may have filled an order before the order's end.
 
-    A bar fills a market order at its open, or at its close if the order arrived inside the bar. An order that arrives
+    A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives
     and ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
 
     The cancel of a limit order waits for an open at which the order may take, and for a bar that has ended. Otherwise a
@@ -51,11 +70,13 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
         return False
     outlasts_bar: bool = order.ends_at >= next_at
     if order.request.order_type == "limit":
-        takes_open = order.active_at <= last_at and order.may_take and not order.request.post_only
+        takes_open = meets_open(order, last_at, next_at) and order.may_take and not order.request.post_only
         return order.cancel_reason is not None and (takes_open or outlasts_bar)
     if not order.triggered:
-        return any(other.request.replaces == order.request.id for other in working)
-    return order.active_at <= last_at or outlasts_bar
+        return any(
+            new.request.replaces == order.request.id and not meets_open(new, last_at, next_at) for new in working
+        )
+    return outlasts_bar or meets_open(order, last_at, next_at)
 
 
 def first_hit(orders: Iterable[Working], moment: Moment, leg: Leg) -> tuple[Working, Hit] | None:
@@ -93,7 +114,8 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
     first, last = (start - level, end - level) if buys else (level - start, level - end)  # how much worse than level
     if order_type == "stop":
         worst = end if last > first else None  # also if another order has just traded at this trigger
-        return Hit(start if first >= 0.0 else level, phase, "taker", worst) if max(first, last) >= 0.0 else None
+        price = start if first >= 0.0 else level
+        return Hit(price, phase, "taker", worst, moment.occurred_at - moment.starts_at) if max(first, last) >= 0.0 else None
     if first > 0.0 and last > 0.0:
         return None
     gap_price = start if first <= 0.0 and moment.kind == BAR else level  # ticks have no gap between them
@@ -106,6 +128,21 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
     if order.may_take and is_marketable:
         return Hit(end, phase)
     return Hit(gap_price if phase == "open" else level, phase, "maker") if last < 0.0 else None
+
+
+def doubt_of(order: Working, hit: Hit, bar: Moment, price: float) -> float:
+    """Return how much worse than `price`, the market's at a hit, a pessimist would fill an order on a bar.
+
+    A stop gets the bar's worst price. A market order that came just after the open gets as much of the way there as a
+    random walk covers in that time, and so does a limit that takes liquidity, up to the limit.
+    """
+    if hit.worst is not None:
+        return abs(hit.worst - price)
+    if hit.phase != "open" or order.active_at <= bar.starts_at or hit.liquidity == "maker":
+        return 0.0
+    worst = bar.values[1 if order.request.side == "buy" else 2]
+    move = abs(worst - price) * sqrt((order.active_at - bar.starts_at) / (bar.occurred_at - bar.starts_at))
+    return move if order.triggered else min(move, abs(order.level - price))
 
 
 def stays_marketable(order: Working, moment: Moment) -> bool:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Callable
 from heapq import heappop, heappush
+from math import fsum
 
 import numpy as np
 
@@ -83,6 +84,11 @@ class SimulatedExchange:
             return frozenset(self._state.instruments)
         asked = self._with_orders.union(self._clearing.watched, self._clearing.rates.converted_by)
         return frozenset(self._state.instruments[k] for k in asked)
+
+    @property
+    def doubt(self) -> float:
+        """What all fills so far would have cost more at their pessimistic prices, in the book's currency."""
+        return fsum(held.doubt for held in self._state.held)
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""

@@ -53,6 +53,8 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """Whether only a row can show if the order filled before `ends_at`."""
     commission: Decimal | None = None
     """What its fills would have paid without the minimum fee, if there are both."""
+    informed_at: int = NEVER
+    """Time of the latest price or news that may have led to it."""
 
 
 class Held(Position, kw_only=True):
@@ -72,6 +74,8 @@ class Held(Position, kw_only=True):
     entered_at: int = 0
     """When an order last took liquidity to add to the position."""
     funded_at: int = 0
+    doubt: float = 0.0
+    """What its fills would have cost more at their pessimistic prices, in the book's currency."""
 
 
 class Seen(NamedTuple):

@@ -121,7 +121,7 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
     if watch.missed:
         yield (
             f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A real"
-            " venue may have filled them, so the result may be too good; use venue.latency_ms: 0, or finer data."
+            " venue may have filled them, so the result may be too good; use finer data."
         )
     if watch.crowded_out:
         yield (

@@ -270,7 +270,7 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
     into = arrived - np.maximum(market.at[following] - market.bar_ns, market.at[np.maximum(following - 1, 0)])
     if closes and (ahead := arrived[into > HOUR_NS].tolist()):
         yield "ahead", _days(ahead)
-    if late := arrived[(into > 0) & (into <= HOUR_NS)].tolist():
+    if late := arrived[(into >= NS_PER_MIN) & (into <= HOUR_NS)].tolist():
         yield "late", _days(late)
 
 

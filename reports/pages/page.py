@@ -315,6 +315,8 @@ def _costs(results: Results) -> str:
         text += f" Other costs: {', '.join(others)}."
     if venue.fees:
         text += " venue.fees sets other costs for some instruments."
+    if (pessimistic := results.summary.pessimistic_return_pct) is not None:
+        text += f" With pessimistic fills, the same trades return {formats.number(pessimistic)} %."
     kinds, cost, slippage = trading.stop_fills, float(trading.stop_cost), float(trading.stop_slippage)
     if not kinds:
         return text
@@ -324,5 +326,5 @@ def _costs(results: Results) -> str:
     return (
         f"{text} {fills} cost {formats.number(cost)} {currency} against the trigger:"
         f" {formats.number(slippage)} slippage, and {formats.number(cost - slippage)} because the"
-        f" price ran past it (venue.stop_overrun_pct is {venue.stop_overrun_pct:g})."
+        " price ran past it (see venue.stop_overrun_pct)."
     )

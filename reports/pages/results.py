@@ -64,6 +64,8 @@ class Ended(msgspec.Struct, kw_only=True):
     """Empty if no log was kept."""
     start_equity: float
     end_equity: float
+    pessimistic_return_pct: float | None = None
+    """Total return of the same trades at pessimistic prices; null if no bar left the price of a fill in doubt."""
     decided_by: str = ""
     """Who made the decisions, in one sentence; empty if the book asks no models."""
     caveats: tuple[str, ...] = ()
@@ -153,6 +155,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     fall = deepest_drawdown(curve.times, curve.values)
     summary = Summary(
         **_ended(book, watch, prices, (start, end), orders, votes, facts, debts),
+        pessimistic_return_pct=_pessimistic(book, float(marks.equity[-1]), facts),
         log=run.log_mode(),
         end_equity=float(marks.equity[-1]),
         open_trades=len(trading.open()),
@@ -174,7 +177,13 @@ def unlogged(
     """Return the summary of a run without a log, which ended at `end` with this equity."""
     orders, span = log.counts[OrderRequested], (max(log.started_at or 0, priced_of(prices).first), end)
     fields = _ended(book, watch, prices, span, orders, None, facts, caveats.final_debt(equity, book.currency))
+    fields["pessimistic_return_pct"] = _pessimistic(book, equity, facts)
     return Unlogged(**fields, log="none", end_equity=equity, orders=orders, fills=log.counts[OrderFilled])
+
+
+def _pessimistic(book: Book, equity: float, facts: dict[str, Any]) -> float | None:
+    doubt = facts.get("fill_doubt")
+    return round(((equity - doubt) / float(book.cash) - 1) * 100, 6) if doubt else None
 
 
 def _ended(

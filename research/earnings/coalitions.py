@@ -34,7 +34,7 @@ from quorum.replay.sweep import SharedData, replay_each
 from quorum.reports.measures.watch import TradingWatch
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.earnings import ChangedOrder, Filled
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
@@ -77,8 +77,8 @@ class _Log:
 
     derived = journal
 
-    def filled(self) -> Orders:
-        """Return the filled orders, including the venue's liquidations and settlements."""
+    def filled(self, bar_ns: int) -> Orders:
+        """Return the filled orders, including the venue's own. One that no vote caused is known by its bar."""
         by_order: dict[str, list[OrderFilled]] = defaultdict(list)
         for fill in self.fills:
             by_order[fill.order].append(fill)
@@ -90,7 +90,7 @@ class _Log:
             quantity = total(fill.quantity for fill in fills)
             price = divide(total(multiply(fill.quantity, fill.price) for fill in fills), quantity)
             after = Filled(plain(quantity), plain(quantize(price, COST_STEP)))
-            identity = origin, first.key, first.side, purpose
+            identity = origin if isinstance(origin, str) else origin // bar_ns, first.key, first.side, purpose
             seen[identity] += 1
             orders[identity, seen[identity]] = ChangedOrder(
                 id=order, at=at, instrument=first.key, side=first.side, purpose=purpose, before=None, after=after
@@ -140,7 +140,7 @@ def play(encoded: bytes, shared: SharedData, silent: Collection[str]) -> Played:
     return Played(
         profit=quantize(subtract(equity[_day(end)], book.cash), CENT),
         profit_until={day: float(subtract(value, book.cash)) for day, value in equity.items()},
-        orders=log.filled(),
+        orders=log.filled(book.features.bar_s * NS_PER_S),
         fills=log.fills,
         bills_usd=gateway.bills_usd,
         unanswered=gateway.unanswered,

@@ -110,11 +110,11 @@ def drawn(book: Book, seed: int, sample: int) -> Book:
     if not seed:
         return book
     random = Random(seed)  # noqa: S311 - it must be reproducible
-    slippage, latency, overrun = (getattr(book.venue, name) * (0.5 + random.random()) for name in SEEDED)
+    slippage, latency, overrun = ((getattr(book.venue, name) or 0) * (0.5 + random.random()) for name in SEEDED)
     venue = replace(
         book.venue,
         slippage_bps=round(slippage, 4),
         latency_ms=round(latency),
-        stop_overrun_pct=min(100.0, round(overrun, 2)),
+        stop_overrun_pct=book.venue.stop_overrun_pct and min(100.0, round(overrun, 2)),
     )
     return replace(book, venue=venue)

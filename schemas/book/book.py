@@ -224,12 +224,13 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
     slippage_bps: Costs = 1.0
     """How much worse than the market price an order that takes liquidity fills, in basis points."""
     latency_ms: Delay = 100
-    """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. With 0, a
-    decision at a bar's close fills at the next open."""
+    """Delay of an order on its way to the venue, and again of the fill on its way back, in milliseconds. A decision
+    at a bar's close fills at the next open, unless it takes a tenth of the bar or a minute to arrive."""
     max_volume_pct: Annotated[float, within(0.0001, 100)] | None = 10.0
     """Most that the book can fill, in percent of a bar's or trade's volume. Null fills every order completely."""
-    stop_overrun_pct: PercentOfAll = 50.0
-    """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price."""
+    stop_overrun_pct: PercentOfAll | None = None
+    """Where a stop fills in the bar that triggers it, in percent: 0 is the trigger price, 100 the bar's worst price.
+    Null is 15 on bars of a minute, and falls with the square root of their length."""
     fees: Annotated[dict[str, Fees], MANY] = {}
     """Costs that differ, by the venue's name after `@` or by an instrument's id. What an entry leaves out is as at its
     venue, or as above. Risk and `execution.route` reckon with them, also with real money."""

@@ -81,6 +81,8 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     """Id of the looser stop that this one takes over from. The desk cancels that once this one is accepted."""
     exit_kind: ExitKind | None = None
     """Set on stops and exits that the book's `exits` call for. The entry of such a stop has already filled."""
+    on_news: bool = False
+    """Set if news or a manual trade may have caused the order. It may then know more than the last price."""
 
     @property
     def purpose(self) -> str:

@@ -37,6 +37,7 @@ class Result(NamedTuple):
     fills: list[tuple[float, float]]
     profits: list[float]
     tripped: list[str]
+    doubt: float
 
 
 def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sections: dict[str, Any]) -> Result:
@@ -63,13 +64,14 @@ def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sect
         risk={"order_quantity": 100} | sections.get("risk", {}),
         breakers=sections.get("breakers", {}),
     )
-    log, frame = Observer(0), frame_of(rows, names)
-    list(Engine(Desk(book, Runtime(load)), SimulatedExchange(book), RandomModels(0), log).run([frame]))
+    log, frame, exchange = Observer(0), frame_of(rows, names), SimulatedExchange(book)
+    list(Engine(Desk(book, Runtime(load)), exchange, RandomModels(0), log).run([frame]))
     assert violations(book, merged(log.events, frame)) == []
     return Result(
         [(float(e.quantity), mirrored(float(e.price))) for e in log.events if isinstance(e, OrderFilled)],
         [float(e.equity - CASH) for e in log.events if isinstance(e, EquityMarked)],
         [e.rule for e in log.events if isinstance(e, BreakerTripped)],
+        exchange.doubt,
     )
 
 
@@ -112,6 +114,20 @@ def test_marks_and_breakers_see_the_stop_before_the_close(side: int, latency_ms:
     bars, venue = [FLAT, FLAT, FLAT, "100 100 50 50", "50 50 50 50"], {"stop_overrun_pct": 50, "latency_ms": latency_ms}
     found = backtest(side, {"stop": 98}, bars, venue=venue, breakers={limit: 4})
     assert (found.fills[-1], min(found.profits), found.tripped) == ((100, 74), -2600, [])
+
+
+@both_sides
+@pytest.mark.parametrize(("latency_ms", "price"), [(100, 101), (5_999, 101), (6_000, 103)])
+def test_a_short_delay_does_not_cost_a_bar(side: int, latency_ms: int, price: float) -> None:
+    assert backtest(side, {}, [FLAT, "101 104 101 103"], venue={"latency_ms": latency_ms}).fills == [(100, price)]
+
+
+@both_sides
+def test_the_bar_of_arrival_stops_an_entry_out_by_the_usual_overrun(side: int) -> None:
+    venue = {"latency_ms": 600, "stop_overrun_pct": None}
+    found = backtest(side, {"stop": 95}, [FLAT, "100 102 85 90", FLAT], venue=venue)
+    assert found.fills == [(100, 100), (100, 93.5)]
+    assert found.doubt == pytest.approx(100 * (2 / 10 + 8.5)), "a tenth of the way to the high, and the stop at the low"
 
 
 @both_sides

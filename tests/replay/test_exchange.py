@@ -29,11 +29,18 @@ from tests.replay.venue import (
 
 def test_responses_arrive_after_the_latency_and_reference_their_order() -> None:
     rows = [bar(0, FLAT), bar(1, "100 100 100 101"), bar(2, FLAT)]
-    answers = play(book_of(latency_ms=250), rows, [(60, order("a", "buy"))])
-    assert [describe(e) for e in answers] == ["a accepted at 60.25s", "a filled 1 @ 101 as taker at 120s"]
-    assert [e.observed_at for e in answers] == [ns(60.5), ns(120.25)]
+    answers = play(book_of(latency_ms=250), rows, [(70, order("a", "buy"))])
+    assert [describe(e) for e in answers] == ["a accepted at 70.25s", "a filled 1 @ 101 as taker at 120s"]
+    assert [e.observed_at for e in answers] == [ns(70.5), ns(120.25)]
     assert [e.id for e in answers] == [derived_id("a", "exchange", n) for n in (0, 1)]
     assert {(e.key, e.cause, e.book) for e in answers} == {(COIN, "a", "scene")}
+
+
+@pytest.mark.parametrize(("other_s", "price"), [(60, 100), (60.5, 110)])
+def test_a_newer_price_of_another_instrument_rules_out_the_open(other_s: float, price: int) -> None:
+    book = book_of((Instrument(id=COIN), Instrument(id="LEAD/USD@sim")))
+    rows = [bar(0, FLAT), trade(other_s, 7)._replace(instrument=1), bar(1, "100 110 100 110")]
+    assert f"filled 1 @ {price} " in describe(play(book, rows, [(61, order("a", "buy"))])[-1])
 
 
 def test_a_rejection_arrives_after_the_latency() -> None:
@@ -53,7 +60,7 @@ def test_a_fill_is_not_observed_before_its_market_row() -> None:
 def test_a_cancellation_is_due_after_the_round_trip() -> None:
     exchange = SimulatedExchange(book_of(latency_ms=250))
     exchange.on_row(frame_of([bar(-1, FLAT)]), 0)
-    send(exchange, order("a", "buy", limit="95"), ns(0))
+    send(exchange, order("a", "buy", limit="95"), ns(8))
     assert send(exchange, cancel("a"), ns(10)) == []
     assert exchange.due == ns(10) + 500 * NS_PER_MS
     assert exchange.on_time(exchange.due - 1) == []

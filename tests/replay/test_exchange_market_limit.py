@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.replay.venue import FLAT, LONG_BAR, SECOND, Scene, bar, check_scene, order, quote, scenes, trade
+from tests.replay.venue import FLAT, LONG_BAR, SECOND, SLOW, Scene, bar, check_scene, order, quote, scenes, trade
 
 
 @scenes(
@@ -17,7 +17,7 @@ from tests.replay.venue import FLAT, LONG_BAR, SECOND, Scene, bar, check_scene, 
         [bar(0, "100 103 99 102"), bar(1, "101 105 98 104")],
         [(60, order("a", "buy"))],
         ["a filled 1 @ 104 as taker at 120s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "a bar that closes as the order becomes active shows only what came before it",
@@ -116,28 +116,28 @@ def test_market_orders_fill_at_the_next_available_price(scene: Scene) -> None:
         [bar(0, FLAT), bar(1, "100 100 95 99"), bar(2, "99 99 97 98")],
         [(60, order("a", "buy", limit="98"))],
         ["a filled 1 @ 98 as maker at 180s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "an order that arrives within a bar entirely below its limit fills as a taker at the close",
         [bar(0, FLAT), bar(1, "97 97.5 95 96")],
         [(60, order("a", "buy", limit="98"))],
         ["a filled 1 @ 96 as taker at 120s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "a high at the limit may have been somebody else's: it rests, and a close through it fills it",
         [bar(0, FLAT), bar(1, "97 98 95 96"), bar(2, "99 99 97.5 99")],
         [(60, order("a", "buy", limit="98"))],
         ["a filled 1 @ 98 as maker at 120s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "a longer bar that began before the order arrived is not its arrival again",
         [bar(0, FLAT), bar(1, "99 99 96 99"), LONG_BAR, bar(3, "97 97 97 97")],
         [(60, order("a", "buy", limit="98"))],
         ["a filled 1 @ 98 as maker at 180s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "a close through it fills it at its limit, not at that close",

@@ -23,6 +23,7 @@ from tests.replay.venue import (
     IN_LONG,
     LONG,
     SECOND,
+    SLOW,
     TENTH,
     Command,
     Scene,
@@ -100,7 +101,14 @@ DOWN = "100 100 80 80"
         "an order that arrived inside the bar would fill at its close, and is canceled before",
         [bar(0, FLAT), bar(1, DOWN)],
         [(60, order("a", "buy")), (90, cancel("a"))],
-        ["a canceled at 91s: not wanted"],
+        ["a canceled at 100s: not wanted"],
+        SLOW,
+    ),
+    Scene(
+        "an order that arrived just after the open has filled there",
+        [bar(0, FLAT), bar(1, "100 100 90 90")],
+        [(60, order("a", "buy")), (90, cancel("a"))],
+        ["a filled 1 @ 100 as taker at 61s"],
         SECOND,
     ),
     Scene(

@@ -15,6 +15,7 @@ from tests.replay.venue import (
     IN_LONG,
     LONG,
     SECOND,
+    SLOW,
     TENTH,
     Command,
     Row,
@@ -81,7 +82,7 @@ HALF = "in filled 1 @ 98 as maker at 60s, 1 left"
         [bar(0, "100 106 94 97")],
         BRACKET,
         ["in filled 2 @ 98 as maker at 60s", "s filled 2 @ 95 as taker at 60s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "a trade that jumps to the stop has passed the rest of the entry",

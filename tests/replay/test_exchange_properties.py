@@ -320,12 +320,7 @@ def test_no_fill_beats_the_best_price_of_its_row(case: Case) -> None:
     events, _ = run(case)
     for fill in fills_of(events):
         sign = 1 if fill.side == "buy" else -1
-        best = [
-            _best(row, fill.side)
-            for row in case.rows
-            if IDS[row.instrument] == fill.key
-            and fill.occurred_at in (ns(row.occurred_s), ns(row.occurred_s) - int(row.values[5]))
-        ]
+        best = [_best(row, fill.side) for row in case.rows if IDS[row.instrument] == fill.key and _is_of(fill, row)]
         assert any(sign * float(fill.price) >= sign * price for price in best)
 
 
@@ -334,8 +329,14 @@ def test_without_slippage_a_bar_fills_only_at_prices_within_its_range(case: Case
     rows = [row for row in case.rows if row.kind == BAR]
     events, _ = run(case._replace(rows=rows, venue=case.venue | {"slippage_bps": 0.0}, cuts=[]))
     for fill in fills_of(events):
-        bars = (row for row in rows if fill.occurred_at in (ns(row.occurred_s), ns(row.occurred_s - 60)))
+        bars = (row for row in rows if _is_of(fill, row))
         assert any(row.values[2] <= fill.price <= row.values[1] for row in bars if IDS[row.instrument] == fill.key)
+
+
+def _is_of(fill: OrderFilled, row: Row) -> bool:
+    """Return whether a fill occurred with a row, or in the first tenth of a bar."""
+    before_end = ns(row.occurred_s) - fill.occurred_at
+    return before_end == 0 or 0.9 * row.values[5] < before_end <= row.values[5]
 
 
 def _best(row: Row, side: str) -> float:

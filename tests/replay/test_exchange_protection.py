@@ -12,6 +12,7 @@ from tests.replay.venue import (
     LONG,
     SECOND,
     SHORT,
+    SLOW,
     SPOT,
     TENTH,
     Scene,
@@ -63,7 +64,7 @@ NONE_LEFT = "no position left to close"
         [bar(0, "100 106 94 100"), bar(1, "100 101 96 100"), bar(2, "94 94 94 94")],
         [LONG, (0, guard("t", "sell", target="105")), (0, guard("s", "sell", stop="95"))],
         ["in filled 2 @ 100 as taker at 60s", "s filled 2 @ 94 as taker at 120s"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "a trade fills the entry, the next one triggers its stop",
@@ -245,7 +246,7 @@ def test_a_triggered_stop_or_target_cancels_the_rest_of_its_entry(scene: Scene) 
         [bar(0, FLAT), bar(1, "100 110 100 106")],
         [(60, order("in", "sell", "2")), (60, guard("s", "buy", stop="105"))],
         [f"in canceled at 120s: {PASSED}"],
-        SECOND,
+        SLOW,
     ),
     Scene(
         "an open beyond the target",

@@ -290,6 +290,8 @@ IN_LONG = "in filled 2 @ 100 as taker at 0s"
 IN_SHORT = IN_LONG
 FLAT = "100 100 100 100"
 SECOND: dict[str, object] = {"latency_ms": 1000}
+SLOW: dict[str, object] = {"latency_ms": 10_000}
+"""An order that is sent at a close arrives inside the next bar, too late for its open."""
 LONG_BAR = Row(BAR, 180, (97, 97.5, 96, 97, 1000, 180.0 * NS_PER_S))
 """A three-minute bar over the same time as the first three one-minute bars."""
 TENTH: dict[str, object] = {"max_volume_pct": 10.0}

@@ -64,9 +64,9 @@ def test_news_after_the_close_is_said_to_look_ahead(tmp_path: Path, tone: str) -
     assert caveat(book, "can look ahead").startswith(f"{STOCK} (2024-03-07")
 
 
-def test_a_vote_that_takes_a_moment_is_said_to_miss_the_open(tmp_path: Path) -> None:
-    slow = {"models": {"vader": {"kind": "vader", "latency_ms": 2000}}, "text": {"window_min": 1440}}
-    scheduled = {"analysts": VOTING["analysts"] | {"on_news": False}}
+def test_a_vote_that_takes_minutes_is_said_to_miss_the_open(tmp_path: Path) -> None:
+    slow = {"models": {"vader": {"kind": "vader", "latency_ms": 120_000}}, "text": {"window_min": 1440}}
+    scheduled = {"analysts": VOTING["analysts"] | {"on_news": False, "deadline_s": 300}}
     book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T23:50Z", "great excellent", **slow, **scheduled)
     assert caveat(book, "miss the open").startswith(f"{STOCK} (2024-03-08")
     assert "look ahead" not in str(summary_of(book)["caveats"])

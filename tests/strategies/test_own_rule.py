@@ -98,7 +98,7 @@ def test_a_limit_fills_in_the_bar_of_its_arrival_if_that_closes_through_it() -> 
 
 
 def bracket_fills(*bars: Event) -> list[float]:
-    venue = {"slippage_bps": 0, "max_volume_pct": None}
+    venue = {"slippage_bps": 0, "max_volume_pct": None, "latency_ms": 10_000, "stop_overrun_pct": 50}
     book, log = rule_book(rule_file("return Want(LONG, limit=99, stop=97, target=103)"), venue=venue), MemoryLog()
     list(engine_of(book, log, runtime=Runtime(load)).run([Frame.of_events([bar(1, 100), *bars], (BTC,))]))
     return [float(fill.price) for fill in all_of(OrderFilled, map(decode, log.lines["journal"]))]

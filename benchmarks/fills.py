@@ -23,8 +23,8 @@ from quorum.agents.frame import BAR, TRADE, WIDTH, Floats, Frame, Ints
 from quorum.replay.backtest import Data, backtest
 from quorum.replay.exchange.costs import usual_overrun_pct
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
-from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from tests.simulation.hostile import START
 from tests.strategies.rules import rule_book, rule_file
 
@@ -193,7 +193,9 @@ def main() -> None:
         cells = (f"{each.mean:+.2f} ± {each.error:.2f} ({pessimistic:+.2f})" for each, pessimistic in row)
         print(f"| {name} | {' | '.join(cells)} |", flush=True)
         means += [each.mean for each, _ in row]
-    print(f"\n{len(means)} figures from {min(means):+.2f} to {max(means):+.2f} bps; their mean is {np.mean(means):+.2f}")
+    print(
+        f"\n{len(means)} figures from {min(means):+.2f} to {max(means):+.2f} bps; their mean is {np.mean(means):+.2f}"
+    )
     sys.exit(max(map(abs, means)) > MOST_BPS)
 
 

@@ -38,7 +38,7 @@ class Data(NamedTuple):
     """Earlier market data on which indicators warm up. With None, they start cold."""
 
     @classmethod
-    def streamed(cls, archive: Archive, past: Past | None = None) -> Data:
+    def streamed(cls, archive: Archive, past: Past) -> Data:
         """Return an archive's data for one backtest, which reads it as it goes."""
         return cls(archive.frames(), archived_inputs(archive), past)
 
@@ -63,8 +63,8 @@ class Backtest(Engine):
         `runtime` runs the book's files, and `predictor` returns what answers for its `@model`.
         """
         desk, model = Desk(book, runtime), predictor(book)
-        self.warmed = data.past.warm(desk, model) if data.past else None
-        """Whether the earlier data sufficed to warm the indicators; None if there is none."""
+        self.warmed = data.past.warm(desk, model) if data.past else False
+        """Whether the earlier data sufficed to warm the indicators."""
         verdicts = ReplayGateway(book, RecordedVerdicts(), {}) if verdicts is None else verdicts
         venue = SimulatedExchange(book) if venue is None else venue
         super().__init__(desk, venue, verdicts, NoLog() if sink is None else sink, model)

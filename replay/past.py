@@ -7,6 +7,7 @@ very next row, so its indicators are set directly, and a rule keeps the bars tha
 from __future__ import annotations
 
 from collections.abc import Iterable
+from hashlib import sha256
 
 import numpy as np
 
@@ -24,6 +25,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.storage.history import SETTLED, bars_in
+from quorum.storage.replayed import WarmUp
 from quorum.strategies.compile import Compiled
 from quorum.strategies.model.predictor import BatchPredictor
 
@@ -31,12 +33,32 @@ from quorum.strategies.model.predictor import BatchPredictor
 class Past:
     """The market data from `from_ns` to before `start_ns`, for books with the instruments of `book`."""
 
-    def __init__(self, archive: Place, book: Book, from_ns: int, start_ns: int | None) -> None:
+    def __init__(self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0) -> None:
         """Find where the data begins. There may be none."""
         self._archive, self._book, self._end = archive, book, start_ns or 0
         whole = self._open(from_ns)
-        self._first = whole.span[0] if whole else self._end
+        self._first: int = next((frame.observed_at.item(0) for frame in (whole.frames() if whole else ())), self._end)
         self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
+        self._wanted_from = self._end
+
+    def __bool__(self) -> bool:
+        """Return whether there is any data."""
+        return self._first < self._end
+
+    def used(self, *, is_enough: bool) -> WarmUp:
+        """Describe the data that `warm` has read."""
+        return WarmUp(self._first, self._wanted_from, self._digest(self._wanted_from), is_enough)
+
+    def equals(self, used: WarmUp | None) -> bool:
+        """Return whether this is the data on which a run has warmed up; None if it had none."""
+        return self._digest(used.from_ns) == used.sha256 if used else not self
+
+    def _digest(self, from_ns: int) -> str:
+        source, times, values = self._open(max(from_ns, self._first)), sha256(), sha256()
+        for frame in source.unsplit_frames() if source else ():
+            times.update(frame.observed_at.tobytes())
+            values.update(frame.values.tobytes())
+        return sha256(times.digest() + values.digest()).hexdigest()
 
     def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
         """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
@@ -51,18 +73,19 @@ class Past:
         if ahead := desk.strategy.ahead:
             graph = ahead.graph
             try:
-                values, forming = advance(graph, Compiled(without_rule(graph)), self._frames(graph))
+                values, forming = advance(graph, Compiled(without_rule(graph)), self.frames(graph))
             except ValueError as error:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
             ahead.restart(values, forming)
             is_enough &= is_warm(graph, values)
         if isinstance(predictor, BatchPredictor):
-            for frame in self._frames(predictor.features.graph):
+            for frame in self.frames(predictor.features.graph):
                 predictor.features.advance(frame)
             is_enough &= is_warm(predictor.features.graph, predictor.features.values)
         return is_enough
 
-    def _frames(self, graph: Graph) -> Iterable[Frame]:
+    def frames(self, graph: Graph) -> Iterable[Frame]:
+        """Return the data on which the series of a rule or a model warm up."""
         needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
         source, _ = self._latest(graph.timeframes[0], needed)
         return source.unsplit_frames(in_latest_shares=True) if source else ()
@@ -75,7 +98,9 @@ class Past:
             start = max(self._first, self._end - length)
             source = self._open(start)
             found = bars_in(source.unsplit_frames(in_latest_shares=True), self._book, bar_s) if source else []
-            if start == self._first or min(map(len, found), default=0) >= count:
+            is_enough = min(map(len, found), default=0) >= count
+            if start == self._first or is_enough:
+                self._wanted_from = min(self._wanted_from, max(0, self._end - length) if is_enough else 0)
                 self._found[bar_s, count] = source, [np.array([bars[n] for n in sorted(bars)]) for bars in found]
             length *= 2
         return self._found[bar_s, count]

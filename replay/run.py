@@ -28,6 +28,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.voters import check_voters
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
+from quorum.replay.past import Past
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.reports.measures import caveats
 from quorum.reports.measures.prices import PriceSampler
@@ -128,7 +129,8 @@ class Run:
         watch, prices = TradingWatch(), PriceSampler(self.book)
         log = open_log(out, settings.log, watch.apply)
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        data = Data(self._frames(), archived_inputs(source))
+        past = Past(settings.archive, self.book, settings.start_ns)
+        data = Data(self._frames(), archived_inputs(source), past)
         engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
         engine.stop = self._stopped.is_set()
 
@@ -147,6 +149,8 @@ class Run:
         finally:
             log_sha256 = log.close()
         facts = {"interrupted": engine.is_partial, "log_sha256": log_sha256, **run_facts(engine, gateway, source)}
+        if past:
+            facts["warm_up"] = msgspec.to_builtins(past.used(is_enough=engine.warmed))
         facts["timing"] = timing(engine.seq, self._clock_s() - began, self._compiled_s())
         if isinstance(log, NoLog):
             if log.started_at is None:
@@ -198,7 +202,6 @@ def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[s
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "doubles_dropped": source.dropped,
-        "is_cut_off": source.is_cut_off(),
         **({"refused": dict(sorted(refused.items()))} if refused else {}),
         **({"has_session": True} if source.has_session else {}),
         **({"unmodeled": source.unmodeled} if source.unmodeled else {}),

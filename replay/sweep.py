@@ -166,11 +166,11 @@ def ask_models(
 class SharedData:
     """Data shared by the runs of one process: market data, texts and answers."""
 
-    def __init__(self, sources: Sources, book: Book, warm_from_ns: int | None = None) -> None:
+    def __init__(self, sources: Sources, book: Book, warm_from_ns: int = 0) -> None:
         """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
         source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
         self.frames = list(source.frames())
-        past = None if warm_from_ns is None else Past(sources.archive, book, warm_from_ns, sources.start_ns)
+        past = Past(sources.archive, book, sources.start_ns, warm_from_ns)
         self.data = Data(self.frames, list(archived_inputs(source)), past)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._noted = source.unmodeled

@@ -10,6 +10,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.connectors.files.code import read_source
+from quorum.replay.past import Past
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
 from quorum.research.table import Table
@@ -43,6 +44,8 @@ def features(
             raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
     sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code, may_compile=True)
+    for frame in Past(sources.archive, built, sources.start_ns).frames(made.graph):
+        made.advance(frame)
     frames = open_archive(sources.archive, built, sources.start_ns, sources.end_ns).unsplit_frames()
     rows = [complete(made.advance(frame)) for frame in frames]
     if not any(map(len, rows)):

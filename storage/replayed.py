@@ -43,6 +43,18 @@ class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, fo
         (run_dir / REPLAYED).write_bytes(msgspec.json.format(encode(self), indent=2) + b"\n")
 
 
+class WarmUp(msgspec.Struct, frozen=True):
+    """The market data before a run's start on which its indicators warmed up, as `summary.json` describes it."""
+
+    first_ns: int
+    """Where the archive began."""
+    from_ns: int
+    """How far back the run looked; 0 if it would have used more than there was."""
+    sha256: str
+    is_enough: bool
+    """Whether every indicator had a value at the start."""
+
+
 def local_places(written: str, folder: Path) -> list[Path]:
     """Return the local paths that a run may have meant. Most runs lie below the directory they were started in."""
     if not written or written.startswith(S3_PREFIX):

@@ -20,6 +20,7 @@ from quorum.reports.pages.outputs import finish
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, DivergedError
 from quorum.storage.archive.sources import Input
+from quorum.storage.replayed import WarmUp
 from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS
 
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
@@ -36,7 +37,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
     archive: list[Input]
     doubles_dropped: int
     unmodeled: dict[str, dict[str, list[int]]] = {}
-    is_cut_off: bool = False
+    warm_up: WarmUp | None = None
     refused: dict[str, int] = {}
     has_session: bool = False
 

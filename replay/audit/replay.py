@@ -19,6 +19,7 @@ from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError
 from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.engine import ARCHIVED
+from quorum.replay.past import Past
 from quorum.replay.run import run_facts
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import Event
@@ -37,7 +38,7 @@ from quorum.storage.rundir import EARNINGS, RunDir
 
 IF_ANY = ("refused", "has_session", "unmodeled")
 """Facts that a summary leaves out if they are empty, in its order."""
-OF_ARCHIVE = ("archive", "doubles_dropped", "is_cut_off", *IF_ANY)
+OF_ARCHIVE = ("archive", "doubles_dropped", *IF_ANY)
 """Facts that follow from the archive and not from the log. They can be proven only while it has the same files."""
 
 
@@ -64,7 +65,7 @@ class Repeated:
         predictor = JournaledPredictions(run) if model_of(book) else None
         self._texts = opened.enter_context(closing(archived_inputs(self._source)))
         inputs = self._texts if self._stated is None else islice(self._texts, self._count(*ARCHIVED))
-        data = Data(self._frames(), inputs)
+        data = Data(self._frames(), inputs, self._past(book, span[0]))
         self._engine = Backtest(
             book, data, self._gateway, sink=self._log, runtime=runtime, predictor=lambda _: predictor
         )
@@ -76,6 +77,21 @@ class Repeated:
         self._trusted: list[str] = []
         self._left_out = False
         """Whether the archive contains more than the run read."""
+
+    def _past(self, book: Book, start_ns: int | None) -> Past | None:
+        """Return the data on which the run warmed up, without older data that has been added since."""
+        archive = self._source.root
+        if self._stated is None:
+            return Past(archive, book, start_ns)
+        if (used := self._stated.run.warm_up) is None:
+            return None
+        past = Past(archive, book, start_ns, used.first_ns)
+        if not past.equals(used):
+            raise DivergedError(
+                f"{archive}: the prices on which the run warmed up have changed; use --archive to name the one that"
+                " was replayed"
+            )
+        return past
 
     def audited(self) -> Audited:
         """Repeat the run and compare everything that it wrote. Raises as `audit` does."""
@@ -153,6 +169,8 @@ class Repeated:
             raise DivergedError(f"{self._source.root}: contains market events or texts that the run did not read")
         else:
             facts["archive"] = held
+        if stated.run.warm_up:
+            facts["warm_up"] = msgspec.to_builtins(replace(stated.run.warm_up, is_enough=self._engine.warmed))
         coverage = self._gateway.covered(stated.run.coverage)
         if coverage != self._gateway.coverage:
             self._trusted.append("which verdicts this run asked for, and what it paid for them")

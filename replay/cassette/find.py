@@ -49,8 +49,8 @@ class Span(NamedTuple):
     archive: Place
     start_ns: int | None
     end_ns: int | None
-    warm_from_ns: int | None = None
-    """Indicators may warm up on market data from this time to the start. With None, they start cold."""
+    warm_from_ns: int = 0
+    """Indicators may warm up on market data from this time to the start."""
 
 
 class Collector:
@@ -94,7 +94,7 @@ def missing(
     source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
     gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
     collector = Collector(gateway, book.analysts.screen, ask)
-    past = None if span.warm_from_ns is None else Past(span.archive, wants, span.warm_from_ns, span.start_ns)
+    past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
     run = Backtest(wants, Data.streamed(source, past), collector)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))

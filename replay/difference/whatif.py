@@ -14,13 +14,14 @@ import msgspec
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
+from quorum.replay.past import Past
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
-from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.replayed import Replayed, WarmUp, local_places
 
 FROM_LIVE = "backtest its lake with `quorum replay BOOK.yaml --archive LAKE --verdicts LAKE`, and use that run"
 
@@ -93,8 +94,10 @@ def _is_unchanged(place: Path, run: Finished, replayed: Replayed) -> bool:
     try:
         archive = open_archive(place, run.book, replayed.start_ns, replayed.end_ns)
         deque(archive.frames(), maxlen=0)  # the digests cover the files that were read
-        return [each.sha256 for each in archive.inputs()] == input_digests(run.summary)
-    except QuorumError:  # its message could quote a file that is no archive
+        used = msgspec.convert(run.summary.run.get("warm_up"), WarmUp | None)
+        is_same = [each.sha256 for each in archive.inputs()] == input_digests(run.summary)
+        return is_same and Past(place, run.book, replayed.start_ns).equals(used)
+    except (QuorumError, msgspec.ValidationError):  # its message could quote a file that is no archive
         return False
 
 

@@ -6,6 +6,7 @@ They say why a book will not trade or did not, who made its decisions, and what 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Any
 
 import msgspec
 
@@ -99,7 +100,7 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
             f"The rule warmed up until {formats.moment(watch.answered_at)} UTC, for {_span(watch.answered_at - start)}"
-            " that count in all figures, buy and hold included."
+            " that count in all figures, buy and hold included; --from leaves them out."
         )
     if watch.expired:
         yield (
@@ -138,8 +139,13 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
         )
 
 
-def cold_start(book: Book, start: int, facts: Mapping[str, object]) -> Iterator[str]:
-    """Yield a warning if the run skips earlier rows of its archive, because its averages then start cold."""
+def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning if the book's averages were not warm at a start that was chosen. A rule's file has its own."""
+    if isinstance(book.strategy.rule, str) and not facts.get("warm_up", {}).get("is_enough", True):
+        yield (
+            f"The archive has too few bars before {formats.moment(start)} UTC, so the averages were still warming up;"
+            " start later, or import earlier data."
+        )
     if facts.get("is_cut_off"):
         count = f" {book.features.ema_slow:,}" if isinstance(book.strategy.rule, str) else ""
         yield (

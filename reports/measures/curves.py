@@ -17,6 +17,8 @@ from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied
 
+LONGEST_WEEKEND_DAYS = 4
+
 
 class Curve(NamedTuple):
     """Equity over time, from the start of the run. Times in ns, ascending; values in the book's currency."""
@@ -74,7 +76,10 @@ def counted_days(times: Ints, periods_per_year: int, priced_days: Ints) -> Ints:
 def returns_per_year(days: Ints | Sequence[int], periods_per_year: int) -> int:
     """Return how many returns make a year: 52 if the `counted_days` are a week apart, the book's number if daily."""
     step = _usual_step(days)
-    return periods_per_year if step == 1 else max(1, round(365 / step))
+    if step == 1:
+        return periods_per_year
+    steps = np.diff(np.unique(days))  # weekends and holidays lengthen some, and longer ones are holes in the data
+    return max(1, round(365 / float(steps[steps <= step + LONGEST_WEEKEND_DAYS].mean())))
 
 
 def _usual_step(days: Ints | Sequence[int]) -> int:

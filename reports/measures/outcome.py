@@ -50,7 +50,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     market: tuple[float, ...] = ()
     """The return of buy and hold on each of the days."""
     warmed: bool | None = None
-    """Whether earlier data sufficed to warm the indicators; None if no warm-up was asked for."""
+    """Whether earlier data sufficed to warm the indicators; None if the run failed."""
     trial: Trial | None = None
     """The run's entry for `record_trials`."""
     failure: str = ""

@@ -30,7 +30,7 @@ from quorum.schemas.events.verdicts import PromptPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.archive.sources import Input, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, matches_sums
-from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.replayed import Replayed, WarmUp, local_places
 from quorum.storage.rundir import SUMMARY, RunDir
 
 MAX_MARKET_EVENTS = 10_000_000
@@ -47,6 +47,7 @@ class _Facts(msgspec.Struct):
     market_events: int
     journal_entries: int
     archive: list[Input]
+    warm_up: WarmUp | None = None
 
 
 class _Summary(msgspec.Struct):
@@ -123,7 +124,8 @@ def _add_archived(timeline: Timeline, run: RunDir, entries: list[Event]) -> str:
         if len(seqs):  # an interrupted run ends before its archive
             timeline.add_market(frame.cut(0, len(seqs)), seqs)
     timeline.last_seq = facts.journal_entries
-    timeline.warm_at = max((_warm_at(timeline.book, each.times) for each in timeline.market.values()), default=0)
+    if not facts.warm_up:
+        timeline.warm_at = max((_warm_at(timeline.book, each.times) for each in timeline.market.values()), default=0)
     return ""
 
 

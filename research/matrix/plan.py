@@ -30,8 +30,8 @@ class Window(NamedTuple):
 
     start: int | None
     end: int | None
-    warm_from: int | None = None
-    """Earliest time whose prices may warm the indicators. A period has none: it starts cold, like `quorum replay`."""
+    warm_from: int = 0
+    """Earliest time whose prices may warm the indicators."""
     days: tuple[int, int] = (0, 0)
     """First and last day, since 1970, whose returns belong to a training or test window."""
 

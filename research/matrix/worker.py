@@ -34,7 +34,7 @@ class Job(NamedTuple):
     code: str
     data: str
     timeout_s: int
-    warm_from_ns: int | None = None
+    warm_from_ns: int = 0
     answers: str = ""
 
     @property
@@ -101,11 +101,10 @@ def code_digest() -> str:
     return digest.hexdigest()
 
 
-def data_digest(sources: Sources, warm_from_ns: int | None, book: Book) -> str:
+def data_digest(sources: Sources, warm_from_ns: int, book: Book) -> str:
     """Return a digest of a time span and the files that a book reads in it or may warm up on. Raises ArchiveError."""
     span = sources.start_ns, sources.end_ns, warm_from_ns
-    first = sources.start_ns if warm_from_ns is None else warm_from_ns
-    archive = open_archive(sources.archive, book, first, sources.end_ns)
+    archive = open_archive(sources.archive, book, warm_from_ns, sources.end_ns)
     files = [(each.kind, each.sha256) for each in archive.inputs()]
     return sha256(repr((span, files, sorted(archive.refused.items()))).encode()).hexdigest()
 

@@ -14,6 +14,7 @@ from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.find import Span
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
+from quorum.replay.past import Past
 from quorum.replay.settings import Progress
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book, ConsensusSettings
@@ -87,7 +88,7 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
         risk=replace(book.risk, code=None),
     )
     source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), History(book)
-    run = Backtest(asks, Data.streamed(source), history)
+    run = Backtest(asks, Data.streamed(source, Past(span.archive, asks, span.start_ns)), history)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
     return history

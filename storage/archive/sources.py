@@ -22,7 +22,7 @@ from quorum.agents.frame import Frame
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
 from quorum.connectors.importers.report import Report
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
@@ -40,7 +40,6 @@ from quorum.storage.archive.rowgroups import RowFilter, in_batches
 from quorum.storage.archive.rows import Rows
 from quorum.storage.archive.sessions import SessionCloses
 
-MONTH_NS = 31 * NS_PER_DAY
 GROUP_BYTES = 1 << 20
 """Approximate size of a group of small files that are read together, which saves the cost per call."""
 AHEAD = 2
@@ -192,16 +191,6 @@ class Archive:
                 for kind, times in report.unmodeled[key].items():
                     known[kind] = sorted({*known.get(kind, ()), *(at for at in times if at in span)})
         return found
-
-    def is_cut_off(self) -> bool:
-        """Return whether the archive has rows of the instruments in the month before the requested time span."""
-        start_ns = self._start_ns
-        if start_ns <= ALWAYS[0]:
-            return False
-        before = find_files(self._root, max(ALWAYS[0], start_ns - MONTH_NS), start_ns)
-        month = RowFilter(self._row_filter.keys, start_ns - MONTH_NS, start_ns)
-        reader = RowReader(self.instruments, month, lambda *_: None)
-        return any(any(map(len, reader.rows([file], READ_ROWS))) for file in before if file.kind in MARKET_KINDS)
 
     def inputs(self) -> list[Input]:
         """Describe the archive's files in the time span, one entry per kind, with a digest of their contents.

@@ -11,6 +11,7 @@ from msgspec import structs
 
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
+from quorum.replay.past import Past
 from quorum.replay.settings import Progress, Settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -43,6 +44,8 @@ def rehearse(
     """
     if code := model_of(book):
         raise BookError(f"{code.file}: a @model cannot be rehearsed; omit --engine, or run `quorum live`")
+    if Past(settings.archive, book, settings.start_ns):
+        raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out) as out, ExitStack() as stack:
         source = open_archive(settings.archive, book, settings.start_ns, settings.end_ns)
         recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()

@@ -88,18 +88,17 @@ def test_json_prints_exactly_the_summary(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_from_and_to_bound_the_replay_and_add_a_warm_up_caveat(tmp_path: Path) -> None:
+def test_from_and_to_bound_the_replay_after_a_warm_up(tmp_path: Path) -> None:
     args = ("--from", "2024-01-02", "--to", "2024-01-02T06:00", "--no-report", "--json")
     result = quorum("replay", BTC, "--out", tmp_path, *args)
     summary = json.loads(result.out)
     assert summary["run"]["market_events"] == 360
     assert summary["start"].startswith("2024-01-02T00:0")
     assert summary["end"] <= "2024-01-02T07"
-    cold = "The averages start at 2024-01-02 00:0"
-    assert [each.startswith(cold) for each in summary["caveats"]].count(True) == 1
+    assert summary["run"]["warm_up"]["is_enough"]
     assert quorum("audit", tmp_path).code == 0
     full = json.loads(quorum("replay", BTC, "--out", tmp_path, "--force", "--from", "2024-01-01", *args[2:]).out)
-    assert not any("averages start" in each for each in full["caveats"])
+    assert "warm_up" not in full["run"]
 
 
 def test_verdicts_of_an_earlier_run_reproduce_its_log(tmp_path: Path) -> None:

@@ -35,11 +35,11 @@ def test_indicators_continue_from_the_rows_before_the_start(tmp_path: Path, code
     settings = {"name": "slow", "instruments": [{"id": BTC}], "strategy": {"rule": "mine.py"}}
     book = build_book(settings, tmp_path / "book.yaml")
     for since in (START, START - 60 * NS_PER_MIN):
-        assert not Past(root, book, since, START).warm(Desk(book, REPLAY), predictor_of(book))
+        assert not Past(root, book, START, since).warm(Desk(book, REPLAY), predictor_of(book))
     states = []
     for start in (DAY, START):
         desk, predictor = Desk(book, REPLAY), predictor_of(book)
-        assert Past(root, book, 0, start).warm(desk, predictor) == (start == START)
+        assert Past(root, book, start).warm(desk, predictor) == (start == START)
         assert desk.strategy.ahead is None or np.isnan(desk.strategy.ahead.wanted(0).position)
         [frame] = open_archive(root, book, start).frames()
         list(desk.apply_frame(frame, 1))

@@ -1,0 +1,74 @@
+"""Indicators warm up before --from wherever a run is made or repeated, and annual figures fit the bars."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import SharedData
+from quorum.reports.measures.curves import returns_per_year
+from quorum.reports.measures.trades import parse_iso
+from quorum.storage.book.files import load_book
+from tests.cli.commands import quorum
+from tests.cli.markets import dates, import_bars, summary_of, write_book
+
+COIN, START = "BTC/USD@x", "2024-01-16"
+DAYS, CLOSES = dates("2024-01-01", 20), [86.0 + n for n in range(20)]
+"""The bar that ends at `START` closes at 100, and the last at 105."""
+
+
+@pytest.fixture
+def book(tmp_path: Path) -> Path:
+    import_bars(tmp_path, COIN, DAYS, CLOSES)
+    return write_book(tmp_path, [COIN], "LONG if gain > 0 else FLAT", "gain=roc(10)")
+
+
+def audit(folder: Path) -> tuple[int, str]:
+    result = quorum("audit", folder / "run", "--code", folder / "rule.py")
+    return result.code, result.err
+
+
+def what_if(folder: Path) -> int:
+    change = "--set", "risk.order_pct=50", "--rule", folder / "rule.py"
+    return quorum("replay", folder / "run", *change, "--out", folder / "half").code
+
+
+def test_a_replay_and_a_sweep_trade_and_measure_from_the_start(book: Path) -> None:
+    summary = summary_of(book, "--from", START)
+    assert (summary["start"][:10], summary["caveats"]) == (START, [])
+    assert summary["metrics"]["total_return_pct"] == summary["buy_and_hold"]["total_return_pct"] == 5
+    shared = SharedData(Sources(archive=book.parent / "archive", start_ns=parse_iso(START)), load_book(book))
+    assert shared.outcome(load_book(book), {}).end_equity == summary["end_equity"]
+
+
+@pytest.mark.slow
+def test_an_audit_and_a_what_if_warm_up_alike_and_notice_other_prices(book: Path, tmp_path: Path) -> None:
+    summary_of(book, "--from", START)
+    assert (audit(tmp_path)[0], what_if(tmp_path)) == (0, 0)
+    assert json.loads((tmp_path / "half" / "summary.json").read_text())["metrics"]["total_return_pct"] == 2.5
+    import_bars(tmp_path, COIN, DAYS, [85, *CLOSES[1:]])
+    assert "warmed up have changed" in audit(tmp_path)[1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("start", [START, DAYS[0]])
+def test_older_prices_that_are_added_later_stop_a_what_if_but_no_audit(book: Path, tmp_path: Path, start: str) -> None:
+    summary_of(book, "--from", start)
+    (tmp_path / "old.csv").write_text("date,open,high,low,close\n2022-01-01,1,1,1,1\n2022-01-02,1,1,1,1\n")
+    assert quorum("import", tmp_path / "old.csv", "--instrument", COIN, "--into", tmp_path / "archive").code == 0
+    assert (audit(tmp_path)[0], what_if(tmp_path)) == (0, 2)
+
+
+def test_too_few_earlier_bars_are_a_caveat(book: Path) -> None:
+    write_book(book.parent, [COIN], strategy={"rule": "ema_cross"})
+    assert "too few bars before" in str(summary_of(book, "--from", START)["caveats"])
+
+
+@pytest.mark.parametrize("every", [2, 3, 4, 5, 10, 22, 65])
+def test_bars_of_several_weekdays_make_a_year(every: int) -> None:
+    days = np.busday_offset("2020-01-01", np.arange(0, 1_300, every)).astype(np.int64)
+    assert returns_per_year(days, 252) == pytest.approx(261 / every, abs=0.7)

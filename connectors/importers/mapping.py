@@ -13,7 +13,7 @@ import pyarrow.compute as pc
 from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.dates import TIME_OF_DAY
-from quorum.connectors.importers.names import CLOCKS, OHLC, SYNONYMS, plain
+from quorum.connectors.importers.names import CLOCKS, OHLC, SYNONYMS, fields_among, plain
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import printable
 from quorum.connectors.importers.unnamed import named_by_values, time_column
@@ -33,6 +33,7 @@ REQUIRED = {
 }
 """Columns besides a time that make a kind of row. A table is of the first kind that fits."""
 _STAND_INS = ("adjusted", "bid", "ask")
+_VOLUME_OF = re.compile("volume_(?!ma)")
 _WORDS = {name: field for field, names in SYNONYMS["bars"].items() for name in names if name[2:]}
 Picked = dict[str, pa.ChunkedArray]
 """Columns of a source under the names of `SYNONYMS`, and `ROW`. Their values are still those of the source."""
@@ -76,8 +77,8 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
 def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:
     """Return the file's column for each of a kind's. A bar's volume may be named after its currency."""
     columns = {plain(name): name for name in reversed(table.column_names) if name not in (ROW, *told.values())}
-    named = {field: next((columns[n] for n in names if n in columns), "") for field, names in SYNONYMS[kind].items()}
-    volumes = [name for key, name in reversed(columns.items()) if re.match("volume_(?!ma)", key)]
+    named = {field: columns.get(name, "") for field, name in fields_among(kind, tuple(columns))}
+    volumes = [name for key, name in reversed(columns.items()) if _VOLUME_OF.match(key)]
     if kind == "bars" and volumes and not named["volume"]:  # of two, the smaller if the price is above 1
         means = {name: pc.mean(floats(table[name])).as_py() or 0 for name in (*volumes[:2], named["close"]) if name}
         named["volume"] = (min if means.get(named["close"], 1) >= 1 else max)(volumes[:2], key=means.__getitem__)

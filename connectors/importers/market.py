@@ -77,11 +77,10 @@ def _with_prices(picked: Picked, batch: Batch) -> Picked:
     """Drop and count the rows without prices, and quotes of one side. MetaTrader leaves out an unchanged side."""
     if batch.kind == "quotes" and batch.vendor.name == "MetaTrader":
         picked = picked | {side: pc.fill_null_forward(picked[side]) for side in ("bid", "ask")}
-    blanks = [_is_blank(picked[name]) for name in picked.keys() & set(_PRICES) if _may_be_blank(picked[name])]
-    is_quotes = batch.kind == "quotes"
-    if not blanks or not (is_quotes or len(blanks) == len(picked.keys() & set(_PRICES))):
+    prices, is_quotes = [picked[name] for name in _PRICES if name in picked], batch.kind == "quotes"
+    if not prices or not (any if is_quotes else all)(map(_may_be_blank, prices)):
         return picked
-    blank = reduce(pc.or_ if is_quotes else pc.and_, blanks)
+    blank = reduce(pc.or_ if is_quotes else pc.and_, map(_is_blank, prices))
     if not 0 < (pc.sum(blank).as_py() or 0) < len(blank):
         return picked
     batch.report.drop(BLANK, pc.sum(blank).as_py(), f"row {picked[ROW].filter(blank)[0]}")
@@ -130,8 +129,9 @@ def _bar_prices(columns: Picked, batch: Batch) -> Picked:
         batch.note(f"prices are the {which}; the spread is not stored, so add it to the book's costs")
     for price, bound in (("high", pc.max_element_wise), ("low", pc.min_element_wise)):
         own = found[price]
-        needed = bound(own, found["open"], found["close"])
-        found[price] = pc.if_else(pc.less_equal(pc.abs(pc.subtract(needed, own)), pc.multiply(own, NOISE)), needed, own)
+        if not (needed := bound(own, found["open"], found["close"])).equals(own):
+            is_noise = pc.less_equal(pc.abs(pc.subtract(needed, own)), pc.multiply(own, NOISE))
+            found[price] = pc.if_else(is_noise, needed, own)
     return found
 
 

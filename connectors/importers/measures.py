@@ -34,9 +34,6 @@ OPEN_WEEKS = 4
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 OVERNIGHT_MOVE = 0.03
 """How far an open may be from the price that a split implies. A third of that counts for the small splits."""
-_NOTES: dict[Unmodeled, str] = {
-    "skipped bars": "{:,} bars overlap the one before so far that a book skips them (--interval)",
-}
 
 
 def measure(batch: Batch) -> None:
@@ -70,9 +67,6 @@ def _measure_instruments(batch: Batch) -> None:
     if moves := [each for _, each in found if each]:
         total = {name: sum(getattr(each, name) for each in moves) for name in ("rows", "spikes")}
         report.outliers = replace(max(moves, key=lambda each: (each.spikes > 0, abs(each.largest_pct))), **total)
-    for kind, note in _NOTES.items():
-        if count := sum(len(noted.get(kind, ())) for noted in report.unmodeled.values()):
-            report.notes.append(note.format(count))
 
 
 def kept_below_zero(batch: Batch) -> Mask:
@@ -104,9 +98,6 @@ def _unmodeled(table: pa.Table) -> dict[Unmodeled, list[int]]:
     noted: dict[Unmodeled, list[int]] = {}
     if {"adjusted_close", "split"}.isdisjoint(table.column_names) and (found := _follow_splits(table)).any():
         noted["splits"] = at[1:][found].tolist()
-    places = table["number"].to_numpy() // table["interval_ns"][0].as_py()
-    if (found := places[1:] == places[:-1]).any():  # a book takes them for repeats
-        noted["skipped bars"] = at[1:][found].tolist()
     return noted
 
 
@@ -144,6 +135,8 @@ def _places(opened: Ints, interval_ns: int) -> Ints:
 
     For daily bars spanning at least `OPEN_WEEKS` weeks, weekdays on which the market never opens are skipped.
     """
+    if interval_ns > NS_PER_DAY:  # months differ in length, and a holiday moves the date of a week
+        return np.rint(np.diff(opened, prepend=opened[0]) / interval_ns).astype(np.int64).cumsum()
     places = opened // interval_ns
     open_days = np.unique(places % 7)
     if interval_ns != NS_PER_DAY or len(open_days) == 7 or places[-1] - places[0] < 7 * OPEN_WEEKS:  # noqa: PLR2004

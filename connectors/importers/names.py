@@ -115,6 +115,15 @@ CLOCKS = tuple("time hour minute 时间 時刻 zeit uhrzeit hora время".spl
 KNOWN = frozenset(name for fields in SYNONYMS.values() for names in fields.values() for name in names)
 
 
+@lru_cache(64)
+def fields_among(kind: str, columns: tuple[str, ...]) -> tuple[tuple[str, str], ...]:
+    """Return each field of a kind with its plain column, or "". `openPrice` counts as `open_price`."""
+    return tuple(
+        (field, next((each for name in names for each in (name, name.replace("_", "")) if each in columns), ""))
+        for field, names in SYNONYMS[kind].items()
+    )
+
+
 @lru_cache(4_096)
 def plain(name: str) -> str:
     """Return a name in lower case with `_` between its words, without a number before it or a unit in brackets."""

@@ -53,6 +53,7 @@ _PACKED: dict[bytes, Callable[[io.BytesIO], Any]] = {
     b"\xfd7zXZ": lzma.open,
     b"\x28\xb5\x2f\xfd": lambda file: pa.CompressedInputStream(file, "zstd"),
 }
+_QUOTED = re.compile(r'"[^"]*"')
 _VALUE = re.compile(r"\W{0,2}\d[\d\W]*([TZKMBe][\d\W]*)*$")
 
 
@@ -181,12 +182,14 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
 
     The header is the line with most known names. Lines before it are titles, and those around it may name symbols.
     """
-    bare = [re.sub(r'"[^"]*"', "", line) for line in sample if line.strip()]
+    bare = [_QUOTED.sub("", line) for line in sample if line.strip()]
     counts = {each: sorted(line.count(each) for line in bare)[len(bare) // 2] for each in ";\t|,"}
     separator = next((each for each, count in counts.items() if count > 1), max(counts, key=counts.__getitem__))
     in_header = max(counts, key=bare[0].count)
     if _known(bare[0].split(in_header)) > 1 or not any(counts.values()):  # texts may contain any separator
         separator = in_header if in_header in bare[0] else " " if len(bare[-1].split()) > 2 else ","  # noqa: PLR2004
+    if separator == " " and all("  " in line.strip() for line in bare[len(bare) // 2 :]):
+        raise ArchiveError("its columns are aligned with spaces, as in a printed table; save it as CSV")
     rows = [[cell.strip() for cell in next(csv.reader([line], delimiter=separator), [])] for line in sample]
     start = next((n for n, row in enumerate(rows) if len(row) > 1 and _is_data(row)), len(rows))
     width = Counter(map(len, filter(None, rows[start:]))).most_common(1)[0][0] if start < len(rows) else 0

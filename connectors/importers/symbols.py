@@ -24,6 +24,7 @@ _NO_SYMBOL = re.compile(
     r"""\d{1,3}|(19|20)\d\d(\d\d){0,2}|1440|\d+(s|m|mins?|minutes?|h|hours?|d|days?|w|wk|mo)|[mhdw]\d+|mn1?|[dhw]|min
     |minute|hourly|hour|daily|day|weekly|week|monthly|dat|ascii|mt|nt|historical|history|data|prices?|stock|quotes?
     |(agg)?trades?|ticks?|bars|candles?(ticks?)?|candlestick|klines?|ohlcv?|last|bid|ask|futures|spot|raw|us
+    |adjusted|intraday|wiki|pt\d+[smhd]
     |binance|bitfinex|bitstamp|bybit|coinbase|gemini|kraken|okx""",
     re.IGNORECASE | re.VERBOSE,
 )

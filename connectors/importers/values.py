@@ -100,7 +100,7 @@ def is_numeric(column: pa.ChunkedArray) -> bool:
 def mostly(column: pa.ChunkedArray, pattern: str) -> bool:
     """Return whether most of a sample of a column's values contain a pattern."""
     values, search = sample(column), re.compile(pattern).search
-    return 2 * sum(bool(search(value)) for value in values) > len(values)
+    return 2 * sum(map(bool, map(search, values))) > len(values)
 
 
 def sample(column: pa.ChunkedArray) -> list[str]:

@@ -144,7 +144,6 @@ _CONSEQUENCES = {
         "prices were below zero, where positions are valued and closed, but none is opened, no stop follows and no"
         " voter is asked; unless this is a future, check the data"
     ),
-    "skipped": "the book skipped bars that overlap the one before; import them with a shorter --interval, such as 28d",
     "stuck": (
         "an exit was still not filled when the run ended, so the position counts at a price at which it could not be"
         " closed; see the volume and venue.max_volume_pct"
@@ -234,7 +233,7 @@ def _why_untraded(market: _Market) -> str:
 
 def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield what the imports have noted, and where prices are missing."""
-    for kind, name in (("dividends", "dividends"), ("negative", "negative prices"), ("skipped", "skipped bars")):
+    for kind, name in (("dividends", "dividends"), ("negative", "negative prices")):
         if times := [each for each in market.noted.get(name, ()) if market.at[0] < each or kind == "negative"]:
             yield kind, _days(times)
     if below := market.at[market.prices < 0].tolist():

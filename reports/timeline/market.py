@@ -74,7 +74,7 @@ class Prices:
             own = np.flatnonzero(values[INTERVAL_NS] == bar_ns)
             newest = np.maximum.accumulate(np.append(self._newest_bar, number[own]))
             self._newest_bar = int(newest[-1])
-            for late in lo + own[number[own] // bar_ns <= newest[:-1] // bar_ns]:  # the book ignores such a bar
+            for late in lo + own[number[own] <= newest[:-1]]:  # the book ignores such a bar
                 self._floats[PRICE, late] = self._floats[PRICE, late - 1]
 
     def forget_before(self, seq: int) -> None:

@@ -149,10 +149,11 @@ def test_a_new_book_on_weekly_bars_knows_whether_its_market_closes(
 
 
 @pytest.mark.slow
-def test_months_that_a_book_skips_are_named(tmp_path: Path) -> None:
+def test_a_rule_sees_every_month_although_their_lengths_differ(tmp_path: Path) -> None:
     months = [f"{year}-{month:02}-01" for year in range(2015, 2021) for month in range(1, 13)]
     import_bars(tmp_path, COIN, months, [100.0] * len(months))
-    assert caveat(write_book(tmp_path, [COIN], **MONTHS), "skipped bars").startswith(COIN)
+    summary = summary_of(write_book(tmp_path, [COIN], "FLAT if last else LONG", **MONTHS))
+    assert (summary["metrics"]["fills"], summary["caveats"]) == (len(months) - 1, [])
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings, UntoldError
 from quorum.connectors.inspection.checking import check_archive
 from quorum.connectors.store.protocol import FolderStore
+from quorum.schemas.errors import ArchiveError
 from tests.connectors.importers.files import contents, imported, rows, text_file, zip_file
 
 EXPORTS = """
@@ -71,6 +72,12 @@ def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_pa
     ("name", "text", "encoding", "closes_at"),
     [
         ("X.zip", "1735689600000000,2,4,1,3,9\n1735689660000000,2,4,1,3,9\n", "", "2025-01-01T00:01"),
+        (
+            "daily_adjusted_X.csv",
+            "endTime,openPrice,highPrice,lowPrice,closePrice\n1735689659999,2,4,1,3\n1735689719999,2,4,1,3\n",
+            "ascii",
+            "2025-01-01T00:01",
+        ),
         ("X.Last.txt", "20240102 143100;2;4;1;3;9\n20240102 143200;2;4;1;3;9\n", "ascii", "2024-01-02T14:31"),
         (
             "X.csv",
@@ -100,6 +107,12 @@ def test_a_format_is_recognized(tmp_path: Path, name: str, text: str, encoding: 
     first, _ = rows(tmp_path / "archive", "bars")
     assert [first[each] for each in ("key", *OHLC.split(","))] == ["X@file", 2, 4, 1, 3]
     assert utc(first["observed_at"]).startswith(closes_at)
+
+
+def test_a_printed_table_is_refused(tmp_path: Path) -> None:
+    path = text_file(tmp_path / "X.txt", "      date  open  high  low  close\n2024-01-02     2     4    1      3\n")
+    with pytest.raises(ArchiveError, match="aligned with spaces"):
+        imported(path, Settings())
 
 
 def test_an_ambiguous_order_of_day_and_month_is_asked(tmp_path: Path) -> None:

@@ -265,7 +265,8 @@ def _periods(dates: Ints, batch: Batch, *, may_begin_friday: bool) -> tuple[Ints
     Weeks that are all dated Friday may begin then, if they are a coin's or Yahoo's.
     """
     interval_ns, fridays = batch.report.interval_ns, np.mean(_weekdays(dates) == FRIDAY)
-    months = round(interval_ns / MONTH_NS) if interval_ns >= 4 * WEEK_NS else 0
+    is_even = np.ptp(dates) > 3 * interval_ns and not (np.diff(dates) % interval_ns).any()  # no calendar is
+    months = round(interval_ns / MONTH_NS) if interval_ns >= 4 * WEEK_NS and not is_even else 0
     ends_weeks = interval_ns == WEEK_NS and fridays > 1 / 2 and not (may_begin_friday and fridays == 1)
     ends_months = bool(months) and _are_in_another_month(dates, MOST_DAYS_CLOSED)
     is_close = _is_close(batch, ("first day", "last day"), is_shown=bool(ends_weeks or ends_months))

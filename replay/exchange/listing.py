@@ -280,14 +280,16 @@ class Listing:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
             events.append(self._fill(order, deal, price, at, observed_at))
-            if moment.kind == BAR:
-                reached = hit.price if hit.worst is None else float(self._costs.reached(hit))
-                size = float(multiply(quantity, self._instrument.multiplier))
-                self.held.doubt += size * doubt_of(order, hit, moment, reached)
+            if hit.worst is not None or order.active_at > moment.starts_at:
+                self._add_doubt(quantity, doubt_of(order, hit, moment, float(self._costs.reached(hit))))
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed:
             events.append(self.end(order, at, observed_at, reason))
+
+    def _add_doubt(self, quantity: Decimal, per_unit: float) -> None:
+        rate = self._clearing.rates.at(self.index, self._clearing.tape.read().last_price)
+        self.held.doubt += per_unit * float(quantity) * float(self._instrument.multiplier) * float(rate)
 
     def _allowed(self, order: Working, hit: Hit, moment: Moment, price: Decimal) -> tuple[Decimal, str]:
         """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""

@@ -115,10 +115,14 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
     if order_type == "stop":
         worst = end if last > first else None  # also if another order has just traded at this trigger
         price = start if first >= 0.0 else level
-        return Hit(price, phase, "taker", worst, moment.occurred_at - moment.starts_at) if max(first, last) >= 0.0 else None
+        return (
+            Hit(price, phase, "taker", worst, moment.occurred_at - moment.starts_at)
+            if max(first, last) >= 0.0
+            else None
+        )
     if first > 0.0 and last > 0.0:
         return None
-    gap_price = start if first <= 0.0 and moment.kind == BAR else level  # ticks have no gap between them
+    gap_price = start if first <= 0.0 and moment.may_gap else level
     if order_type == "take_profit":
         return None if phase == "close" else Hit(gap_price, phase)
     if phase == "close":

@@ -33,6 +33,8 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     observed_at: int
     is_coarse: bool
     """Whether its instrument has had a more detailed kind of row."""
+    may_gap: bool
+    """Whether the market may have jumped to its first price: it is a bar, or the first tick of a session."""
 
 
 class Leg(msgspec.Struct, frozen=True, gc=False):
@@ -65,7 +67,8 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at.item(index)
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
             starts_at = previous_at
-    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < seen.source.item(index))
+    may_gap = kind == BAR or (calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at)
+    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < seen.source.item(index), may_gap)
 
 
 def next_bar(seen: Seen, index: int, calendar: Calendar | None) -> tuple[int, int]:

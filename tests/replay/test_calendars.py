@@ -24,6 +24,7 @@ from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_text, summary_of, write_book
+from tests.replay import venue
 
 E = TypeVar("E", bound=Event)
 STOCK, OTHER = "ACME/USD@x", "ELSE/USD@x"
@@ -273,3 +274,19 @@ def test_spy_has_a_bar_for_every_session_and_trades_as_in_lean(
     summary = summary_of(path, "--from", "2013-10-08", "--to", "2013-10-18")
     assert [written(each.occurred_at) for each in logged(path, OrderFilled)] == ["10-09 13:30"]
     assert summary["metrics"]["total_return_pct"] == pytest.approx(4.486, abs=0.01)
+
+
+@pytest.mark.parametrize(("at", "price"), [("01-10 20:59", 98), ("01-11 14:30", 90)])
+def test_a_limit_gets_the_price_of_a_tick_only_at_the_opening(tmp_path: Path, at: str, price: int) -> None:
+    import_steps(tmp_path, JANUARY)
+    first, then = ((ns(each) - venue.T0) / NS_PER_S for each in ("01-10 20:58", at))
+    rows = [venue.trade(first, 100), venue.trade(first + 1, 100), venue.trade(then, 90)]
+    limit = venue.order("a", "buy", limit="98", instrument=STOCK)
+    assert f"@ {price} " in venue.describe(venue.play(load_book(book_on(tmp_path, "XNYS")), rows, [(first, limit)])[-1])
+
+
+def test_a_warm_up_has_every_session_before_the_start(tmp_path: Path) -> None:
+    import_steps(tmp_path, JANUARY)
+    book = book_on(tmp_path, "XNYS", "gain > 0", "gain=roc(3)")
+    summary_of(book, "--from", "2024-01-16")
+    assert written(logged(book, OrderFilled)[0].occurred_at) == "01-17 14:30"

@@ -14,7 +14,7 @@ from quorum.reports.measures.curves import returns_per_year
 from quorum.reports.measures.trades import parse_iso
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_bars, summary_of, write_book
+from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 COIN, START = "BTC/USD@x", "2024-01-16"
 DAYS, CLOSES = dates("2024-01-01", 20), [86.0 + n for n in range(20)]
@@ -61,6 +61,17 @@ def test_older_prices_that_are_added_later_stop_a_what_if_but_no_audit(book: Pat
     (tmp_path / "old.csv").write_text("date,open,high,low,close\n2022-01-01,1,1,1,1\n2022-01-02,1,1,1,1\n")
     assert quorum("import", tmp_path / "old.csv", "--instrument", COIN, "--into", tmp_path / "archive").code == 0
     assert (audit(tmp_path)[0], what_if(tmp_path)) == (0, 2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("calendar", [{}, {"calendar": "XNYS"}])
+@pytest.mark.parametrize("start", ["2024-03-08", "2024-03-10", "2024-03-11", "2024-03-11T12:00", "2024-03-12"])
+def test_a_split_around_the_start_is_no_crash(tmp_path: Path, start: str, calendar: dict[str, str]) -> None:
+    days = dates("2024-03-04", 10, weekdays=True)
+    rows = (f"{day}{f',{100 if n < 5 else 50}' * 4},1e9,{2 * (n == 5)}\n" for n, day in enumerate(days))
+    import_text(tmp_path, "ACME/USD@x", "date,open,high,low,close,volume,split\n" + "".join(rows))
+    book = write_book(tmp_path, [], "gain != 0", "gain=roc(3)", instruments=[{"id": "ACME/USD@x", **calendar}])
+    assert summary_of(book, "--from", start)["metrics"]["orders"] == 0
 
 
 def test_too_few_earlier_bars_are_a_caveat(book: Path) -> None:

@@ -74,8 +74,12 @@ class SimulatedExchange:
 
     @property
     def working(self) -> int:
-        """Number of orders that are working or on their way to the venue, and of positions on margin."""
-        return sum(len(self._state.held[k].orders) for k in self._with_orders) + len(self._clearing.watched)
+        """Number of orders that are working or on their way to the venue, and of positions on margin.
+
+        A host may hold rows back while it is 0, so waiting for the row that begins the nights counts as one more.
+        """
+        orders = sum(len(self._state.held[k].orders) for k in self._with_orders)
+        return orders + len(self._clearing.watched) + self._carry.awaits_row
 
     @property
     def asked(self) -> frozenset[str]:

@@ -13,7 +13,8 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
-from tests.replay.test_currencies import in_yen, logged
+from tests.replay import test_actions
+from tests.replay.test_currencies import SONY, YEN, in_yen, logged
 
 STOCK = {"id": "S/USD@us", "lot_size": 1}
 CONTRACT = STOCK | {"kind": "perpetual"}
@@ -115,3 +116,21 @@ def test_each_currency_has_its_own_interest(tmp_path: Path) -> None:
     summary = summary_of(in_yen(tmp_path, [100] * 3, [1000] * 3, venue=venue))
     assert logged(tmp_path, "portfolio", PositionChanged)[-1].balances == {"JPY": -10_000_100, "USD": 100_010}
     assert (summary["end_equity"], "loan" in str(summary["caveats"])) == (100_009, False)
+
+
+def test_a_foreign_short_pays_its_dividend_in_yen_and_the_same_fee_after_a_split(tmp_path: Path) -> None:
+    test_actions.bars(tmp_path, [100] * 5, "USD/JPY@fx")
+    test_actions.bars(
+        tmp_path,
+        [1000, 1000, 500, 500, 450],
+        "SONY@x",
+        splitFactor=[1, 1, 2, 1, 1],
+        divCash=[0] * 4 + [50],
+        adjClose=[450] * 5,
+    )
+    summary = summary_of(write_book(tmp_path, [], "SHORT", instruments=[YEN, SONY], venue={"borrow_pct": 3.65}))
+    changes = logged(tmp_path, "portfolio", PositionChanged)
+    assert [each.realised_pnl for each in changes if each.reason == "dividend"] == [-10_000]
+    assert [each.amount for each in logged(tmp_path, "journal", FundingPaid)] == [1000, 1000, 900]
+    assert (summary["end_equity"], changes[-1].balances["USD"]) == (100_000 - 29, 100_000)
+    assert "'dividends_received': -10000.0" in str(summary)

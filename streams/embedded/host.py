@@ -175,7 +175,8 @@ class Host(Part):
         self._clock = JournalClock(self._steady, self._entries.last.get(self._name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
         self._inputs.wake = self.inbox.wake
-        self._next_tick, self._next_snapshot = 0, self._clock() + SNAPSHOT_EVERY_NS
+        saved = store.last(SNAPSHOTS)  # counted from this start, a book that keeps crashing would never be saved
+        self._next_tick, self._next_snapshot = 0, saved.written_at + SNAPSHOT_EVERY_NS if saved else 0
         self._sequenced.resume(self._entries.seqs)
         self._resume_trading()
 

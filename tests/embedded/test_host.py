@@ -220,6 +220,14 @@ def test_the_file_keeps_only_the_newest_progress_and_snapshot(rig: Rig) -> None:
     assert [len(rig.events(Event, topic)) for topic in (PROGRESS, SNAPSHOTS)] == [1, 1]
 
 
+def test_a_book_that_never_runs_for_a_minute_is_still_saved(rig: Rig) -> None:
+    for _ in range(4):
+        rig.now += 40 * NS_PER_S
+        rig.restart()
+        rig.trade(1)
+    assert rig.now - rig.events(Event, SNAPSHOTS)[0].observed_at < host.SNAPSHOT_EVERY_NS
+
+
 def test_the_host_ends_when_its_book_retires(rig: Rig) -> None:
     rig.command(BookRetirementRequested)
     rig.host.inbox.wake.set()

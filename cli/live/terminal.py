@@ -17,6 +17,7 @@ from rich.text import Text
 
 from quorum.api.routes.overview import health_of
 from quorum.api.sources import Sources
+from quorum.cli.printing import say
 from quorum.console import Console
 from quorum.formats import moment
 from quorum.reports.explain.describe import describe
@@ -97,7 +98,11 @@ class Terminal:
                 self._stages = stages
 
     def _print(self, line: str) -> None:
-        self._console.print(printable(line), soft_wrap=True)
+        if self._console.is_terminal:
+            self._console.print(printable(line), soft_wrap=True)
+        else:
+            say(printable(line))
+            sys.stdout.flush()
 
 
 def _title(state: BookState, status: str, real_money_at: tuple[str, ...]) -> Text:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
@@ -85,7 +86,8 @@ class Prices:
 
     def row_at(self, seq: int) -> int:
         """Return the last row up to a journal position, or -1."""
-        return int(self.seqs.searchsorted(seq, "right")) - 1
+        # `searchsorted` drops the interpreter lock and takes it back at once. In a loop, that starves a desk's thread.
+        return bisect_right(self._ints[SEQ].data, seq, 0, self._count) - 1
 
     def row_by(self, at: int) -> int:
         """Return the last row observed up to a time, or -1."""
@@ -181,11 +183,15 @@ class Market(dict[str, Prices]):
         if len(self) == 1 and not exposures[0].pairs:
             [(exposure, name, _)] = exposures
             return float((exposure * self[name].prices[slice(*spans[name])]).max())
-        seqs = np.concatenate([each.seqs[slice(*spans[name])] for name, each in self.items()])
-        times = np.concatenate([each.times[slice(*spans[name])] for name, each in self.items()])
-        prices = {"": np.ones((2, len(seqs)))}  # with each row, and before it
-        is_whole, is_later = np.ones((2, len(seqs)), bool)
-        for name, each in self.items():
+        moved = {name: self[name] for name, (lo, hi) in spans.items() if lo < hi}
+        still_since = {name: self[name].times.item(lo - 1) for name, (lo, hi) in spans.items() if 0 < lo == hi}
+        seqs = np.concatenate([each.seqs[slice(*spans[name])] for name, each in moved.items()])
+        times = np.concatenate([each.times[slice(*spans[name])] for name, each in moved.items()])
+        prices: dict[str, Any] = {"": 1.0}  # a number if it stands still, or else with each row and before it
+        prices |= {name: last.get(name, self[name].prices[spans[name][0] - 1]) for name in still_since}
+        is_whole = times <= min((at for name, at in still_since.items() if name in held), default=times.max())
+        is_later = times > max(still_since.values(), default=-1)
+        for name, each in moved.items():
             before = each.seqs.searchsorted(seqs) - 1
             is_later &= (before < 0) | (each.times[before] < times)
             if name in needed:

@@ -18,7 +18,7 @@ from quorum.streams.embedded.inbox import Inbox
 from quorum.streams.embedded.store import PAGE, Cursor, Row, Store, books_folder, stream_of
 from quorum.streams.eventlog import E, EventLog
 from quorum.streams.journal.intake import PUBLIC
-from quorum.streams.ops.following import MAX_NOTICES, READ, Follower
+from quorum.streams.ops.following import MAX_NOTICES, POLL_S, READ, Follower
 from quorum.streams.ops.outcome import Outcome
 from quorum.streams.ops.overview import Watcher
 from quorum.streams.records import read_head
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 CONFIRM_S = 10.0
 SUBMIT_POLL_S = 0.01
 FOLLOW_S = 0.25
-"""Interval at which a follower reads new prices. A decision wakes it at once."""
+"""Interval at which a follower reads new prices. A decision wakes it earlier."""
 MAX_RECENT = 20_000
 """Number of recent events that `newest_of` yields of all streams together."""
 MIN_WINDOW, MAX_WINDOW = 2_000, 500_000
@@ -218,7 +218,9 @@ class EmbeddedFollower(Follower):
 
     def poll(self) -> list[Row]:
         self._store.watch(self._cursor, is_watching=True)
-        self._cursor.wake.wait(0 if self._is_behind else FOLLOW_S)
+        if not self._is_behind:
+            time.sleep(POLL_S)  # a busy book's decisions are read in batches, which leaves more time to its desk
+            self._cursor.wake.wait(FOLLOW_S)
         self._cursor.wake.clear()
         rows = self._cursor.read()
         self._is_behind = len(rows) == PAGE

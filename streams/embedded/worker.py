@@ -22,7 +22,7 @@ from quorum.streams.shutdown import END_S
 from quorum.streams.supervision import Part, Threads, restart_on_failure, supervise, why_failed
 
 HOST = "desk"
-SWITCH_S = 0.0005
+SWITCH_S = 0.0001
 """Longest time for which another thread keeps the interpreter from the host, which gives it up at each statement."""
 
 

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from quorum.connectors.files.locks import lock_file
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, TOPIC_OF, TOPICS
@@ -31,6 +31,8 @@ PAGE = 2_000
 POLL_S = 0.1
 """Interval at which a waiting reader looks for the rows of other processes."""
 BUSY_S = 10.0
+CHECK_NS = 100 * NS_PER_MS
+"""Interval at which the owner looks for its files. No second process starts that fast."""
 INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input)
 _KEYED = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
@@ -93,6 +95,9 @@ class Store:
         self._writing = threading.Lock()
         self._cursors: tuple[Cursor, ...] = ()
         self._joining = threading.Lock()
+        self._owned: dict[Path, int] = {}
+        """Inodes of the lock and the file, while this process decides."""
+        self._checked_at = 0
         self.failure = ""
         """Why this process's last write has failed; empty if it has not."""
         weakref.finalize(self, _close, self._idle)
@@ -119,7 +124,22 @@ class Store:
                 ) from None
             if not self.exists:
                 self._create()
-            yield
+            self._owned = {path: path.stat().st_ino for path in (self._path, Path(lock.name))}
+            try:
+                yield
+            finally:
+                self._owned = {}
+
+    def _check_owned(self, now: int) -> None:
+        """Raise ReplacedError if the file or its lock is gone: writes would still succeed, beside a second process."""
+        if abs(now - self._checked_at) < CHECK_NS:
+            return
+        for path, inode in self._owned.items():
+            if not path.exists() or path.stat().st_ino != inode:
+                raise ReplacedError(
+                    f"{path} was deleted or replaced, so the book has stopped; see docs/paper.md#the-log"
+                )
+        self._checked_at = now
 
     def _create(self) -> None:
         """Build the file under another name, so that no crash leaves half of one."""
@@ -189,8 +209,9 @@ class Store:
         """Write events, each to its topic, in one transaction. Return the last one's position.
 
         The transaction may also note how far the inputs are in the journal, and delete `TOPIC/KEY` of a keyed topic.
-        Raises ReplacedError if the file is sealed.
+        Raises ReplacedError if the file is sealed, or no longer this process's own.
         """
+        self._check_owned(now)
         rows = [
             (
                 topic,

@@ -37,9 +37,9 @@ class Worker:
 
     @contextmanager
     def deciding(self, stopping: threading.Event) -> Iterator[None]:
-        """Run the host during the block. It sets `stopping` if the book retires or moves away.
+        """Run the host during the block. It sets `stopping` if the book retires, moves away or loses its file.
 
-        Raises ReplacedError in the latter case.
+        Raises ReplacedError in the last two cases.
         """
         prepare_decoding()
         sys.setswitchinterval(SWITCH_S)

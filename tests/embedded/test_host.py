@@ -239,6 +239,16 @@ def test_a_second_owner_is_refused(rig: Rig) -> None:
         pass
 
 
+@pytest.mark.parametrize("name", [FILE, "lock"])
+def test_an_owner_whose_file_is_deleted_or_replaced_writes_nothing_more(rig: Rig, name: str) -> None:
+    path = rig.log.store.folder / name
+    for damage in (path.unlink, path.touch):
+        damage()
+        rig.tick()
+        with pytest.raises(ReplacedError, match=f"{name} was deleted"):
+            rig.host.turn()
+
+
 def test_a_file_is_sealed_only_with_all_inputs_journaled_and_then_fences_every_writer(rig: Rig) -> None:
     store = rig.log.store
     rig.command(BookPaused)

@@ -8,6 +8,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Self
 
 from rich.console import Group, RenderableType
@@ -81,6 +82,10 @@ class Terminal:
 
     def show(self, sources: Sources) -> None:
         """Show what has happened since the last call, and the present state."""
+        with suppress(OSError):  # a closed pipe or a full disk must not take the API down, whose thread this is
+            self._show(sources)
+
+    def _show(self, sources: Sources) -> None:
         for source, timeline in sources.live().items():
             seq, health = timeline.last_seq, health_of(sources, source)
             kinds = NOTABLE if self._console.is_terminal else NOTABLE + VOTES

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TextIO
+from unicodedata import category
 
 CLIENT_LOG = logging.getLogger("librdkafka")
 """Logger for messages of the Kafka clients, which otherwise write to standard error directly."""
@@ -167,4 +168,4 @@ def _shown(value: object) -> str:
 
 def printable(text: str) -> str:
     """Return a text with unprintable characters escaped, so that none can control a terminal or end the line."""
-    return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
+    return "".join(c if c.isprintable() or category(c) == "Zs" else c.encode("unicode_escape").decode() for c in text)

@@ -11,11 +11,14 @@ from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
+from quorum.api.sources import Sources
+from quorum.cli.live.terminal import Terminal
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
 from quorum.schemas.base import NS_PER_S, Event
@@ -160,6 +163,21 @@ def test_a_follower_with_a_short_window_still_has_the_position_and_the_pause(mon
         assert (state.status, state.seq) == ("paused", rig.host.trading.desk.seq)
         assert (state.instruments[0].quantity, state.instruments[0].price) == (rig.position, 1_000.6)
         assert len(state.orders) == rig.host.trading.account.exchange.working
+
+
+def test_the_terminal_prints_plain_text_and_outlives_its_reader(capsys: pytest.CaptureFixture[str]) -> None:
+    with running() as rig, closing(rig.log.follower(3_600)) as follower:
+        rig.trade(1)
+        rig.now += 600 * NS_PER_S
+        rig.settle()
+        follower.catch_up()
+        sources = Sources(event_log=rig.log)
+        sources.follower = follower
+        Terminal().show(sources)
+        assert "The last price is 10\u202fmin" in capsys.readouterr().out
+        with patch("sys.stdout.flush", side_effect=BrokenPipeError) as flush:
+            Terminal().show(sources)
+        assert flush.called
 
 
 def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -> None:

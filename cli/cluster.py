@@ -53,13 +53,19 @@ def live_logs(book: str = "") -> list[EventLog]:
     """Return the logs that may have this book, or any book. There is at least one.
 
     Unless a cluster is chosen, these are the embedded logs of this user, and a broker on this machine if one runs.
-    Raises QuorumError if the only embedded books have other names.
+    Raises QuorumError if the only embedded books have other names, or if there is neither one nor a Kafka client.
     """
     own: list[EventLog] = [*_embedded_logs(book)]
     if own and (book or not _has_local_broker()):
         return own
     if book and (others := _embedded_logs("")) and not _has_local_broker():
         raise QuorumError(f"no book {book!r} is running; running books: {', '.join(each.book for each in others)}")
+    if not is_kafka_chosen() and find_spec("confluent_kafka") is None:
+        from quorum.connectors.extras import not_installed
+        from quorum.streams.embedded.store import books_folder
+
+        lacking = not_installed("confluent_kafka", "live")
+        raise QuorumError(f"`quorum paper` has no book in {books_folder()}, and for books on Kafka, {lacking}")
     from quorum.streams.kafkalog import KafkaLog
 
     return [*own, KafkaLog(cluster())]

@@ -164,7 +164,7 @@ def _add_alerts(process: Process, event_log: EmbeddedLog, routes: Path) -> None:
 
     dispatch = process.dispatch_of(routes)
     process.parts["alerts"] = lambda: Alerter(event_log, dispatch)
-    process.parts["sentinel"] = lambda: Sentinel(event_log.where, lambda: event_log.store.failure, dispatch)
+    process.parts["sentinel"] = lambda: Sentinel(event_log.where, lambda: event_log.store.failure, dispatch, "disk")
 
 
 def _add_executor(

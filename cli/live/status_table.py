@@ -132,7 +132,7 @@ def _why_no_worker(view: BookView, now: int) -> str:
     if view.journal_seq is None:
         return "no sequencer has started its journal; start `quorum live` or a sequencer"
     silent = _age(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))
-    return f"no clock entry for {silent}, so no sequencer is running; start `quorum paper` or `quorum live`"
+    return f"no clock entry for {silent}; start `quorum paper` or `quorum live`, or see in its log why it cannot write"
 
 
 def _alert(name: str, alert: AlertRaised | ProcessingFailed) -> Text:

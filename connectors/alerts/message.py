@@ -27,6 +27,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "lake": ("the lake is behind", "lake"),
     "venue": ("orders do not reach the venue", "runbook/no-venue"),
     "broker": ("Kafka is unreachable", "runbook/no-kafka"),
+    "disk": ("the log cannot be written", "paper"),
     "channel": ("alerts are not delivered", "operations"),
     "other": ("alert", ""),
 }

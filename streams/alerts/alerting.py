@@ -19,7 +19,7 @@ from logging import getLogger
 from quorum.connectors.alerts.transports import DeliveryError, request
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import EquityMarked
-from quorum.schemas.events.notices import NoticeQueued
+from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 from quorum.schemas.topics import BOOKS, EXECUTORS, JOURNAL, PROGRESS, TOPIC_OF
 from quorum.streams.alerts.conditions import LOSS_WINDOW_NS, Conditions, Incidents, Problem, misrouted
 from quorum.streams.alerts.courier import END_S, PENDING, Courier, Dispatch, start_couriers
@@ -126,9 +126,9 @@ def _ping(url: str) -> None:
 class Sentinel(Part):
     """Reports that the log cannot be used. Its outbox is in memory, so each process reports each outage."""
 
-    def __init__(self, where: str, check: Callable[[], str], dispatch: Dispatch) -> None:
-        """`check` returns why the log cannot be used, or an empty string. `where` names it."""
-        self._where, self._check, self._dispatch = where, check, dispatch
+    def __init__(self, where: str, check: Callable[[], str], dispatch: Dispatch, kind: NoticeKind = "broker") -> None:
+        """`check` returns why the log cannot be used, or an empty string. `where` names it, and `kind` the alert."""
+        self._where, self._check, self._dispatch, self._kind = where, check, dispatch, kind
         self.reason = f"{where} has not answered yet"
         """The last result. Any thread may read it."""
 
@@ -141,6 +141,6 @@ class Sentinel(Part):
             while True:
                 self.reason = self._check()
                 text = f"{socket.gethostname()} cannot use {self._where}, so nothing is decided: {self.reason}"
-                incidents.update([Problem("log", "broker", "critical", text)] if self.reason else [], time.time_ns())
+                incidents.update([Problem("log", self._kind, "critical", text)] if self.reason else [], time.time_ns())
                 outbox.commit(time.time_ns())
                 yield PROBE_S

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from quorum.cli.main import EXTRAS
+from quorum.streams.embedded.store import books_folder
 
 ROOT = Path(__file__).parents[2]
 RUN = "import sys; sys.modules[{module!r}] = None; from quorum.cli.main import run; run()"
@@ -33,7 +34,8 @@ def test_a_missing_package_is_reported_with_the_extra_to_install(
     result = subprocess.run(line, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 2
     install = f'{sys.executable} -m pip install "quorum-trading[{EXTRAS[module]}]"'
-    assert result.stderr == f"quorum: {module} is not installed; run {install}\n"
+    own = f"`quorum paper` has no book in {books_folder()}, and for books on Kafka, " if "status" in command else ""
+    assert result.stderr == f"quorum: {own}{module} is not installed; run {install}\n"
 
 
 def test_core_dependencies_contain_no_extra() -> None:

@@ -156,7 +156,7 @@ class Listing:
         events: list[Event] = []
         opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
         waiting, arriving, ended = self._meeting(moment, opening, events)
-        self._follow(waiting, moment, opening, events)
+        waiting = self._open(waiting, moment, opening, events)
         if moment.kind == BAR and (waiting or arriving or self._is_contract):
             waiting = [each for each in waiting if moment.last_at < each.ends_at or each.request.order_type != "limit"]
             for leg in self._worse_way(waiting, moment):
@@ -194,6 +194,19 @@ class Listing:
             else:
                 arriving.append(order)
         return waiting, arriving, ended
+
+    def _open(self, orders: list[Working], moment: Moment, opening: Leg, events: list[Event]) -> list[Working]:
+        """Trade at a row's first price, and return the orders left. Those that came just after it take their turn."""
+        waiting: list[Working] = []
+        at = moment.starts_at
+        for order in sorted(orders, key=lambda each: max(each.active_at, moment.starts_at)):
+            if order.active_at > at:
+                self._follow(waiting, moment, opening, events)
+                at = order.active_at
+            if order.request.id in self.held.orders:
+                waiting.append(order)
+        self._follow(waiting, moment, opening, events)
+        return waiting
 
     def _worse_way(self, orders: list[Working], bar: Moment) -> Iterable[Leg]:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""

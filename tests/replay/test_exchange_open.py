@@ -105,6 +105,17 @@ DOWN = "100 100 80 80"
         SLOW,
     ),
     Scene(
+        "a stop that the open has passed goes before an exit that arrives just after it",
+        [bar(0, FLAT), bar(1, "90 90 90 90")],
+        [(0, order("a", "buy")), (0, order("s", "sell", stop="95")), (60, order("x", "sell", reduce=True))],
+        [
+            "a filled 1 @ 100 as taker at 1s",
+            "s filled 1 @ 90 as taker at 60s",
+            "x canceled at 61s: no position left to close",
+        ],
+        SECOND,
+    ),
+    Scene(
         "an order that arrived just after the open has filled there",
         [bar(0, FLAT), bar(1, "100 100 90 90")],
         [(60, order("a", "buy")), (90, cancel("a"))],

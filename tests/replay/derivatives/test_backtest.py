@@ -71,7 +71,7 @@ def test_equity_and_funding_equal_those_of_an_account_that_settles_every_hour(fo
     for at, close in (PRICES | {max(PRICES) + HOUR: 100}).items():
         price = Fraction(str(close))
         balance, last = balance + units * (price - last), price
-        for fill in (each for each in fills if each.occurred_at == at * NS_PER_S):
+        for fill in (each for each in fills if (at - HOUR) * NS_PER_S < each.occurred_at <= at * NS_PER_S):
             bought = Fraction(fill.quantity) * (2 if fill.side == "buy" else -2)
             balance, units = balance + bought * (price - Fraction(fill.price)) - Fraction(fill.fee), units + bought
         funding += round(units * price * Fraction(RATES.get(at, 0)), 8)

@@ -132,7 +132,7 @@ ALONE = {
     "late orders": ("latency/order_delays", RULE, Planted(leaving=midway(OrderRequested, late(70)))),
     "late reports": ("latency/order_delays", RULE, Planted(arriving=midway(OrderFilled, late(200)))),
     "a slow venue": ("latency/order_delays", RULE, Planted(venue={"latency_ms": 70_000})),
-    "a fast venue": ("latency/order_delays", RULE, Planted(venue={"latency_ms": 0})),
+    "a fast venue": ("latency/order_delays", book_with(venue={"latency_ms": 10_000}), Planted(venue={"latency_ms": 0})),
     "higher fees": ("fees/fee_rates", RULE, Planted(venue={"taker_bps": 25.0})),
     "funding": ("fees/funding", PERPETUAL, Planted(extra=[FundingPaid(**AT, amount=Decimal(50))])),
     "rejections": ("fills/rejections", RULE, Planted(leaving=midway(OrderRequested, off_lot))),

@@ -216,7 +216,7 @@ def test_refuses_unusable_arguments(arguments: dict[str, Any], words: str) -> No
 def test_the_example_reports_on_held_out_days(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    make_vec = partial(gymnasium.make_vec, end="2024-01-01T04:00")
+    make_vec = partial(gymnasium.make_vec, end="2024-01-01T08:00")
     monkeypatch.setattr(gymnasium, "make_vec", make_vec)
     monkeypatch.setattr("sys.argv", "policy.py --rounds 1 --bar-s 60 --split 2024-01-01T02:00".split())
     train_example()

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from decimal import Decimal
 
+import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, add, divide, floor_to_step, multiply, negative, plain, subtract, to_tick
 from quorum.agents.common.position import Position, change_position
-from quorum.agents.frame import BAR, QUOTE, TRADE, Frame, index_of
+from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, index_of
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import OrderRequested
@@ -18,7 +19,7 @@ DELISTED = "the instrument is delisted"
 NO_LOT_LEFT = "a split has left less than a lot"
 _COLUMNS = {BAR: (slice(4), slice(4, 5)), TRADE: (slice(1), slice(1, 2)), QUOTE: (slice(2), slice(2, 4))}
 """Prices and sizes among the values of each kind of row."""
-Splits = Iterable[tuple[str, int, float]]
+Splits = Collection[tuple[str, int, float]]
 """Instrument, time in ns, and new shares per old one."""
 
 
@@ -84,13 +85,20 @@ def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = Fal
 
     The first needs no knowledge of later splits, so whatever was computed from earlier rows stays valid.
     """
-    values = frame.values
+    if not splits:
+        return frame
+    shares, places = np.ones(len(frame)), index_of(frame.instruments)
     for key, at, ratio in splits:
-        is_own = frame.instrument == index_of(frame.instruments).get(key, -1)
-        rows = (is_own & ((frame.occurred_at > at) != in_latest_shares)).nonzero()[0]
-        values, factor = values.copy() if values is frame.values else values, 1 / ratio if in_latest_shares else ratio
-        for kind, (prices, sizes) in _COLUMNS.items():
-            of_kind = rows[frame.kind[rows] == kind]
-            values[of_kind, prices] *= factor
-            values[of_kind, sizes] /= factor
-    return frame if values is frame.values else Frame(frame.instruments, *frame.columns[:-1], values, frame.ids)
+        is_affected = (frame.instrument == places.get(key, -1)) & ((frame.occurred_at > at) != in_latest_shares)
+        shares[is_affected] *= 1 / ratio if in_latest_shares else ratio
+    return per_shares(frame, shares)
+
+
+def per_shares(frame: Frame, shares: Floats) -> Frame:
+    """Return a frame whose unit is so many shares, by row."""
+    values = frame.values.copy()
+    for kind, (prices, sizes) in _COLUMNS.items():
+        rows = np.flatnonzero((frame.kind == kind) & (shares != 1.0))
+        values[rows, prices] *= shares[rows, None]
+        values[rows, sizes] /= shares[rows, None]
+    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids)

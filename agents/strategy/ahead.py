@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 import numpy as np
 
-from quorum.agents.common.actions import without_splits
+from quorum.agents.common.actions import per_shares
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import BAR, REASON, SHOWN, WANTED, Evaluate, Results
@@ -98,8 +98,8 @@ class Ahead:
     def _closed(self, frame: Frame, lo: int, hi: int, forming: Floats) -> Floats:
         if self._shares:
             if self._unsplit is None or self._unsplit[0] is not frame:
-                splits = ((frame.instruments[k], 0, shares) for k, shares in self._shares.items())
-                self._unsplit = frame, without_splits(frame, splits)
+                shares = np.array([self._shares.get(k, 1.0) for k in range(self.graph.instruments)])
+                self._unsplit = frame, per_shares(frame, shares[frame.instrument])
             frame = self._unsplit[1]
         return self.graph.closed_bars(frame.columns, lo, hi, forming)
 

@@ -43,7 +43,7 @@ class Actions:
         except ArchiveError as error:
             raise FeedError(f"feed {self._name}: {error}") from None
         return sorted(
-            at_local_midnight([ActionTaken(**row) for t in tables for row in t.to_pylist()], zone), key=order_of
+            (at_local_midnight(ActionTaken(**row), zone) for table in tables for row in table.to_pylist()), key=order_of
         )
 
     def publish(self, sink: Sink) -> None:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from fractions import Fraction
+from functools import cache
 from math import log
 from typing import NamedTuple, cast, get_args
 
@@ -61,11 +62,17 @@ def order_of(event: ActionTaken) -> tuple[int, str, int]:
     return event.observed_at, event.key, get_args(ActionKind).index(event.action)
 
 
-def at_local_midnight(events: Sequence[ActionTaken], zone: str) -> list[ActionTaken]:
-    """Move the actions that have only a date to the start of that day at their exchange."""
-    starts = times(pa.chunked_array([[each.occurred_at for each in events]], pa.timestamp("ns")), zone).to_pylist()
-    pairs = zip(events, starts, strict=True)
-    return [e if e.observed_at % NS_PER_DAY else replace(e, occurred_at=at, observed_at=at) for e, at in pairs]
+def at_local_midnight(event: ActionTaken, zone: str) -> ActionTaken:
+    """Move an action that has only a date to the start of that day at its exchange."""
+    if event.observed_at % NS_PER_DAY:
+        return event
+    at = _in_utc(event.observed_at, zone)
+    return replace(event, occurred_at=at, observed_at=at)
+
+
+@cache
+def _in_utc(local: int, zone: str) -> int:
+    return int(times(pa.chunked_array([[local]], pa.timestamp("ns")), zone)[0].as_py())
 
 
 def shows_split(fall: float, ratio: float) -> bool:

@@ -98,7 +98,7 @@ class Actions:
     def _local(self, name: Name, event: ActionTaken) -> ActionTaken:
         """Move an action to midnight at the instrument's exchange, if it names one. Some trade at midnight UTC."""
         hours = self._book.calendars.get(self._book.instruments[name.place].calendar)
-        return at_local_midnight([event], hours.zone)[0] if hours else event
+        return at_local_midnight(event, hours.zone) if hours else event
 
     def renamed(self, rows: Rows) -> Rows:
         """Return rows of `keys` as those of the book's instruments. An id counts only while the instrument had it."""

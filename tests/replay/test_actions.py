@@ -15,10 +15,13 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.formats import moment
+from quorum.replay.sweep import SharedData, Sources
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.storage.span import parse_time
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_text, summary_of, write_book
 
@@ -173,6 +176,16 @@ def test_a_book_trades_raw_prices_with_splits_as_it_trades_adjusted_ones(tmp_pat
         assert quorum("replay", book, "--out", run, "--force").code == 0
     assert found[0] == found[1]
     assert len(found[0][1]) > 30
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first", [0, 7, 8, 9])
+def test_a_sweep_and_its_warm_up_see_no_jump(tmp_path: Path, first: int) -> None:
+    bars(tmp_path, [100] * 8 + [25] * 6, split=[1] * 8 + [4] + [1] * 5)
+    book = load_book(write_book(tmp_path, [STOCK], "LONG if rise == 0 else SHORT", "rise=roc(4)"))
+    sources = Sources(archive=tmp_path / "archive", start_ns=parse_time(f"{DAYS[first]}T12:00"))
+    outcome = SharedData(sources, book, warm_from_ns=1).outcome(book, {})
+    assert (outcome.fills, outcome.end_equity, set(outcome.market)) == (1, 100_000, {0})
 
 
 def test_a_replay_follows_a_rename_and_ignores_the_other_owners_of_both_symbols(tmp_path: Path) -> None:

@@ -129,8 +129,9 @@ def actions_of(batch: Batch) -> pa.Table:
     """Return the actions of a batch that has been examined, and count them in its report."""
     table = batch.table
     if batch.kind == "bars" and not set(ACTIONS).isdisjoint(table.column_names):
-        table = _table((each for key, bars in by_value(table, "key") for each in _beside(key, bars, batch)), batch)
-    elif batch.kind != "actions":
+        told = [each for key, bars in by_value(table, "key") for each in _beside(key, bars, batch)]
+        table = _table(told, batch) if told else table
+    if "action" not in table.column_names:
         return NO_ROWS
     batch.report.actions = dict(sorted(Counter(table["action"].to_pylist()).items()))
     return table.select(_STORED.names)
@@ -243,9 +244,19 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
 
 def _adjustments(close: Floats, adjusted: Floats) -> tuple[Floats, Floats]:
     """Return what corporate actions divided the price by before each bar but the first, and the error of rounding."""
-    is_known = (adjusted > 0) & (close > 0)
-    step = next((10.0**-n for n in range(2, 7) if np.allclose(np.round(adjusted, n), adjusted, 1e-12, 0)), 0.0)
-    known = np.maximum.accumulate(np.where(is_known, np.arange(len(close)), is_known.argmax()))
-    close, adjusted = (np.where(is_known, each, 1.0)[known] for each in (close, adjusted))
-    factors, errors = adjusted / close, step / 2 * (1 / adjusted + 1 / close)
-    return factors[1:] / factors[:-1], errors[1:] + errors[:-1] + FLOAT_NOISE
+    if not (is_known := (adjusted > 0) & (close > 0)).all():
+        known = np.maximum.accumulate(np.where(is_known, np.arange(len(close)), is_known.argmax()))
+        close, adjusted = (np.where(is_known, each, 1.0)[known] for each in (close, adjusted))
+    factors = adjusted / close
+    falls, noise = factors[1:] / factors[:-1], FLOAT_NOISE + _rounding(adjusted)
+    if np.count_nonzero(
+        (falls < 1 - noise) & (falls > 1 / LEAST_SPLIT)
+    ):  # no dividend does that: closes are rounded too
+        noise += _rounding(close)
+    return falls, noise
+
+
+def _rounding(prices: Floats) -> Floats:
+    """Return the relative error in the ratio of successive prices, were they rounded to the decimals that they have."""
+    step = next((10.0**-n for n in range(2, 7) if (prices.round(n) == prices).all()), 0.0)
+    return step / 2 * (1 / prices[1:] + 1 / prices[:-1])

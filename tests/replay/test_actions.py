@@ -102,6 +102,13 @@ def test_no_action_counts_twice(tmp_path: Path, prices: list[float], columns: An
     assert caveat in str(summary["caveats"])
 
 
+@pytest.mark.parametrize("decimals", [(2, 6), (6, 2), (2, 2)])
+def test_rounding_is_no_dividend(tmp_path: Path, decimals: tuple[int, int]) -> None:
+    prices = [Random(n).uniform(20, 21) for n in range(100)]
+    adjusted = [round(price * (0.8 if n < 50 else 0.81), decimals[1]) for n, price in enumerate(prices)]
+    assert "dividend 1 " in bars(tmp_path, [round(price, decimals[0]) for price in prices], Adj_Close=adjusted)
+
+
 def test_a_new_version_of_a_file_replaces_its_actions(tmp_path: Path) -> None:
     bars(tmp_path, [100] * 6, Dividends=on_day_3(10))
     bars(tmp_path, [100] * 6)

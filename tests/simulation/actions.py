@@ -19,7 +19,7 @@ from tests.simulation.hostile import NAMES, Scenario, Walk
 from tests.simulation.orders import Order
 
 RATIOS = (2, 7, 3 / 2, 21 / 20, 1 / 3, 1 / 8, 1 / 100)
-KINDS: tuple[ActionKind, ...] = (*["split", "dividend"] * 5, "delisting", "bankruptcy")  # type: ignore[assignment]
+KINDS: tuple[ActionKind, ...] = ("split", "dividend", "delisting", "bankruptcy")
 
 
 def with_actions(scenario: Scenario) -> Scenario:
@@ -32,7 +32,7 @@ def with_actions(scenario: Scenario) -> Scenario:
         rows, walk = np.flatnonzero(frame.instrument == k), Walk(random, 1.0, float(instrument.tick_size))
         gaps = rows[:-1][frame.observed_at[rows[:-1]] < frame.occurred_at[rows[1:]]].tolist()
         for row in sorted(random.sample(gaps, min(4, len(gaps)))):
-            at, kind = frame.observed_at.item(row), random.choice(KINDS)
+            at, kind = frame.observed_at.item(row), random.choices(KINDS, (5, 5, 1, 1))[0]
             if (name := f"{instrument.id}/{kind}/{at // NS_PER_DAY}") in actions:
                 continue
             factor = 1 / random.choice(RATIOS) if kind == "split" else random.choice((0.999, 0.9, 0.5))

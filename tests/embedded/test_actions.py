@@ -44,7 +44,7 @@ def test_a_listed_split_and_dividend_count_once_and_the_stop_follows(tmp_path: P
             rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=4.0))
             rig.trade(2, 249.5)
             rig.restart()
-        changes = [(each.quantity, each.realised_pnl) for each in rig.events(PositionChanged)]
+        changes = [(float(each.quantity), float(each.realised_pnl)) for each in rig.events(PositionChanged)]
         assert changes == [(2, 0), (8, 0), (8, 4)]
         rig.trade(1, 248.9)
         assert rig.events(PositionChanged)[3].quantity == 0

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import json
 from collections.abc import Callable, Sequence
-from decimal import Decimal
 from math import prod
 from pathlib import Path
 from random import Random
@@ -53,8 +52,8 @@ def returns(summary: dict[str, Any]) -> tuple[float, ...]:
     return tuple(round(summary[name]["total_return_pct"], 2) for name in ("metrics", "buy_and_hold"))
 
 
-def positions(folder: Path) -> list[Decimal]:
-    return [each.quantity for each in RunDir(folder / "run").events("portfolio", PositionChanged)]
+def positions(folder: Path) -> list[float]:
+    return [float(each.quantity) for each in RunDir(folder / "run").events("portfolio", PositionChanged)]
 
 
 def on_day_3(value: float, otherwise: float = 0) -> list[float]:
@@ -131,7 +130,12 @@ def test_a_waiting_entry_follows_a_split_and_a_fraction_is_paid_out(tmp_path: Pa
 @pytest.mark.parametrize("calendar", ["XNYS", "XASX", "XTKS"])
 @pytest.mark.parametrize("is_listed", [False, True])
 def test_an_action_falls_between_two_sessions(tmp_path: Path, calendar: str, is_listed: bool) -> None:
-    bars(tmp_path, [0, 100, 100, 45, 45, 45], **({} if is_listed else {"split": on_day_3(2), "dividend": on_day_3(5)}))
+    bars(
+        tmp_path,
+        [0, 100, 100, 45, 45, 45],
+        STOCK,
+        **({} if is_listed else {"split": on_day_3(2), "dividend": on_day_3(5)}),
+    )
     actions(tmp_path, (6, "ACME,delisting,50"), *([(3, "ACME,dividend,5"), (3, "ACME,split,2")] if is_listed else []))
     summary = replayed(tmp_path, instruments=[{"id": STOCK, "calendar": calendar}], breakers=NERVOUS, mark_every_min=60)
     assert (returns(summary), positions(tmp_path)) == ((10, 11.11), [1000, 2000, 2000, 0])

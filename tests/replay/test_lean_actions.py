@@ -43,7 +43,7 @@ def test_dividend_regression(lean: Lean) -> None:
     equity, run = lean("SPY", "1998-01-01", "2006-01-01", risk={"order_pct": 49.875})
     (fill,) = run.events("journal", OrderFilled)
     rounding = sum(round(e.cash / e.held, 2) * e.held - e.cash for e in run.events("orders", ActionApplied))
-    assert (fill.quantity, equity + float(rounding)) == (512, pytest.approx(120_462.08 + 2.56, abs=0.01))
+    assert (float(fill.quantity), equity + float(rounding)) == (512, pytest.approx(120_462.08 + 2.56, abs=0.01))
 
 
 def test_delisting_events(lean: Lean) -> None:
@@ -71,7 +71,9 @@ def test_split_equity(lean: Lean) -> None:
     (_, run), projection = lean("AAPL", "2014-06-05", "2014-06-12", "Want(LONG, limit=5.0)", **terms), Projection()
     for event in run.events("orders", OrderRequested, ActionApplied):
         projection.apply(event)
-    assert [(each.order.quantity, each.level) for each in projection.working_orders()] == [(70, Decimal("0.7143"))]
+    assert [(each.order.quantity, each.level) for each in projection.working_orders()] == [
+        (Decimal(70), Decimal("0.7143"))
+    ]
 
 
 def test_hour_split(lean: Lean, tmp_path: Path) -> None:

@@ -59,7 +59,7 @@ def test_price_samples_match_the_prices_seen_by_the_agents(
 @pytest.mark.slow
 def test_buy_and_hold_is_valued_at_the_bar_that_closes_at_a_mark(tmp_path: Path) -> None:
     closes = [100.0 + n for n in range(72)]
-    import_bars(tmp_path, "X/USD@x", [f"2024-01-0{1 + n // 24} {n % 24:02}:00" for n in range(72)], closes)
+    import_bars(tmp_path, "X/USD@x", [f"2024-01-0{1 + n // 24} {n % 24:02}:00Z" for n in range(72)], closes)
     summary_of(write_book(tmp_path, ["X/USD@x"], features={"bar_s": 3600}))
     held = pq.read_table(tmp_path / "run" / "equity.parquet")["buy_and_hold"].to_pylist()
     assert [100 * each / held[0] for each in held] == pytest.approx([100, *closes[23::24]])

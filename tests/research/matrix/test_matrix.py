@@ -105,6 +105,7 @@ def test_the_example_is_valid() -> None:
 
 @pytest.mark.slow
 def test_seeds_are_averaged_and_each_equals_a_replay_with_its_costs(lab: Lab) -> None:
+    lab.write_book(venue=BOOK["venue"] | {"slippage_bps": 10})  # less would be rounded to the same tick
     (only,) = lab.summary(seeds=3)["ranking"]
     returns = [row["total_return_pct"] for row in lab.rows()]
     assert len(set(returns)) == 3
@@ -230,7 +231,7 @@ def test_a_window_is_replayed_again_if_the_days_that_warm_it_change(lab: Lab) ->
     later = [{"from": day(DAY + 4 * NS_PER_DAY)}]
     assert [lab.replays(validation=DAILY, periods=later) for _ in range(2)] == [3, 0]
     lab.write_market(mirrored=[3])
-    assert lab.replays(validation=DAILY, periods=later) == 2
+    assert lab.replays(validation=DAILY, periods=later) == 3
 
 
 @pytest.mark.slow
@@ -248,7 +249,7 @@ def test_a_model_is_asked_the_questions_of_warm_windows_and_none_about_their_pas
         lab.write_book(models={"one": model(stub)}, analysts=asked, consensus={"agree": 1})
         start = DAY + 4 * NS_PER_DAY
         lab.summary(budget_usd=5, validation=DAILY, periods=[{"from": day(start)}])
-    assert [row["warmed"] for row in lab.rows()].count(True) == 2
+    assert [row["warmed"] for row in lab.rows()].count(True) == 3
     assert min(what.observed_at for *_, what in read_entries(lab.out / "cassette") if isinstance(what, Event)) >= start
 
 

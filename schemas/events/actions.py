@@ -6,6 +6,8 @@ from decimal import Decimal
 from fractions import Fraction
 from typing import Literal
 
+from msgspec.structs import force_setattr
+
 from quorum.schemas.base import Event
 from quorum.schemas.fields import (
     DecimalChange,
@@ -21,6 +23,7 @@ from quorum.schemas.fields import (
 
 ActionKind = Literal["rename", "split", "dividend", "delisting", "bankruptcy"]
 """In the order in which the actions of one day take effect."""
+_NONE = 0.0
 MAX_RATIO = 100_000
 """Most shares that a split makes of one, or makes into one."""
 
@@ -34,11 +37,16 @@ class ActionTaken(Event, frozen=True, kw_only=True):
 
     action: ActionKind
     """A bankruptcy is a delisting that pays nothing."""
-    per_share: PriceOrZero = 0.0
+    per_share: PriceOrZero = _NONE
     """Of a dividend, the cash per share. Of a split, the new shares per old one. Of a delisting, the cash per share, or
     0 for the last price."""
     symbol: Label = ""
     """Of a rename, the new id of the instrument."""
+
+    def __post_init__(self) -> None:
+        """Replace zero with the default object: msgspec leaves defaults off the wire by identity."""
+        if self.per_share == _NONE:
+            force_setattr(self, "per_share", _NONE)
 
     @property
     def ratio(self) -> Fraction:

@@ -20,6 +20,7 @@ from msgspec import inspect
 
 from quorum.schemas.base import NS_PER_S, Event, Record
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.execution import OrderRequested, PositionAdjusted
 from quorum.schemas.events.market import BarClosed, QuoteTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -104,7 +105,12 @@ def _nonempty_news(news: Event) -> Event:
     return msgspec.structs.replace(news, title=f"{news.title}.")
 
 
+def _complete_action(action: Event) -> Event:
+    return msgspec.structs.replace(action, per_share=0.5, symbol=f"{action.key}.") if action.contradiction() else action
+
+
 _FIXES: dict[type[Event], Callable[[Event], Event]] = {
+    ActionTaken: _complete_action,
     BarClosed: _consistent_bar,
     QuoteTicked: _consistent_quote,
     OrderRequested: _consistent_order,

@@ -14,7 +14,7 @@ from rich.progress import track
 from rich.table import Table
 
 import quorum
-from benchmarks.stops import BARS
+from benchmarks.realdata import BARS
 from tests.cli import commands
 
 NAME = "BTC/USD@bitfinex"

@@ -18,7 +18,7 @@ import numpy as np
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from benchmarks.stops import BARS
+from benchmarks.realdata import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import BAR, Floats, Frame
 from quorum.agents.memory.conditions import case_of

@@ -6,3 +6,4 @@ import os
 from pathlib import Path
 
 REAL_DATA = Path(os.environ.get("QUORUM_DATA") or Path(__file__).parents[2] / "shared" / "data").resolve()
+BARS = REAL_DATA / "bars"

@@ -13,7 +13,7 @@ from random import Random
 from statistics import median
 
 from benchmarks.lessons import book_of, frame_of
-from benchmarks.stops import BARS
+from benchmarks.realdata import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.connectors.voters import Opinion, computed

@@ -81,5 +81,5 @@ def test_too_few_earlier_bars_are_a_caveat(book: Path) -> None:
 
 @pytest.mark.parametrize("every", [2, 3, 4, 5, 10, 22, 65])
 def test_bars_of_several_weekdays_make_a_year(every: int) -> None:
-    days = np.busday_offset("2020-01-01", np.arange(0, 1_300, every)).astype(np.int64)
+    days = np.busday_offset("2020-01-01", np.arange(0, 1_300, every), "forward").astype(np.int64)
     assert returns_per_year(days, 252) == pytest.approx(261 / every, abs=0.7)

@@ -92,7 +92,7 @@ class Run(Displayed):
 
     @cached_property
     def fills(self) -> Table:
-        """One row per fill, as in trades.csv."""
+        """One row per fill or delisting, as in trades.csv."""
         return Table.of(fill_columns(self._results.reasons), self._results.fills)
 
     @cached_property

@@ -36,12 +36,24 @@ EQUITY_STEP = Decimal("0.00000001")
 
 
 class Fill(NamedTuple):
-    """One fill, the position after it, and the book's equity at that moment."""
+    """One fill or delisting, the position after it, and the book's equity at that moment."""
 
-    event: OrderFilled
+    event: OrderFilled | ActionApplied
     position: PositionChanged
     equity: Decimal
-    """Cash and positions after the fill: this instrument at the fill's price, others at their last mark."""
+    """Cash and positions after the fill: this instrument at the fill's price, others at their last mark or fill."""
+
+    @property
+    def bought(self) -> Decimal:
+        """Signed change of the position."""
+        if isinstance(self.event, ActionApplied):
+            return self.event.held.copy_negate()
+        return self.event.quantity if self.event.side == "buy" else self.event.quantity.copy_negate()
+
+    @property
+    def order(self) -> str:
+        """Id of the order; empty for a delisting."""
+        return self.event.order if isinstance(self.event, OrderFilled) else ""
 
 
 @dataclass
@@ -184,15 +196,15 @@ class Trading:
         """What all stops cost against their triggers, and the part of it that the venue's slippage caused."""
         self._orders, self._slip = orders, exact(book.venue.slippage_bps) / 10_000
         self.actions: dict[str, list[ActionApplied]] = defaultdict(list)
-        self._latest: dict[str, ActionApplied] = {}
-        """The last of them that has met a position. It sets the price until the next sample."""
+        self._cash = {self._rates.home: book.cash}
+        """At the start."""
         self._entered: dict[str, OrderFilled] = {}
         """The first fill of each entry."""
         self._open: dict[str, RoundTrip] = {}
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
 
-    def read(self, run: RunDir, prices: Prices) -> Iterator[Fill]:
-        """Add every fill, payment of funding and adjustment of a run, and yield the fills.
+    def read(self, run: RunDir, prices: Prices) -> list[Fill]:
+        """Add every fill, payment of funding and adjustment of a run, and return its fills and delistings by time.
 
         Raises ArchiveError if the log accounts for a fill that its journal does not contain.
         """
@@ -200,6 +212,7 @@ class Trading:
         actions = {each.id: each for each in run.events("orders", ActionApplied)}
         for action in actions.values():
             self.actions[action.key].append(action)
+        booked: list[tuple[Booking | ActionApplied, PositionChanged]] = []
         for position in run.events("portfolio", PositionChanged):
             event = actions.get(position.cause) or next((each for each in bookings if each.id == position.cause), None)
             if event is None:
@@ -207,8 +220,28 @@ class Trading:
                     f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
                 )
             self.add(event, position)
-            if isinstance(event, OrderFilled):
-                yield Fill(event, position, self._equity(event, position, prices))
+            booked.append((event, position))
+        return list(self._by_time(booked, prices))
+
+    def _by_time(self, booked: list[tuple[Booking | ActionApplied, PositionChanged]], prices: Prices) -> Iterator[Fill]:
+        """A book learns of a fill when its bar closes, so with several exchanges the log has another order."""
+        balances = [self._cash, *(each.balances or {self._rates.home: each.cash} for _, each in booked)]
+        times, reached = [], dict[str, int]()
+        for event, position in booked:  # each instrument keeps its order, on which its positions depend
+            reached[position.instrument] = max(event.occurred_at, reached.get(position.instrument, 0))
+            times.append(reached[position.instrument])
+        cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, tuple[int, Decimal]]()
+        for n in sorted(range(len(booked)), key=times.__getitem__):
+            (event, position), before, after = booked[n], balances[n], balances[n + 1]
+            for currency in before | after:
+                cash[currency] += after.get(currency, ZERO) - before.get(currency, ZERO)
+            if position.reason != "interest":
+                held[position.instrument] = position.quantity
+                priced.setdefault(position.instrument, (0, position.average_price))
+            if isinstance(event, OrderFilled | ActionApplied):
+                priced[position.instrument] = times[n], event.price
+                if isinstance(event, OrderFilled) or event.action == "delisting":
+                    yield Fill(event, position, self._equity(times[n], cash, held, priced, prices))
 
     def add(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
         """Add a booking."""
@@ -235,7 +268,6 @@ class Trading:
         elif trip:
             trip.gross += position.realised_pnl
             if isinstance(event, ActionApplied):
-                self._latest[name] = event
                 trip.follow(event, self.multiplier[name])
         if has_ended:
             self.closed.append(self._open.pop(name))
@@ -306,18 +338,22 @@ class Trading:
     def _pairs_at(self, prices: Prices, at: int) -> dict[int, float]:
         return {k: _sample(prices, self._names[k], at) or 0.0 for k in self._rates.converted_by}
 
-    def _equity(self, fill: OrderFilled, position: PositionChanged, prices: Prices) -> Decimal:
-        at, balances = fill.occurred_at, position.balances
-        equity = self._rates.worth(balances, self._pairs_at(prices, at)) if balances else position.cash
-        for name in self._open:
-            held, price = self.positions[name], fill.price
-            if held is not position:
-                price = held.average_price if (sample := _sample(prices, name, at)) is None else exact(sample)
-                if action := self._latest.get(name):
-                    sampled, acted = prices[name][0].searchsorted((at, action.observed_at), "right")
-                    price = action.price if sampled <= acted else price
+    def _equity(
+        self,
+        at: int,
+        cash: dict[str, Decimal],
+        held: dict[str, Decimal],
+        priced: dict[str, tuple[int, Decimal]],
+        prices: Prices,
+    ) -> Decimal:
+        """`priced` has the time and price of each instrument's last booking, which counts until the next sample."""
+        equity = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[self._rates.home]
+        for name in filter(held.get, held):
+            since, price = priced[name]
+            booked, sampled = prices[name][0].searchsorted((since, at), "right") if name in prices else (0, 0)
+            price = exact(float(prices[name][1][sampled - 1])) if sampled > booked else price
             rate = self.rate(name, prices, at) if name in self._currency else 1
-            equity += price * held.quantity * self.multiplier[name] * rate
+            equity += price * held[name] * self.multiplier[name] * rate
         return equity.quantize(EQUITY_STEP)
 
     def open(self) -> list[RoundTrip]:

@@ -205,6 +205,8 @@ def _sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> d
     intended: dict[str, Decimal] = {}
     shortfall = slippage = ZERO
     for fill, position, _ in results.fills:
+        if not isinstance(fill, OrderFilled):
+            continue
         price = _intended_price(results, fill)
         intended.setdefault(fill.order, price)
         bought = fill.quantity if fill.side == "buy" else -fill.quantity

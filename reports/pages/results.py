@@ -141,7 +141,7 @@ def read_results(run: RunDir, facts: dict[str, object]) -> Results:
     stopped_at = watch.stopped_at(start, end)
     reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
     trading = Trading(book, reasons.orders)
-    fills = list(trading.read(run, prices))
+    fills = trading.read(run, prices)
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
     outcomes = list(run.events("portfolio", OutcomeMeasured)) if is_full else []

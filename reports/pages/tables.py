@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 import pyarrow as pa
 
+from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
 from quorum.reports.explain.evidence import Reasons
@@ -50,15 +51,15 @@ def fill_columns(reasons: Reasons) -> Columns[Fill]:
     return {
         "timestamp": (TIME, lambda x: x.event.occurred_at),
         "instrument": (TEXT, lambda x: x.position.instrument),
-        "action": (TEXT, lambda x: x.event.side.upper()),
-        "quantity": (AMOUNT, lambda x: x.event.quantity),
+        "action": (TEXT, lambda x: "BUY" if x.bought > 0 else "SELL"),
+        "quantity": (AMOUNT, lambda x: x.bought.copy_abs()),
         "price": (AMOUNT, lambda x: x.event.price),
         "fee": (AMOUNT, lambda x: x.position.fee),
         "pnl": (AMOUNT, lambda x: x.position.realised_pnl),
         "equity": (AMOUNT, lambda x: x.equity),
-        "reasoning": (TEXT, lambda x: reasons.why_and_who(x.event.order)),
-        "verdict_ids": (TEXT, lambda x: " ".join(v.verdict for v in reasons.votes(x.event.order) if v.verdict)),
-        "order_id": (TEXT, lambda x: x.event.order),
+        "reasoning": (TEXT, lambda x: reasons.why_and_who(x.order) if x.order else DELISTED),
+        "verdict_ids": (TEXT, lambda x: " ".join(v.verdict for v in reasons.votes(x.order) if v.verdict)),
+        "order_id": (TEXT, lambda x: x.order),
     }
 
 

@@ -220,12 +220,12 @@ def test_a_trade_row_contains_the_fill_and_the_resulting_equity(tmp_path: Path) 
         "price": "110",
         "fee": "0.1",
         "pnl": "0",
-        "equity": "99998.65",  # after fees, and a loss on 2 ETH bought at 100.5 and marked at 100
+        "equity": "99999.65",  # after fees; 2 ETH count at their fill of 100.5, which is newer than the mark
         "reasoning": "entry: EMA 20 crossed above EMA 50 while the vote says BUY",
         "verdict_ids": "",
         "order_id": order,
     }
-    assert (session.rows()[2]["pnl"], session.rows()[2]["equity"]) == ("15", "100013.55")
+    assert (session.rows()[2]["pnl"], session.rows()[2]["equity"]) == ("15", "100014.55")
 
 
 def test_a_trade_row_lists_its_votes_and_verdict_ids(tmp_path: Path) -> None:

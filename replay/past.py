@@ -107,6 +107,10 @@ class Past:
 
     def _open(self, start_ns: int) -> Archive | None:
         try:
-            return open_archive(self._archive, self._book, start_ns, self._end) if start_ns < self._end else None
+            return (
+                open_archive(self._archive, self._book, start_ns, self._end, named_at=self._end)
+                if start_ns < self._end
+                else None
+            )
         except NoMarketDataError:
             return None

@@ -37,6 +37,8 @@ ACTIONS = ("adjusted_close", "dividend", "capital_gain", "split")
 """Columns of bars that show corporate actions."""
 LEAST_SPLIT = 1.24
 """Smallest ratio by which an adjusted close tells a split. Less is taken as a dividend, which is worth the same."""
+CLEAR_SPLIT = 1.15
+"""Smallest ratio that prices alone can confirm or rule out: it takes a move of 7 % overnight to mislead."""
 FLOAT_NOISE = 2e-5
 """Relative error of Yahoo's adjusted closes, which are products of many 32-bit floats."""
 _STORED = SCHEMAS["actions"].set(1, pa.field("key", pa.string()))
@@ -78,6 +80,11 @@ def _in_utc(local: int, zone: str) -> int:
 def shows_split(fall: float, ratio: float) -> bool:
     """Return whether a price that was divided by `fall` is better explained with a split than without."""
     return fall > 0 and abs(log(fall / ratio)) < abs(log(fall))
+
+
+def is_clear(ratio: float) -> bool:
+    """Return whether a split is too large for an ordinary move of the price to hide or to mimic."""
+    return abs(log(ratio)) > log(CLEAR_SPLIT)
 
 
 def simplest(ratio: float, error: float = 2e-4) -> float:
@@ -231,13 +238,19 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
         else:
             is_paid = moves & (np.isin(ratios, (0, 1)) if "split" in shown else ~is_split)
             paid = np.where(is_paid, np.round(close[:-1] * (1 - 1 / falls), 6), 0)
-        for i in np.flatnonzero(is_split & (paid < close[:-1] / 10)) if "split" not in shown else ():
+        for i in np.flatnonzero(is_split & (paid < close[:-1] / 10)).tolist() if "split" not in shown else ():
             ratios[i] = simplest(falls[i], noise[i])
     else:
-        falls = close[:-1] / bars["open"].to_numpy()[1:]
+        is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
+        falls = close[:-1] / (np.where(is_long, close[1:], bars["open"].to_numpy()[1:]) + paid)
     starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
-    for i in np.flatnonzero(ratios > 0) if batch.vendor.name != "Yahoo" else ():
-        if shows_split(falls[i], ratios[i]):  # many sources list a split, and have divided the earlier prices by it
+    splits = np.flatnonzero((ratios > 0) & (ratios != 1)).tolist() if batch.vendor.name != "Yahoo" else []
+    # Many sources list a split, and have divided the earlier prices by it. A small one follows the others.
+    clear = {i: shows_split(falls[i], ratios[i]) for i in splits if has_adjusted or is_clear(ratios[i])}
+    for i in splits:
+        if i not in clear and len(set(clear.values())) != 1:
+            noted[key].setdefault("unchecked", []).append(starts[i])
+        if clear.get(i, not clear or any(clear.values())):
             yield Told(key, starts[i], "split", simplest(float(ratios[i])))
     yield from (Told(key, starts[i], "dividend", float(paid[i])) for i in np.flatnonzero(paid > 0))
 

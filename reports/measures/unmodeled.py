@@ -128,9 +128,18 @@ _CONSEQUENCES = {
         "the imported file's adjusted close does not tell its dividends and splits, so none was booked from it; import"
         " the corporate actions"
     ),
-    "included": (
-        "corporate actions were left out, because the prices seem to include them already; any other dividends must be"
-        " per share of those prices"
+    "included": "corporate actions were left out, because the prices seem to include them already",
+    "restated": (
+        "dividends were divided by later splits, for which the prices seem adjusted; if the list's amounts are adjusted"
+        " too, remove those splits from it"
+    ),
+    "unchecked": (
+        "the prices cannot show whether they are adjusted for a split, so they were taken as traded; if they are"
+        " adjusted, remove the split and state dividends per share of those prices"
+    ),
+    "inside": (
+        "a dividend or delisting inside a bar went to the position from before that bar, which is wrong for shares"
+        " traded at its open; import daily bars"
     ),
     "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
     "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
@@ -238,7 +247,7 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
             yield kind, _days(times)
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
-    for kind in ("included", "disputed", "assumed", "unapplied"):
+    for kind in ("included", "restated", "unchecked", "inside", "disputed", "assumed", "unapplied"):
         if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
             yield kind, _days([at + 1 for at in times])
     is_listed = all(each.action != "delisting" for each in market.actions)

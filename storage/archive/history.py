@@ -30,7 +30,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     history, interval_ns = History(book), book.features.bar_s * NS_PER_S
     needed = history.needed
     gap = max(needed // 10, SHORT_GAP) if history.graph else needed  # a window would hide a longer gap
-    first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now).span
+    first, last = Archive(archive, find_files(archive, ALWAYS[0], now), book, ALWAYS[0], now, named_at=now).span
     allowed = gap * interval_ns + (0 if book.periods_per_year >= ROUND_THE_CLOCK else CLOSED_NS)
     if now - last > allowed:
         raise ArchiveError(
@@ -41,14 +41,19 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     while True:
         since = max(1, last - length)
         found = bars_in(
-            open_archive(archive, book, since, now).unsplit_frames(in_latest_shares=True), book, book.features.bar_s
+            open_archive(archive, book, since, now, named_at=now).unsplit_frames(in_latest_shares=True),
+            book,
+            book.features.bar_s,
         )
         if length >= last - first or all(len(bars) >= history.wanted for bars in found):
             break
         length *= 2
     try:
         return history.events(
-            found, lambda: open_archive(archive, book, since, now).unsplit_frames(in_latest_shares=True), now, operator
+            found,
+            lambda: open_archive(archive, book, since, now, named_at=now).unsplit_frames(in_latest_shares=True),
+            now,
+            operator,
         )
     except ValueError as error:
         raise ArchiveError(f"{archive}: an indicator of {book.name} fails on this history: {error}") from None

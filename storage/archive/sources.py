@@ -67,17 +67,19 @@ class Input(msgspec.Struct, frozen=True):
     """SHA-256 of the lines `SHA-256  NAME` of the files, sorted by name."""
 
 
-def open_archive(path: Place, book: Book, start_ns: int | None = None, end_ns: int | None = None) -> Archive:
+def open_archive(
+    path: Place, book: Book, start_ns: int | None = None, end_ns: int | None = None, *, named_at: int = 0
+) -> Archive:
     """Open an archive, or a single file in archive columns, for a book.
 
     Only events observed from `start_ns` to before `end_ns` are read. Raises ArchiveError if there is no archive, or if
-    it has no row of the book's instruments.
+    it has no row of the book's instruments. Their ids are those of the time `named_at`, or else of the start.
     """
     start, end = start_ns or ALWAYS[0], ALWAYS[1] if end_ns is None else end_ns
     root = Root(path)
     stored = SessionCloses(book).stored_span(start, end)
     refused = read_refused(root, *stored)
-    archive = Archive(root, without(find_files(root, *stored), refused), book, start, end)
+    archive = Archive(root, without(find_files(root, *stored), refused), book, start, end, named_at=named_at)
     archive.refused = counted(refused, archive.instruments)
     archive.has_session = bool(journal_files(root, book.name, start, end))
     archive.require_instruments()
@@ -90,10 +92,18 @@ class Archive:
     Each call of `frames`, `texts`, `control` or `verdicts` starts again from the beginning.
     """
 
-    def __init__(self, root: Place | Root, files: Sequence[SourceFile], book: Book, start_ns: int, end_ns: int) -> None:
+    def __init__(
+        self,
+        root: Place | Root,
+        files: Sequence[SourceFile],
+        book: Book,
+        start_ns: int,
+        end_ns: int,
+        *,
+        named_at: int = 0,
+    ) -> None:
         self._root = root_of(root)
         self.root = self._root.place
-        self.files = tuple(files)
         self.instruments = tuple(instrument.id for instrument in book.instruments)
         self.dropped = 0
         """Market rows that the last read skipped as exact duplicates of a recent row."""
@@ -105,7 +115,10 @@ class Archive:
         """Whether the lake contains the journal of the book's own live session for this time span."""
         self._book = book
         self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
-        self.actions = Actions(book, self.files, lambda: self._reports, self._closes, (start_ns, end_ns))
+        has_actions = not self._root.single_file and "actions" in self._root.folders
+        known = find_files(self._root, *ALWAYS) if has_actions else files
+        self.files = (*(f for f in files if f.kind != "actions"), *(f for f in known if f.kind == "actions"))
+        self.actions = Actions(book, known, lambda: self._reports, (start_ns, end_ns), named_at or start_ns)
         self._row_filter = RowFilter(frozenset(self.actions.keys), *self._closes.stored_span(start_ns, end_ns))
         self._reader = RowReader(self.actions.keys, self._row_filter, self._record_digest)
         self._digests: dict[str, str] = {}
@@ -212,9 +225,9 @@ class Archive:
         self._first_files = prefetch(self._market_files(), self._row_filter)
         for file in self._first_files:
             found |= keys(file)
-            if not found.isdisjoint(self.instruments) and found.issuperset(pairs):
+            if not found.isdisjoint(self.actions.keys) and found.issuperset(pairs):
                 return
-        for pair in () if found.isdisjoint(self.instruments) else sorted(pairs.keys() - found):
+        for pair in () if found.isdisjoint(self.actions.keys) else sorted(pairs.keys() - found):
             raise NoMarketDataError(
                 f"{self.root}: has no prices of {pair} in this time span, so {pairs[pair]} cannot be converted into"
                 f" {self._book.currency}; import them"

@@ -14,7 +14,8 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum.formats import moment
-from quorum.replay.sweep import SharedData, Sources
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import SharedData
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled
@@ -22,7 +23,7 @@ from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from quorum.storage.span import parse_time
 from tests.cli.commands import quorum, refusal
-from tests.cli.markets import dates, import_text, summary_of, write_book
+from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
 STOCK, OTHER = "ACME/USD@us", "ELSE/USD@us"
 DAYS = dates("2024-04-01", 120, weekdays=True)
@@ -54,6 +55,10 @@ def returns(summary: dict[str, Any]) -> tuple[float, ...]:
 
 def positions(folder: Path) -> list[float]:
     return [float(each.quantity) for each in RunDir(folder / "run").events("portfolio", PositionChanged)]
+
+
+def trades(folder: Path) -> list[dict[str, str]]:
+    return list(csv.DictReader((folder / "run/trades.csv").read_text().splitlines()))
 
 
 def on_day_3(value: float, otherwise: float = 0) -> list[float]:
@@ -212,6 +217,9 @@ def test_a_delisting_closes_the_position_for_good(tmp_path: Path, price: str, ga
     bars(tmp_path, [100, 100, 100, 0, 7, 8, 9])
     actions(tmp_path, (3, f"ACME,delisting,{price}"))
     assert (returns(replayed(tmp_path)), positions(tmp_path)) == ((gain, gain), [1000, 0])
+    last = trades(tmp_path)[-1]
+    assert (last["action"], last["quantity"], last["reasoning"]) == ("SELL", "1000", "the instrument is delisted")
+    assert [float(last[name]) for name in ("price", "pnl", "equity")] == [100 + gain, 1000 * gain, 1000 * (100 + gain)]
 
 
 @pytest.mark.slow
@@ -236,6 +244,97 @@ def test_prices_that_end_free_their_room(tmp_path: Path, parameters: str) -> Non
 def test_an_unclear_action_is_refused(tmp_path: Path, row: str) -> None:
     (tmp_path / "a.csv").write_text(f"date,symbol,action,value\n2024-01-05,ACME,{row}\n")
     assert row.partition(",")[0] in refusal("import", tmp_path / "a.csv", "--into", tmp_path / "archive")
+
+
+@pytest.mark.parametrize("calendar", ["", pytest.param("XASX", marks=pytest.mark.slow)])
+def test_an_ex_date_inside_a_bar_is_named_or_refused(tmp_path: Path, calendar: str) -> None:
+    import_bars(tmp_path, STOCK, DAYS[:30:5], [100] * 3 + [50] * 3)
+    book = write_book(tmp_path, [], instruments=[{"id": STOCK, "calendar": calendar}], features={"bar_s": 604_800})
+    for day, told, is_named in ((15, "dividend,5", False), (16, "dividend,5", True), (7, "split,2", False)):
+        actions(tmp_path, (day, f"ACME,{told}"))
+        assert ("inside a bar" in str(summary_of(book)["caveats"])) == is_named
+    actions(tmp_path, (17, "ACME,split,2"))
+    assert f"{DAYS[17]} lies inside a bar" in refusal("replay", book, "--out", tmp_path / "refused")
+
+
+def test_a_split_beside_a_weekly_bar_that_opens_in_old_shares_is_refused(tmp_path: Path) -> None:
+    rows = ["100,100,100,100,9,1"] * 3 + ["100,100,50,50,9,2"] + ["50,50,50,50,9,1"] * 2
+    import_text(
+        tmp_path, STOCK, "date,open,high,low,close,volume,split\n" + "".join(map("{},{}\n".format, DAYS[::5], rows))
+    )
+    book = write_book(tmp_path, [STOCK], features={"bar_s": 604_800})
+    assert "inside a bar" in refusal("replay", book, "--out", tmp_path / "run")
+
+
+@pytest.mark.parametrize("span", [(), ("--to", DAYS[6])])
+def test_a_declared_dividend_is_paid_per_share_of_split_adjusted_prices(tmp_path: Path, span: tuple[str, ...]) -> None:
+    import_bars(tmp_path, STOCK, dates(DAYS[0], 220, weekdays=True), [25] * 4 + [24] * 216)
+    actions(tmp_path, (4, "ACME,dividend,4\n2025-01-15,ACME,split,4:1"))
+    summary = summary_of(write_book(tmp_path, [STOCK]), *span)
+    assert returns(summary) == (0, 0)
+    assert "divided by later splits" in str(summary["caveats"])
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+@pytest.mark.parametrize(
+    ("prices", "splits", "paid", "gain", "is_unchecked"),
+    [
+        ([100, 100, 100], {3: 0.8}, 25, 0, False),
+        ([98, 98, 98], {3: 1.05}, 0, 2.9, True),
+        ([98, 49, 49], {3: 1.05, 4: 2}, 0, 2.9, False),
+        ([96, 96, 96], {3: 1.05, 4: 2}, 0, -4, False),
+    ],
+)
+def test_a_split_that_another_move_hides(
+    tmp_path: Path, is_listed: bool, prices: list[int], splits: Any, paid: int, gain: float, is_unchecked: bool
+) -> None:
+    columns = {"split": [splits.get(day, 1) for day in range(6)], "dividend": on_day_3(paid)}
+    bars(tmp_path, [100] * 3 + prices, STOCK, **({} if is_listed else columns))
+    if is_listed:
+        told = [(day, f"ACME,split,{ratio}") for day, ratio in splits.items()]
+        actions(tmp_path, *told, *([(3, f"ACME,dividend,{paid}")] if paid else []))
+    summary = replayed(tmp_path)
+    assert (returns(summary)[0], "cannot show" in str(summary["caveats"])) == (gain, is_unchecked)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("times", [[""], [" 10:00:00", " 10:30:00", " 11:00:00"]])
+def test_a_rename_loses_no_bar_east_of_utc(tmp_path: Path, times: list[str]) -> None:
+    options = ("--tz", "Australia/Sydney", "--time-is", "open") if times[0] else ()
+    for name, days in ((STOCK, DAYS[1:3]), (OTHER, DAYS[3:5])):
+        import_bars(tmp_path, name, [day + at for day in days for at in times], [100] * 6, *options)
+    actions(tmp_path, (3, "ACME,rename,ELSE"))
+    summary = replayed(tmp_path, instruments=[{"id": STOCK, "calendar": "XASX"}])
+    assert summary["run"]["market_events"] == 4 * len(times)
+
+
+@pytest.mark.parametrize("symbols", [["ACME"], ["ELSE"], ["ACME", "ELSE"]])
+def test_the_actions_of_a_renames_day_count_once_under_either_symbol(tmp_path: Path, symbols: list[str]) -> None:
+    bars(tmp_path, [100] * 3)
+    bars(tmp_path, [0] * 3 + [45] * 3, OTHER)
+    told = [(3, f"{symbol},{what}") for symbol in symbols for what in ("split,2", "dividend,5")]
+    actions(tmp_path, (3, "ACME,rename,ELSE"), *told)
+    assert returns(replayed(tmp_path)) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("name", "reused", "paid"), [(STOCK, 0, ["50"]), (OTHER, 0, ["50"]), (OTHER, 7, ["50"]), (STOCK, 7, [])]
+)
+def test_a_start_after_a_rename_warms_up_on_the_same_company(tmp_path: Path, name: str, reused: int, paid: Any) -> None:
+    bars(tmp_path, [40] * 6 + [reused] * 4)
+    bars(tmp_path, [0] * 6 + [50] * 4, OTHER)
+    actions(tmp_path, (6, "ACME,rename,ELSE"))
+    summary_of(write_book(tmp_path, [name], "LONG", "rise=roc(5)"), "--from", DAYS[8])
+    assert [each["price"] for each in trades(tmp_path)] == paid
+
+
+@pytest.mark.slow
+def test_trades_are_listed_and_valued_by_time_when_sessions_overlap(tmp_path: Path) -> None:
+    for name in (STOCK, OTHER):
+        bars(tmp_path, range(100, 105), name)
+    instruments = [{"id": STOCK}, {"id": OTHER, "calendar": "XNYS"}]
+    replayed(tmp_path, instruments=instruments, risk={"order_pct": 20})
+    assert [(each["instrument"], each["equity"]) for each in trades(tmp_path)] == [(STOCK, "100000"), (OTHER, "100000")]
 
 
 def import_lean(folder: Path, lean: Path, *tickers: str) -> None:

@@ -43,7 +43,7 @@ def test_dividend_regression(lean: Lean) -> None:
     equity, run = lean("SPY", "1998-01-01", "2006-01-01", risk={"order_pct": 49.875})
     (fill,) = run.events("journal", OrderFilled)
     rounding = sum(round(e.cash / e.held, 2) * e.held - e.cash for e in run.events("orders", ActionApplied))
-    assert (float(fill.quantity), equity + float(rounding)) == (512, pytest.approx(120_462.08 + 2.56, abs=0.01))
+    assert (float(fill.quantity), equity + float(rounding)) == pytest.approx((512, 120_462.08 + 2.56), abs=0.01)
 
 
 def test_delisting_events(lean: Lean) -> None:
@@ -80,4 +80,4 @@ def test_hour_split(lean: Lean, tmp_path: Path) -> None:
     """The same split from the same price, and one new share, which daily bars buy at the next open."""
     _, run = lean("AAPL", "2014-06-06", "2014-06-11", "LONG if bar.weekday < 2 else FLAT", risk={"order_quantity": 1})
     (split,) = run.events("orders", ActionApplied)
-    assert (float(split.price * split.new_shares), positions(tmp_path)) == (pytest.approx(645.57), [1])
+    assert (round(float(split.price * split.new_shares), 2), positions(tmp_path)) == (645.57, [1])

@@ -63,7 +63,7 @@ PATIENCE_S = 180.0
 KILLS_PER_BOOK = 25
 FORKS = multiprocessing.get_context("forkserver")
 PRELOADED = ("cli.live.process", "cli.live.terminal", "api.page", "streams.embedded.worker", "connectors.exchanges")
-MAX_GROWTH, MAX_RESTART_S, MAX_P99_MS = 1.15, 5, 10
+MAX_GROWTH, MAX_RESTART_S, MAX_P99_MS = 1.05, 5, 10
 EVENTS_PER_S, WARM_S, MEASURED_S = 1_000, 30, 60
 WEEK_CLOCK = [time.time_ns() // NS_PER_MIN * NS_PER_MIN - 7 * NS_PER_DAY]
 FREQTRADE = "freqtrade==2026.9"

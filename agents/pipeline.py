@@ -103,12 +103,12 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
-    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked, recheck.on_clock_ticked,
-        cancels.on_clock_ticked, constraints.on_clock_ticked, waits.on_clock_ticked, screen.on_clock_ticked,
-        consensus.on_clock_ticked, rule.on_clock_ticked, model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked,
-        custom.on_clock_ticked, decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked,
-        expiry.on_time, rolls.on_time, closes.on_time, daytrading.on_time, exits.on_clock_ticked,
-        outcomes.on_clock_ticked),
+    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked, faults.on_clock_ticked,
+        recheck.on_clock_ticked, cancels.on_clock_ticked, constraints.on_clock_ticked, waits.on_clock_ticked,
+        screen.on_clock_ticked, consensus.on_clock_ticked, rule.on_clock_ticked, model.on_clock_ticked, votes.on_time,
+        lessons.on_clock_ticked, custom.on_clock_ticked, decisions.on_clock_ticked, schedules.on_clock_ticked,
+        Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time, closes.on_time, daytrading.on_time,
+        exits.on_clock_ticked, outcomes.on_clock_ticked),
 })
 LAST: tuple[Handler, ...] = (stops.follow, schedules.advance, gap.set_wake)
 """Run once everything else has followed from a journal entry, if it has changed an instrument."""

@@ -15,6 +15,7 @@ from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.sizing import NO_LONGER_FITS, Sizing
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.execution import OrderFilled
 
 Source = Literal[
     "operator", "breaker", "close", "roll", "expiry", "settings", "delisting", "confirmation", "refusal", "recheck"
@@ -151,6 +152,13 @@ class ClosesState(Timed, kw_only=True):
     """The instruments to which that has happened at the current clock tick."""
 
 
+class FaultsState(Timed, kw_only=True):
+    """`due` is the time at which the suspects are judged."""
+
+    suspects: list[OrderFilled] = []
+    """Fills far from the last price, whose own bar has not been read yet."""
+
+
 class RiskState(Timed, kw_only=True):
     """`due` is the time at which the next confirmation expires."""
 
@@ -179,6 +187,7 @@ class RiskState(Timed, kw_only=True):
     slippage: SlippageState
     custom: CustomState
     closes: ClosesState = msgspec.field(default_factory=ClosesState)
+    faults: FaultsState = msgspec.field(default_factory=FaultsState)
 
     def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the trades that await confirmation in instruments that have left the book."""

@@ -47,6 +47,8 @@ def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
     That includes one that arrives just after a bar's open, which is a far better estimate of its price than the close.
     It must know nothing newer than the open, or it would look ahead.
     """
+    if order.request.place_from > starts_at:
+        return False
     if order.active_at <= starts_at:
         return True
     delay = order.active_at - min(starts_at, order.request.observed_at)

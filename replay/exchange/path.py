@@ -63,6 +63,9 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         starts_at, occurred_at = opens.item(), min(closes.item(), occurred_at)
         if starts_at > (last_at := occurred_at - 1):
             return None
+        previous_at = seen.last_at.item(index)
+        if values[5] < NS_PER_DAY and previous_at == frame.number.item(row) and not calendar.closes_at(previous_at - 1):
+            starts_at = previous_at  # the data includes the time before the session, and so may this bar's open
     elif kind == BAR:
         starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at.item(index)
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:

@@ -175,8 +175,8 @@ _CONSEQUENCES = {
     "expired": "entries expired while the market was closed; give the instrument its `calendar`",
     "early": "a position stayed open over an early close; set a `calendar` and strategy.flat_before_close_min",
     "outside": (
-        "prices outside the calendar's sessions reached the rule, but filled no order and triggered no stop; if the"
-        " market was open, correct `calendars` or the time zone of the import"
+        "prices outside the calendar's sessions reached the rule, but no order, unless their bar lies partly in one;"
+        " if the market was open, correct `calendars` or the time zone of the import"
     ),
     "overnight": "a position stayed open over a close; raise strategy.flat_before_close_min or venue.max_volume_pct",
     "days": "days and weeks were cut at midnight UTC, inside a session; give the instrument its `calendar`",

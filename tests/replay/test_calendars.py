@@ -290,3 +290,18 @@ def test_a_warm_up_has_every_session_before_the_start(tmp_path: Path) -> None:
     book = book_on(tmp_path, "XNYS", "gain > 0", "gain=roc(3)")
     summary_of(book, "--from", "2024-01-16")
     assert written(logged(book, OrderFilled)[0].occurred_at) == "01-17 14:30"
+
+
+@pytest.mark.parametrize(("first_hour", "fill"), [(8, ("07-02 14:00", 105)), (9, ("07-02 13:30", 102))])
+def test_an_order_for_the_open_gets_no_price_from_before_it(
+    tmp_path: Path, first_hour: int, fill: tuple[str, int]
+) -> None:
+    import_steps(tmp_path, ["2024-07-01 15:00-04:00", *(f"2024-07-02 {h:02}:00-04:00" for h in range(first_hour, 13))])
+    assert fills_of(book_on(tmp_path, "XNYS", **HOURLY)) == [fill]
+
+
+@pytest.mark.parametrize("gapped", [30, 300])
+def test_a_fill_after_a_large_gap_does_not_halt_a_backtest(tmp_path: Path, gapped: int) -> None:
+    rows = (f"{at}{f',{100 if n < 2 else gapped}' * 4},1e9\n" for n, at in enumerate(JANUARY[:4]))
+    import_text(tmp_path, STOCK, "date,open,high,low,close,volume\n" + "".join(rows))
+    assert [price for _, price in fills_of(book_on(tmp_path, "XNYS", "1 - last"))] == [100, gapped, gapped]

@@ -10,13 +10,16 @@ from collections.abc import Iterator
 import msgspec
 
 from quorum.agents.common.money import ZERO
+from quorum.agents.common.records import SEEN_AT, SEEN_KIND
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.frame import BAR
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import find, halt
 from quorum.agents.risk.breakers.invariants import broken_by, implausible, is_owners, misadjusted
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.control import BacklogFound
+from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import Breaker, RuleFailed
 from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
@@ -29,8 +32,28 @@ def on_position_changed(risk: Risk, event: PositionChanged) -> list[Event]:
 
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> list[Event]:
-    """Block new positions after an implausible fill. The fill is still booked, since the money may have moved."""
-    return _on_broken(risk, event, implausible(event, risk.view))
+    """Block new positions after an implausible fill. The fill is still booked, since the money may have moved.
+
+    A simulated fill comes before the bar that it lies in, which may have gapped. It is judged once that has been read.
+    """
+    view, now, broken = risk.view, event.observed_at, implausible(event, risk.view)
+    if broken and not risk.book.accounts and not view.has_ticked(now):
+        seen = view.market.seen[risk.index_of[event.key]]
+        if seen[SEEN_KIND] == BAR and seen[SEEN_AT] < now:
+            risk.state.faults.suspects.append(event)
+            risk.state.faults.due = now
+            return []
+    return _on_broken(risk, event, broken)
+
+
+def on_clock_ticked(risk: Risk, event: ClockTicked) -> list[Event]:
+    """Judge the fills that have waited for their bars."""
+    state = risk.state.faults
+    fills, state.suspects, state.due = state.suspects, [], NEVER
+    for fill in fills:
+        if fill.key in risk.index_of and (broken := implausible(fill, risk.view)):
+            return _on_broken(risk, msgspec.structs.replace(event, key=fill.key), broken)
+    return []
 
 
 def on_position_adjusted(risk: Risk, event: PositionAdjusted) -> list[Event]:

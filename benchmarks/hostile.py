@@ -34,6 +34,7 @@ from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
 from tests.simulation.pretrade import with_checks
+from tests.simulation.sessions import with_calendar
 
 SHOWN_SEEDS = 5
 ENVELOPE = frozenset(("id", "key", "occurred_at", "observed_at", "book", "seq", "cause", "v", "approval"))
@@ -89,6 +90,7 @@ def check_seed(
     exits: bool = False,
     money: bool = False,
     actions: bool = False,
+    calendar: bool = False,
 ) -> tuple[Run, list[Violation]]:
     """Replay a seed and return its violations; an exception counts as one."""
     if styles or breakers:
@@ -99,6 +101,7 @@ def check_seed(
     scenario = with_costs(with_currencies(scenario)) if money else scenario
     scenario = with_breakers(scenario) if breakers else scenario
     scenario = with_checks(scenario) if checks else scenario
+    scenario = with_calendar(scenario) if calendar else scenario
     scenario = with_actions(scenario) if actions else scenario
     try:
         if edits:
@@ -140,19 +143,14 @@ def main() -> None:
     parser.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
     parser.add_argument("--actions", action="store_true", help="add splits, dividends and delistings")
+    parser.add_argument("--calendar", action="store_true", help="close the market for a part of every hour")
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")
     parser.add_argument("--money", action="store_true", help="add currencies, every cost, and prices below zero")
     parser.add_argument("--show", action="store_true", help="print every event of each run")
     arguments = parser.parse_args()
-    if arguments.edits and (
-        arguments.styles
-        or arguments.breakers
-        or arguments.exits
-        or arguments.checks
-        or arguments.money
-        or arguments.actions
-    ):
+    options = {name: is_on for name, is_on in vars(arguments).items() if name not in ("runs", "seed", "show")}
+    if arguments.edits and sum(options.values()) > 1:
         parser.error("--edits chooses its own settings; leave out the options that choose others")
     console = Console(width=120)
     counts: Counter[str] = Counter()
@@ -160,16 +158,7 @@ def main() -> None:
     for seed in track(
         range(arguments.seed, arguments.seed + arguments.runs), "replaying", console=Console(stderr=True)
     ):
-        finished, found = check_seed(
-            seed,
-            edits=arguments.edits,
-            styles=arguments.styles,
-            exits=arguments.exits,
-            checks=arguments.checks,
-            actions=arguments.actions,
-            breakers=arguments.breakers,
-            money=arguments.money,
-        )
+        finished, found = check_seed(seed, **options)
         counts.update(counted(finished.events))
         if arguments.show:
             show(finished, found)

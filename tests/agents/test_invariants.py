@@ -53,7 +53,7 @@ def lost_cash(scene: Scene) -> Event:
 
 
 def price_from_nowhere(scene: Scene) -> Event:
-    return filled(approve_exit(scene, "sell", "10"), 1_000_000)
+    return filled(approve_exit(scene, "sell", "10", minutes=1.2), 1_000_000)
 
 
 @pytest.mark.parametrize(

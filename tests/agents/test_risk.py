@@ -379,3 +379,11 @@ def test_a_fill_inside_a_bar_that_has_crashed_is_plausible(price: int, trips: bo
     scene.send(bar(2, 20.0))
     answers = scene.desk.apply(filled(order, price, minutes=2))
     assert bool(all_of(BreakerTripped, answers)) is trips
+
+
+@pytest.mark.parametrize(("close", "trips"), [(40.0, False), (100.0, True)])
+def test_a_simulated_fill_before_its_bar_is_judged_by_that_bar(close: float, trips: bool) -> None:
+    scene = risk_scene()
+    order = only(OrderRequested, scene.send(proposal(1, "long", 100.0)))
+    inputs = filled(order, 40, minutes=2), bar(2, close), clock(2)
+    assert [bool(all_of(BreakerTripped, scene.desk.apply(each))) for each in inputs] == [False, False, trips]

@@ -37,6 +37,8 @@ def with_actions(scenario: Scenario) -> Scenario:
                 continue
             factor = 1 / random.choice(RATIOS) if kind == "split" else random.choice((0.999, 0.9, 0.5))
             price = frame.values.item(row, 3 if frame.kind[row] == BAR else 0)
+            if price <= 0:  # no stock has such a price
+                continue
             value = 1 / factor if kind == "split" else float(f"{price * (1 - factor):.3g}")
             actions[name] = ActionTaken(
                 id=name, key=instrument.id, occurred_at=at, observed_at=at, action=kind, per_share=value

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -23,6 +24,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.simulation.accounts import ZERO, Violation
 from tests.simulation.orders import Order
+from tests.simulation.sessions import is_open
 
 if TYPE_CHECKING:
     from tests.simulation.checker import Halt
@@ -62,7 +64,7 @@ class Position:
 
     def __init__(self, book: Book, instrument: Instrument, orders: Sequence[Order]) -> None:
         self.held = ZERO
-        self._instrument = instrument
+        self._instrument, self._is_open = instrument, partial(is_open, book)
         self._latency_ns = book.venue.latency_ms * NS_PER_MS
         self._part = None if book.venue.max_volume_pct is None else Decimal(repr(book.venue.max_volume_pct)) / 100
         self._stop_atr = Decimal(repr(book.strategy.stop_atr or 0.0))
@@ -138,7 +140,7 @@ class Position:
         if isinstance(row, BarClosed) and self._resolution:  # stops trade on ticks from now on
             return
         starts_at, low, high, offered = _shown(row, sells=self.held > 0)
-        for order in closing:
+        for order in closing if self._is_open(starts_at) else ():
             ident, level = order.request.id, self._level(order)
             reported = (
                 order.end is not None and order.end.observed_at <= row.observed_at

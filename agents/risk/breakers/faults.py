@@ -10,7 +10,7 @@ from collections.abc import Iterator
 import msgspec
 
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.records import SEEN_AT, SEEN_KIND
+from quorum.agents.common.records import SEEN_AT, SEEN_INTERVAL_NS, SEEN_KIND
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR
 from quorum.agents.risk.agent import Risk
@@ -39,7 +39,7 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> list[Event]:
     view, now, broken = risk.view, event.observed_at, implausible(event, risk.view)
     if broken and not risk.book.accounts and not view.has_ticked(now):
         seen = view.market.seen[risk.index_of[event.key]]
-        if seen[SEEN_KIND] == BAR and seen[SEEN_AT] < now:
+        if seen[SEEN_KIND] == BAR and now - seen[SEEN_AT] >= seen[SEEN_INTERVAL_NS] // 2:  # the next bar is due
             risk.state.faults.suspects.append(event)
             risk.state.faults.due = now
             return []

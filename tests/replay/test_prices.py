@@ -50,7 +50,7 @@ def test_slippage_and_fees_below_zero_are_against_the_order(oil: Path, side: str
 
 def test_a_future_that_is_paid_in_full_is_liquidated_below_zero(oil: Path) -> None:
     _, (_, closed) = replayed(oil, "LONG", OIL | {"maintenance_margin_pct": 25}, risk={"order_pct": 50})
-    assert (forced_by(closed.order), closed.price) == ("liquidation", -16)  # 50,000 - 2,500 * 16 is 25 % of 40,000
+    assert (forced_by(closed.order), float(closed.price)) == ("liquidation", -16)  # 50,000 - 2,500 * 16 = 40,000 / 4
 
 
 def test_nothing_is_opened_below_zero_and_the_result_says_so(oil: Path) -> None:

@@ -55,7 +55,7 @@ nightly: kernels lint docs crosscheck versions local-model ## Run everything at 
 # Otherwise every process of the tests would compile them at the same time.
 .PHONY: kernels
 kernels: .venv/.ready
-	@QUORUM_KERNELS=compiled .venv/bin/quorum replay examples/pair.yaml --out build/kernels >/dev/null
+	@QUORUM_KERNELS=compiled .venv/bin/quorum replay examples/pair.yaml --out build/kernels --force >/dev/null
 
 .PHONY: lint
 lint: .venv/.ready ## Check style, format, layers and types

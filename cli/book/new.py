@@ -63,7 +63,7 @@ def new(
     say(*(f"{path}" for path in files))
     if not all(each.shortable for each in instruments):
         tell(
-            "spot is not shorted, because a replay charges nothing for borrowing: if the rule wants a short"
+            "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
             f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}."
         )
 

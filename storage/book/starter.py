@@ -129,7 +129,7 @@ def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:
 
 
 def _instrument(traded: Traded) -> dict[str, object]:
-    """Return an instrument's settings. Spot is not shorted, because a replay charges nothing for borrowing."""
+    """Return an instrument's settings. Spot is not shorted, because no file shows what borrowing costs."""
     derivative = implied_by(traded.id)
     settings = traded._asdict() | {"shortable": traded.shortable or bool(derivative)}
     if not traded.calendar:

@@ -14,6 +14,7 @@ from tests.cli.commands import quorum, refusal
 from tests.cli.markets import summary_of, write_book
 
 yfinance, alpaca = (pytest.importorskip(name, reason="run `make crosscheck`") for name in ("yfinance", "alpaca.data"))
+pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning:yfinance")  # its own use of pandas
 DAYS = [f"2024-04-0{n}" for n in range(1, 6)]
 OPENS = [1_711_978_200 + 86_400 * n for n in range(5)]
 TRADED = [100, 100, 96, 24, 24]

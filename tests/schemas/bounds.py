@@ -172,7 +172,7 @@ GOOD_NUMBERS = {
     "any": ("0", "1", "-1"),
 }
 MULTILINE = {
-    200_000: "BookChangeRequested.settings BookChanged.settings",
+    240_000: "BookChangeRequested.settings BookChanged.settings",
     20_000: """
         TweetPosted.text NewsPublished.text VerdictGiven.reasoning ModelCallEnded.reply AlertRaised.text
         ProcessingFailed.error

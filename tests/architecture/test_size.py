@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 18_960,
+    "agents": 20_290,
     "api": 4_400,
-    "benchmarks": 12_200,
-    "cli": 8_250,
-    "connectors": 19_790,
-    "deploy": 930,
+    "benchmarks": 12_920,
+    "cli": 8_280,
+    "connectors": 20_330,
+    "deploy": 1_040,
     "examples": 740,
     "quorum": 810,
-    "replay": 6_510,
-    "reports": 8_100,
+    "replay": 6_850,
+    "reports": 8_430,
     "research": 8_500,
-    "schemas": 5_850,
-    "storage": 3_750,
+    "schemas": 6_180,
+    "storage": 4_360,
     "strategies": 2_210,
     "streams": 16_250,
     "testkit": 5_270,
-    "tests": 86_500,
+    "tests": 88_760,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -26,8 +26,6 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.storage.history import SETTLED, bars_in
 from quorum.storage.replayed import WarmUp
-from quorum.strategies.compile import Compiled
-from quorum.strategies.model.predictor import BatchPredictor
 
 
 class Past:
@@ -62,6 +60,9 @@ class Past:
 
     def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
         """Warm the indicators of a new desk and its model. Return whether the data sufficed. Raises QuorumError."""
+        from quorum.strategies.compile import Compiled  # noqa: PLC0415 - most replays have no past
+        from quorum.strategies.model.predictor import BatchPredictor  # noqa: PLC0415
+
         book, market, periods = desk.book, desk.market, desk.book.features
         # This must not depend on the rule: books with the same features share their questions to models.
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)

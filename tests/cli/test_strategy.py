@@ -111,7 +111,7 @@ def test_a_run_counts_the_shorts_and_the_sizes_that_the_rule_did_not_get() -> No
 def test_a_run_says_that_entries_were_canceled_for_free_or_cut_by_exposure() -> None:
     source = RULES[0].replace("return LONG", "return Want(LONG, stop=bar.close - 1)")
     Path("rsi.py").write_text(f"from quorum import Want\n{source}")
-    Path("rsi.yaml").write_text(BOOK + "risk: {max_exposure_pct: 5}\n")
+    Path("rsi.yaml").write_text(BOOK + "risk: {max_exposure_pct: 5}\nvenue: {latency_ms: 10000}\n")
     assert re.search(r"canceled for free.*max_exposure_pct kept smaller", str(replay()["caveats"]))
 
 

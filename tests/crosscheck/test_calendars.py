@@ -6,12 +6,13 @@ import msgspec
 import numpy as np
 import pytest
 
-from deploy.calendars import EXCHANGES, library_calendar
 from quorum.agents.common.calendar import Calendar
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import bounded
 from quorum.storage.book.calendars import stored
 
+generator = pytest.importorskip("deploy.calendars", reason="run `make crosscheck`")
+EXCHANGES, library_calendar = generator.EXCHANGES, generator.library_calendar
 ALWAYS = ("XNYS", "CMES", "XTKS", "XSAU")
 
 

@@ -16,6 +16,7 @@ import pytest
 from quorum.replay.audit.run import audit
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -57,6 +58,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (BarClosed, BAR),
     (TweetPosted, {"key": "BTC", "author": "a", "text": "up"}),
     (FundingSettled, {"rate": 0.0001}),
+    (ActionTaken, {"action": "dividend", "per_share": 0.01}),
     (NewsPublished, {"key": "ETH", "source": "s", "title": "down"}),
     (VerdictGiven, ASKED | {"action": "BUY", "confidence": 0.9}),
     (VerdictFailed, ASKED | {"reason": "timeout"}),
@@ -93,7 +95,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),
 )
 """One event of each input type. None matches a request or order of the book, which must tolerate that."""
-WITHOUT_BOOK = ("ticks", "bars", "funding", "tweets", "news")
+WITHOUT_BOOK = ("ticks", "bars", "funding", "actions", "tweets", "news")
 
 
 def good(kind: type[Event], fields: dict[str, Any], name: str, *, age_s: float = 0.0) -> Event:

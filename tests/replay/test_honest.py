@@ -223,7 +223,7 @@ def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_
     path = run / "log" / f"{JOURNAL}.jsonl"
     content = path.read_bytes()
     for old, new, error in (
-        (b'"price":"', b'"price":"1', r"alerts\.jsonl differs at journal entry .* an order filled at"),
+        (b'"price":"', b'"price":"1', r"portfolio\.jsonl differs at journal entry 13: .*PositionChanged"),
         (b'"type":"BarClosed"', b'"type":"BarOpened"', r"journal\.jsonl:\d+: "),
         (b'"confidence":0', b'"confidence":7', r"journal\.jsonl:\d+: VerdictGiven\.confidence"),
         (b'"seq":9,', b'"seq":10,', "journal entry 10 follows 8"),

@@ -21,7 +21,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS
-from quorum.strategies.model.features import FeatureRows
 from quorum.strategies.runtime import live
 
 SETTLED = 4
@@ -35,6 +34,8 @@ class History:
 
     def __init__(self, book: Book) -> None:
         """This runs the book's files, so it must be a book that the user named."""
+        from quorum.strategies.model.features import FeatureRows  # noqa: PLC0415 - loads the compiler
+
         self._book, model, rule = book, model_of(book), Desk(book, live(book.code)).strategy.ahead
         self.graph = graph = (
             rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None

@@ -94,8 +94,9 @@ class Compiled:
         if not isinstance(found, str):
             loop, reasons = found
             after, table = state.copy(), np.empty((len(bars), SHOWN + len(self._graph.shown)))
+            dated = np.hstack([bars, self._graph.dates(bars)]) if self._graph.reads_dates else bars
             try:
-                rows = loop(bars, after, self._numbers, self._plan, table)
+                rows = loop(dated, after, self._numbers, self._plan, table)
             except Exception:  # noqa: BLE001 - the interpreter raises it again, and knows the bar and the line
                 rows = -1
             if rows >= 0:
@@ -129,7 +130,7 @@ class Compiled:
 
         translator = Translator(self._digest)
         scope: dict[str, Any] = {"__name__": __name__, "isnan": isnan, "Bar": Bar, "checked": checked}
-        helpers = _bar_at, invalid_term, may_follow, next_wanted
+        helpers = _bar_at, _dates_at, invalid_term, may_follow, next_wanted
         scope |= {each.__name__: translator.twin(each) for each in helpers}
         for n, node in enumerate(self._graph.nodes):
             scope[f"Record{n}"] = type(node.initial)
@@ -164,6 +165,10 @@ def _bar_at(bars: Floats, i: int, k: int) -> tuple[Any, ...]:
     time = bars[i, b.TIME]
     first, high, low, last = bars[i, b.OPEN], bars[i, b.HIGH], bars[i, b.LOW], bars[i, b.CLOSE]
     return first, high, low, last, bars[i, b.VOLUME], time, hour_of(time), int(weekday_of(time)), k
+
+
+def _dates_at(bars: Floats, i: int) -> tuple[Any, ...]:
+    return int(bars[i, -6]), int(bars[i, -5]), bars[i, -4], bars[i, -3], bars[i, -2] > 0.0, bars[i, -1] > 0.0
 
 
 class _Writer:
@@ -254,7 +259,8 @@ class _Writer:
 
     def _call(self, node: Node, last: str) -> str:
         arguments = ", ".join([last, *map(self._read, node.arguments)])
-        return f"function{self._first_like(node)}(Bar(*_bar_at(bars, i, k)), {arguments})"
+        dates = "_dates_at(bars, i)" if self._graph.reads_dates else tuple(Bar._field_defaults.values())
+        return f"function{self._first_like(node)}(Bar(*(_bar_at(bars, i, k) + {dates})), {arguments})"
 
     def _read(self, each: Input | Constants | float) -> str:
         if isinstance(each, Constants):

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from quorum.agents.common.kernels import inlined
-from quorum.agents.common.periods import date_of, period_of
+from quorum.agents.common.periods import date_of, period_of, start_of
 from quorum.agents.frame import BAR, TRADE, Floats, Ints
 from quorum.schemas.base import NS_PER_S
 
@@ -74,7 +74,7 @@ def build_bar(
     feed, volume = (FROM_TRADES, values[i, 1]) if kind == TRADE else (FROM_QUOTES, 0.0)
     is_open = feed == g.feed and g.is_open != 0.0
     if len(sessions):  # a tick counts as if it had occurred when its period began
-        occurred_at = period_of(sessions, occurred_at // NS_PER_S, 1, bar_s, 0)[0] * NS_PER_S
+        occurred_at = period_of(sessions, occurred_at // NS_PER_S, 1, bar_s)[0] * NS_PER_S
         if not occurred_at:
             return g, False, False
     if is_open and occurred_at < (int(g.time) + bar_s) * NS_PER_S:
@@ -84,7 +84,7 @@ def build_bar(
     if feed < g.feed and not (feed == FROM_TRADES and at >= g.done_until + 2 * bar_s + LATE_BAR_S):
         return g, False, False
     done_until = g.time + bar_s if is_open else g.done_until
-    start = at if len(sessions) else at - at % bar_s
+    start = at if len(sessions) else start_of(at, bar_s)
     return Forming(price, price, price, price, volume, float(start), 1.0, done_until, feed), is_open, False
 
 
@@ -106,7 +106,7 @@ def _add_part(
     """Add a bar of another length. Ignore it if it is repeated, late, in no session, or no whole part of a bar."""
     first, high, low, close, volume = values[i, 0], values[i, 1], values[i, 2], values[i, 3], values[i, 4]
     end = float(at + length_s)
-    start, period_end = period_of(sessions, at, length_s, bar_s, 0)
+    start, period_end = period_of(sessions, at, length_s, bar_s)
     if g.feed > FROM_SHORTER_BARS or bar_s % length_s or at < g.done_until or not period_end:
         return g, False, False
     is_later, is_last = g.is_open != 0.0 and start > g.time, end >= period_end

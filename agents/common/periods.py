@@ -6,14 +6,14 @@ A period is named by its first date, and ends with its last session. Without a c
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendar_of, calendars, weekday_of
 from quorum.agents.common.kernels import inlined
 from quorum.agents.frame import Ints
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.zones import DAY_S
@@ -42,8 +42,7 @@ def periods_of(calendars: tuple[Calendar | None, ...], length_s: int) -> Periods
     tables, ranges, count = [np.empty((0, START + 1), np.int64)], {}, 0
     for calendar in dict.fromkeys(calendars):
         if is_months or (calendar and length_s % DAY_S == 0):
-            sessions = calendar or calendar_of(TradingHours(sessions=("00:00-24:00",), days=WEEKDAYS))
-            tables.append(_table(sessions, length_s))
+            tables.append(_table(calendar or always_open(), length_s))
             ranges[calendar] = count, (count := count + len(tables[-1]))
     return Periods(np.concatenate(tables), np.array([ranges.get(each, (0, 0)) for each in calendars], np.int64))
 
@@ -53,23 +52,28 @@ def bar_periods(book: Book) -> Periods:
     return periods_of(calendars(book), book.features.bar_s)
 
 
-def _table(calendar: Calendar, length_s: int) -> Ints:
-    dates, days = calendar.dates // NS_PER_S, calendar.dates // NS_PER_DAY
+def always_open() -> Calendar:
+    """Return the calendar of a market that never closes. Its days end at midnight UTC."""
+    return calendar_of(TradingHours(sessions=("00:00-24:00",), days=WEEKDAYS))
+
+
+def first_dates(dates: Ints, length_s: int) -> Ints:
+    """Return the first date of the period in which each of a calendar's trading days lies."""
     if length_s % MONTH_S == 0:
-        months = days.astype("datetime64[D]").astype("datetime64[M]").astype(np.int64)
-        starts = (
-            (months - months % (length_s // MONTH_S)).astype("datetime64[M]").astype("datetime64[s]").astype(np.int64)
-        )
-    elif length_s % WEEK_S == 0:
+        months = dates.astype("datetime64[s]").astype("datetime64[M]").astype(np.int64)
+        months -= months % (length_s // MONTH_S)
+        return months.astype("datetime64[M]").astype("datetime64[s]").astype(np.int64)
+    if length_s % WEEK_S == 0:
+        days = dates // DAY_S
         begins_week = (weekday_of(days) == SUNDAY) & ~np.isin(days - (SUNDAY - SATURDAY), days)  # as in Riyadh
-        starts = (dates + begins_week * DAY_S - FIRST_MONDAY_S) // length_s * length_s + FIRST_MONDAY_S
-    else:
-        starts = dates - dates % length_s
-    opens, closes, last = (
-        calendar.opens // NS_PER_S,
-        calendar.closes // NS_PER_S,
-        starts.searchsorted(starts, "right") - 1,
-    )
+        dates = dates + begins_week * DAY_S
+    return np.asarray(start_of.plain(dates, length_s))
+
+
+def _table(calendar: Calendar, length_s: int) -> Ints:
+    dates, opens, closes = calendar.dates // NS_PER_S, calendar.opens // NS_PER_S, calendar.closes // NS_PER_S
+    starts = first_dates(dates, length_s)
+    last = starts.searchsorted(starts, "right") - 1
     return np.stack([opens, closes, closes[last], dates, dates + DAY_S, dates[last] + DAY_S, starts], axis=1)
 
 
@@ -78,7 +82,13 @@ def current_start(periods: Periods, k: int, now: int, length_s: int) -> int:
     sessions = periods.sessions[rows_of.plain(periods, k)]
     if len(sessions):
         return int(sessions[_first_after.plain(sessions, BY_TIME + 1, now), START])
-    return now - (now - (0 if length_s % WEEK_S else FIRST_MONDAY_S)) % length_s
+    return int(start_of.plain(now, length_s))
+
+
+@inlined
+def start_of(at: Any, length_s: int) -> Any:
+    """Round a time, or an array of times, down to a period of fixed length. Weeks begin on Monday."""
+    return at - (at - (0 if length_s % WEEK_S else FIRST_MONDAY_S)) % length_s
 
 
 @inlined
@@ -88,14 +98,13 @@ def rows_of(periods: Periods, k: int) -> slice:
 
 
 @inlined
-def period_of(sessions: Ints, at: int, part_s: int, length_s: int, origin: int) -> tuple[int, int]:
+def period_of(sessions: Ints, at: int, part_s: int, length_s: int) -> tuple[int, int]:
     """Return the start and the end of the period in which a part lies, or zeros if it lies in no session.
 
     The part begins at `at` and lasts `part_s`. One of a day or more is placed by its date, and the end is a date too.
-    Without sessions, periods begin every `length_s` from `origin` on.
     """
     if len(sessions) == 0:
-        start = at - (at - origin) % length_s
+        start = start_of(at, length_s)
         return start, start + length_s
     by = BY_DATE if part_s >= DAY_S else BY_TIME
     row = _first_after(sessions, by + 1, at)

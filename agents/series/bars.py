@@ -10,7 +10,7 @@ import numpy as np
 
 from quorum.agents.common.bars import Forming, build_bar, forming_of, store_forming
 from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S, Periods, period_of, rows_of
+from quorum.agents.common.periods import Periods, period_of, rows_of, start_of
 from quorum.agents.frame import Columns, Floats
 
 (
@@ -105,7 +105,7 @@ def aligned(bars: Floats, forming: Floats, bar_s: int) -> Floats:
     """
     table, n = np.empty(((len(bars) + 1) * len(forming), WIDTH)), 0
     for i in range(len(bars)):
-        k, start = int(bars[i, INSTRUMENT]), bars[i, TIME] - bars[i, TIME] % bar_s
+        k, start = int(bars[i, INSTRUMENT]), start_of(bars[i, TIME], bar_s)
         newest, done = 0.0, 0.0
         for other in range(len(forming)):
             newest, done = max(newest, forming[other, TIME]), max(done, forming[other, DONE_UNTIL])
@@ -129,10 +129,9 @@ def aligned(bars: Floats, forming: Floats, bar_s: int) -> Floats:
 def resampled(bars: Floats, forming: Floats, bar_s: int, every_s: int, timeframe: int, periods: Periods) -> Floats:
     """Return longer bars. Each closes with its last part or, if that is missing, half a step before the next bar."""
     table, n = np.empty((2 * len(bars), WIDTH)), 0
-    origin = 0 if every_s % WEEK_S else FIRST_MONDAY_S
     for i in range(len(bars)):
         k, at = int(bars[i, INSTRUMENT]), int(bars[i, TIME])
-        start, end = period_of(periods.sessions[rows_of(periods, k)], at, bar_s, every_s, origin)
+        start, end = period_of(periods.sessions[rows_of(periods, k)], at, bar_s, every_s)
         if not end:
             continue
         if forming[k, IS_OPEN] and start > forming[k, TIME]:

@@ -35,6 +35,17 @@ class Bar(NamedTuple):
     """0 is Monday."""
     instrument: int
     """Place of the instrument in the book, from 0."""
+    month: int = 0
+    """Month of the bar's first trading day, from 1. After the close, that is the next day; without a calendar, UTC's."""
+    day: int = 0
+    """Its day of the month, from 1."""
+    minutes_since_open: float = 0.0
+    """From that day's open to the bar's close, breaks included. It is 0 or less before the open."""
+    minutes_to_close: float = 0.0
+    """From the bar's close to the end of the trading day: 0 on the day's last bar."""
+    is_last_of_week: bool = False
+    """Whether the bar lies in, or includes, the last trading day of a week."""
+    is_last_of_month: bool = False
 
 
 class Want(NamedTuple):

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from itertools import pairwise
+from itertools import pairwise, repeat
 from math import copysign, inf, isfinite, isnan
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -17,6 +17,7 @@ import numpy as np
 from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
+from quorum.agents.series.dates import TYPES
 from quorum.agents.series.define import Bar, Constants, Want
 from quorum.agents.series.graph import ALL, Graph, Input, Node, Wanted
 from quorum.schemas.book.code import Code
@@ -31,6 +32,7 @@ NO_TERMS = -1.0
 USER_FILE = "<strategy>/"
 """How the file name of a user's function begins."""
 MAX_MINUTES = 10_000_000
+_NO_DATES = tuple(map(repeat, Bar._field_defaults.values()))
 Step = Callable[[int, Bar], None]
 
 
@@ -89,10 +91,10 @@ class Interpreter:
 
     def _schedule(self, bars: Floats) -> Iterator[tuple[int, Bar, list[tuple[int, Step]]]]:
         """Yield each bar with its steps. Bars that close together take turns, in the order of the nodes."""
-        time, k = bars[:, b.TIME], bars[:, b.INSTRUMENT].astype(np.int64)
-        more = hour_of(time).tolist(), weekday_of(time).astype(np.int64).tolist(), k.tolist()
-        made = list(map(partial(tuple.__new__, Bar), zip(*bars[:, : b.TIME + 1].T.tolist(), *more, strict=True)))
-        places = (bars[:, b.TIMEFRAME].astype(np.int64) * self._graph.instruments + k).tolist()
+        fields = [each.tolist() for each in bar_fields(self._graph, bars, with_dates=self._graph.reads_dates)]
+        unread = () if self._graph.reads_dates else _NO_DATES
+        made = list(map(partial(tuple.__new__, Bar), zip(*fields, *unread, strict=False)))
+        places = (bars[:, b.TIMEFRAME] * self._graph.instruments + bars[:, b.INSTRUMENT]).astype(np.int64).tolist()
         ends = np.flatnonzero(bars[1:, b.STEP] != bars[:-1, b.STEP]) + 1
         turns: dict[tuple[int, ...], list[tuple[list[tuple[int, Step]], int]]] = {}
         for lo, hi in pairwise([0, *ends.tolist(), len(bars)]):
@@ -191,6 +193,14 @@ class Interpreter:
                 self._rows.append((i, len(self._reasons) - 1, *wanted, *show(values)[1:]))
 
         return rule if node.kind == "rule" else table
+
+
+def bar_fields(graph: Graph, bars: Floats, *, with_dates: bool) -> list[Any]:
+    """Return the fields of Bar as arrays, up to `instrument` unless `with_dates`."""
+    time = bars[:, b.TIME]
+    more = hour_of(time), weekday_of(time).astype(np.int64), bars[:, b.INSTRUMENT].astype(np.int64)
+    dates = zip(graph.dates(bars).T, TYPES, strict=True) if with_dates else ()
+    return [*bars[:, : b.TIME + 1].T, *more, *(column.astype(kind) for column, kind in dates)]
 
 
 def hour_of(time: Any) -> Any:

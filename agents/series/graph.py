@@ -19,6 +19,7 @@ from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.periods import MONTH_S, Periods, periods_of
 from quorum.agents.frame import Columns, Floats
 from quorum.agents.series import bars
+from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import base_of
@@ -97,6 +98,16 @@ class Graph:
     def periods(self) -> list[Periods]:
         """Which sessions make a bar, by timeframe."""
         return [periods_of(self.calendars or (None,) * self.instruments, each) for each in self.timeframes]
+
+    @cached_property
+    def dates(self) -> Dates:
+        """Computes the fields of bars that depend on the calendar."""
+        return Dates(self.calendars or (None,) * self.instruments, self.timeframes)
+
+    @cached_property
+    def reads_dates(self) -> bool:
+        """Whether a node may need those fields. Otherwise they are not computed."""
+        return any(node.function and may_read_dates(node.function) for node in self.nodes)
 
     @cached_property
     def offsets(self) -> list[int]:

@@ -12,7 +12,7 @@ from dataclasses import replace
 import msgspec
 import numpy as np
 
-from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S, current_start
+from quorum.agents.common.periods import current_start, start_of
 from quorum.agents.frame import Floats, Frame, Ints
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
@@ -48,10 +48,9 @@ def bars_until_warm(graph: Graph, values: Floats, forming: Floats, now_s: int) -
     ready_at = np.zeros_like(steps)
     for n, node in enumerate(graph.nodes[:-1]):
         every_s = graph.timeframes[node.timeframe]
-        origin = 0 if every_s % WEEK_S else FIRST_MONDAY_S
         start = np.maximum(_latest(graph, node, ready_at), now_s + 1)
         own_bars = np.maximum(steps[:, n] - _latest(graph, node, steps), 0)
-        at = start + (origin - start) % every_s + own_bars * every_s
+        at = start_of.plain(start - 1, every_s) + (own_bars + 1) * every_s
         ready_at[:, n] = np.where(np.isnan(values[:, graph.offsets[n]]), at, 0)
     return np.maximum(_latest(graph, graph.nodes[-1], ready_at) // bar_s - now_s // bar_s, 0)
 

@@ -13,7 +13,7 @@ from quorum.agents.common.calendar import calendars
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Series
-from quorum.agents.series.evaluate import BAR, SHOWN, Evaluate, Interpreter, hour_of, weekday_of
+from quorum.agents.series.evaluate import BAR, SHOWN, Evaluate, Interpreter, bar_fields
 from quorum.agents.series.graph import table_graph, with_settings
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -66,9 +66,8 @@ class FeatureRows:
     def columns(self, rows: Floats) -> tuple[Bar, dict[str, Floats]]:
         """Return a bar whose fields are columns, and the features by name. They are copies, which may be changed."""
         columns: Any = rows.T.copy()
-        time = columns[b.TIME]
-        more = hour_of(time), weekday_of(time).astype(np.int64), columns[b.INSTRUMENT].astype(np.int64)
-        return Bar._make((*columns[: b.TIME + 1], *more)), dict(zip(self.names, columns[FEATURES], strict=True))
+        bar = Bar._make(bar_fields(self.graph, columns.T, with_dates=True))
+        return bar, dict(zip(self.names, columns[FEATURES], strict=True))
 
 
 def complete(rows: Floats) -> Floats:

@@ -73,6 +73,11 @@ def percent_of(value: Decimal, percent: Decimal) -> Decimal:
     return divide(multiply(value, percent), _HUNDRED)
 
 
+def distance_of(price: Decimal, pct: Decimal, tick: Decimal) -> Decimal:
+    """Return `pct` percent of a price as a distance: at the nearest tick, and at least one."""
+    return to_tick(percent_of(magnitude(price), pct), tick)
+
+
 def moved_by_bps(value: Decimal, bps: float) -> Decimal:
     """Return a value raised by so many basis points, or lowered if they are negative."""
     return add(value, percent_of(value, divide(exact(bps), _HUNDRED)))

@@ -110,6 +110,8 @@ class Clearing:
         if fill.side == "sell":
             change, notional = change.copy_negate(), notional.copy_negate()
         change_position(own, change, notional)
+        if not own.quantity or ZERO < own.quantity < change or change < own.quantity < ZERO:  # closed, or turned round
+            own.lots = {id: lot for id, lot in own.lots.items() if (lot.quantity > ZERO) == (change > ZERO)}
         self.pay(self.rates.currency(k), add(notional, fill.fee))
         if self.book.instruments[k].kind != "spot":
             own.fills = (*own.fills[1 - REMEMBERED_FILLS :], (fill.occurred_at, change))

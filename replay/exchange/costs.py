@@ -158,13 +158,13 @@ class Costs:
             return f"the contract expired at {instrument.expiry}"
         if quantity <= ZERO or remainder(quantity, instrument.lot_size):
             return f"quantity {quantity} is not a multiple of the lot size {instrument.lot_size}"
-        if order.order_type != "market":
+        if order.order_type != "market" and not order.counts_from_fill:
             name = _PRICE_FIELD[order.order_type]
-            price = level = getattr(order, name)
-            if name == "trigger_price" and order.trigger_distance is not None:
-                name, level = "trigger_distance", order.trigger_distance
-            if level is None:
+            if (price := getattr(order, name)) is None:
                 return f"a {order.order_type} order needs a {name}"
+        for name in ("limit_price", "trigger_price", "trigger_distance"):
+            if (level := getattr(order, name)) is None:
+                continue
             earlier = instrument.tick_size_before.values()  # a stop is sent again with the level that it first had
             if level <= ZERO or (remainder(level, instrument.tick_size) and all(remainder(level, x) for x in earlier)):
                 return f"{name} {level} is not a multiple of the tick size {instrument.tick_size}"

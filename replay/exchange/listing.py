@@ -11,8 +11,8 @@ from decimal import Decimal
 
 from msgspec.structs import replace
 
-from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, restated
-from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
+from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, new_lots, restated
+from quorum.agents.common.money import ZERO, add, distance_of, divide, exact, floor_to_step, multiply, plain, subtract
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE
@@ -25,6 +25,7 @@ from quorum.replay.exchange.matching import (
     awaits_row,
     doubt_of,
     first_hit,
+    is_offer,
     match,
     meets_open,
     stays_marketable,
@@ -32,10 +33,11 @@ from quorum.replay.exchange.matching import (
     would_lose,
 )
 from quorum.replay.exchange.path import Leg, Moment, beyond, ways
-from quorum.replay.exchange.state import Working
+from quorum.replay.exchange.state import Lot, Working
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
+    OPPOSED,
     PASSED,
     OrderCanceled,
     OrderExpired,
@@ -77,13 +79,13 @@ class Listing:
         held, orders = self.held, self.held.orders
         if reason := self._costs.refusal(order, self._clearing.tape, self.index):
             return reason
-        if order.protects and not order.exit_kind and held.entry != order.protects:
-            entry = orders.get(order.protects)
-            may_fill = entry and entry.request.role == "entry" and entry.open == entry.request.quantity
-            has_arrived = order.protects in self._clearing.state.known
-            return "the entry that it protects holds no position" if has_arrived and not may_fill else ""
         if order.replaces and (order.replaces not in orders or orders[order.replaces].triggered):
             return NOT_RESTING
+        if order.protects and order.protects not in held.lots:
+            entry = orders.get(order.protects)
+            may_fill = entry and entry.request.role == "entry"
+            has_arrived = order.exit_kind or order.protects in self._clearing.state.known
+            return "the entry that it protects holds no position" if has_arrived and not may_fill else ""
         if order.reduce_only and (held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO):
             may_open = any(not other.reducing and other.request.side != order.side for other in orders.values())
             return "" if may_open else "no position to reduce"
@@ -96,26 +98,29 @@ class Listing:
         """Add an order that arrives at `active_at`."""
         held, state = self.held, self._clearing.state
         reducing = request.reduce_only or (request.side == "sell" and not self._instrument.shortable)
-        is_dormant = request.protects != "" and not request.exit_kind and held.entry != request.protects
+        is_dormant = request.protects != "" and request.protects not in held.lots
         is_market, ends_at = request.order_type == "market", request.expires_at + 1 if request.expires_at else NEVER
         told_at = active_at + self._latency_ns
         order = held.orders[request.id] = Working(
             request, state.accepted, active_at, ends_at, request.quantity, reducing, is_market, is_dormant, told_at
         )
         state.accepted += 1
-        priced_at = self._clearing.tape.read().last_at
-        order.informed_at = request.observed_at if request.on_news else priced_at.item(priced_at.argmax())
-        if request.trigger_distance is None:
-            level = request.limit_price if request.order_type == "limit" else request.trigger_price
-            order.level = float(level) if level else 0.0
-        elif held.entry == request.protects:
-            self._anchor(order, request.trigger_distance)
+        order.informed_at = request.observed_at if request.on_news else self._clearing.tape.priced_at()
+        self._set_level(order, active_at)
         if request.expires_at:
             self.await_row(order)
 
-    def _anchor(self, order: Working, distance: Decimal) -> None:
-        """Set a trigger at a distance from the entry."""
-        order.level = float((add if triggers_above(order) else subtract)(self.held.entry_price, distance))
+    def _set_level(self, order: Working, at: int) -> None:
+        """Set the price that an order waits for, unless that depends on an entry that holds nothing."""
+        request = order.request
+        if not request.counts_from_fill:
+            level = request.limit_price if request.order_type == "limit" else request.trigger_price
+            order.level = float(level) if level else 0.0
+        elif lot := self.held.lots.get(request.protects):
+            distance = request.trigger_distance or distance_of(
+                lot.first_price, request.trigger_pct or ZERO, self._instrument.at(at).tick_size
+            )
+            order.level = float((add if triggers_above(order) else subtract)(lot.first_price, distance))
 
     def await_row(self, order: Working) -> None:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
@@ -131,7 +136,10 @@ class Listing:
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
         self._clearing.tape.read().last_price[self.index] *= action.factor
         if action.action == "split":
-            held.entry_price = new_level(held.entry_price, action) or ZERO
+            held.lots = {
+                id: Lot(new_level(price, action) or ZERO, new_lots(quantity.copy_abs(), action).copy_sign(quantity))
+                for id, (price, quantity) in held.lots.items()
+            }
             for order in [*held.orders.values()]:
                 self._restate(order, action)
                 if not order.open:
@@ -142,12 +150,8 @@ class Listing:
         old = order.request
         new, filled = restated(old, subtract(old.quantity, order.open), split)
         order.request, order.open = new, plain(subtract(new.quantity, filled))
-        if not (old.trigger_distance and new.trigger_distance):
-            order.level = float(new.limit_price or new.trigger_price or ZERO)
-        elif not order.is_dormant:  # entry and distance are rounded apart, as the book does
-            away, back = (add, subtract) if triggers_above(order) else (subtract, add)
-            entered = new_level(back(exact(order.level), old.trigger_distance), split)
-            order.level = float(away(entered or ZERO, new.trigger_distance))
+        order.level *= split.factor
+        self._set_level(order, split.observed_at)
 
     # The path of a row
 
@@ -158,7 +162,7 @@ class Listing:
         waiting, arriving, ended = self._meeting(moment, opening, events)
         waiting = self._open(waiting, moment, opening, events)
         if moment.kind == BAR and (waiting or arriving or self._is_contract):
-            waiting = [each for each in waiting if moment.last_at < each.ends_at or each.request.order_type != "limit"]
+            waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
             for leg in self._worse_way(waiting, moment):
                 self._follow(waiting, moment, leg, events)
             closing = Leg("close", moment.values[3], moment.values[3])
@@ -168,6 +172,8 @@ class Listing:
         for order in waiting + arriving:
             if not order.is_dormant:
                 order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
+            if order.awaits_row and order.cancel_reason is None and is_offer(order):
+                self.await_row(order)
         for order in ended:
             if order.request.id in self.held.orders:
                 events.append(self.expire(order, moment.observed_at))
@@ -218,7 +224,7 @@ class Listing:
         if not (falls or rises or (self._is_contract and self.held.quantity)):
             return ()
         both = ways(bar)[:: -1 if self.held.quantity < ZERO else 1]  # of two equal ways, the one against the position
-        may_grow = self._is_contract or any(order.is_dormant for order in orders)
+        may_grow = self._is_contract or any(order.is_dormant or order.request.is_stop_entry for order in orders)
         if bool(falls) + bool(rises) + may_grow < len(both):
             return both[0]
         return min(both, key=lambda way: self._try_way(orders, bar, way))
@@ -228,6 +234,7 @@ class Listing:
         state = self._clearing.state
         kept = self.held, self._traded, state.net_outflow, state.foreign_cash
         trial = replace(self.held, orders={key: replace(order) for key, order in self.held.orders.items()})
+        trial.lots = dict(trial.lots)
         self.held, state.held[self.index], self._traded = trial, trial, dict(self._traded)
         waiting = [trial.orders[order.request.id] for order in orders]
         for leg in way:
@@ -245,8 +252,9 @@ class Listing:
             if self._is_contract:
                 reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
                 events += self._clearing.liquidate(self.index, moment, Leg(leg.phase, leg.start, reached))
-            waiting.remove(order)
-            self._reach(order, hit, moment, events)
+            if not self._comes_to_rest(order, hit):
+                waiting.remove(order)
+                self._reach(order, hit, moment, events)
             if leg.phase == "inside":
                 leg = Leg(leg.phase, hit.price, leg.end)
             elif leg.phase == "close" and hit.liquidity == "maker":
@@ -259,6 +267,20 @@ class Listing:
             events += self._clearing.liquidate(self.index, moment, leg)
 
     # One order
+
+    def _is_opposed(self, request: OrderRequested) -> bool:
+        held = self.held.quantity
+        return request.is_stop_entry and (held < ZERO if request.side == "buy" else held > ZERO)
+
+    def _comes_to_rest(self, order: Working, hit: Hit) -> bool:
+        """Turn a stop entry with a limit into a limit order. Return whether the price is beyond that limit."""
+        request, limit = order.request, order.request.limit_price
+        if limit is None or not request.is_stop_entry or self._is_opposed(request):
+            return False
+        order.request, order.level = replace(request, order_type="limit", trigger_price=None), float(limit)
+        price = self._costs.reached(hit)
+        order.may_take = order.is_taking = price <= limit if request.side == "buy" else price >= limit
+        return not order.may_take
 
     def _reach(self, order: Working, hit: Hit, moment: Moment, events: list[Event]) -> None:
         """Trigger and fill an order that the price has reached.
@@ -277,6 +299,9 @@ class Listing:
         observed_at = max(at, sent_at + self._latency_ns, moment.observed_at)
         if request.protects and (entry := self.held.orders.get(request.protects)) and moment.last_at < entry.ends_at:
             events.append(self.end(entry, at, observed_at, STOPPED))
+        if self._is_opposed(request):
+            events.append(self.end(order, at, observed_at, OPPOSED))
+            return
         if not (is_limit or order.triggered):
             order.triggered = True
             self.await_row(order)
@@ -322,20 +347,18 @@ class Listing:
             )
             unfilled = subtract(order.open, request.quantity)
             left = add(most, min(unfilled, left))  # less the position, or what the order has filled
+        elif request.protects:
+            lot = self.held.lots.get(request.protects)
+            left = min(left, lot.quantity.copy_abs()) if lot else ZERO
         allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
     def _fill(self, order: Working, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
-        """Book a fill and return its event. The first fill of an entry activates the orders that protect it."""
-        request, held, price = order.request, self.held, plain(price)
+        """Book a fill and return its event."""
+        request, price = order.request, plain(price)
         quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)
-        if request.role == "entry" and order.open == request.quantity:
-            held.entry, held.entry_price = request.id, price
-            for guard in held.orders.values():
-                if guard.is_dormant and guard.request.protects == request.id:
-                    guard.is_dormant, guard.active_at = False, max(guard.active_at, at)
-                    if guard.request.trigger_distance is not None:
-                        self._anchor(guard, guard.request.trigger_distance)
+        if request.protects or not order.reducing:
+            self._change_lot(request, quantity if request.side == "buy" else quantity.copy_negate(), price, at)
         order.open = ZERO if quantity == order.open else plain(subtract(order.open, quantity))
         if observed_at > order.told_at:  # noqa: PLR1730 # `max` costs five times as much
             order.told_at = observed_at
@@ -357,6 +380,20 @@ class Listing:
         order.answers += 1
         self._clearing.record(self.index, fill, deal.notional)
         return fill
+
+    def _change_lot(self, request: OrderRequested, change: Decimal, price: Decimal, at: int) -> None:
+        """Book the fill of an entry, or of its stop or target. An entry's first fill activates those."""
+        lots, entry = self.held.lots, request.protects or request.id
+        if entry not in lots:
+            lots[entry] = Lot(price, change)
+            for guard in self.held.orders.values():
+                if guard.is_dormant and guard.request.protects == entry:
+                    guard.is_dormant, guard.active_at = False, max(guard.active_at, at)
+                    self._set_level(guard, at)
+        elif left := add(lots[entry].quantity, change):
+            lots[entry] = Lot(lots[entry].first_price, left)
+        else:
+            del lots[entry]
 
     def expire(self, order: Working, known_at: int = 0) -> Event:
         """End an order at its `ends_at`. The event is observed no earlier than `known_at`."""

@@ -16,7 +16,7 @@ from quorum.agents.common.calendar import Calendar
 from quorum.agents.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.path import Leg, Moment, Phase, next_bar
 from quorum.replay.exchange.state import Seen, Working
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderType
 
 Liquidity = Literal["maker", "taker"]
@@ -55,6 +55,11 @@ def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
     return order.informed_at <= starts_at and delay < min(OPENING_SHARE * (ends_at - starts_at), LONGEST_OPENING_NS)
 
 
+def is_offer(order: Working) -> bool:
+    """Return whether an order waits for a price and protects nothing: it is a limit order or a stop entry."""
+    return order.request.order_type == "limit" or (order.request.is_stop_entry and not order.triggered)
+
+
 def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None, working: Iterable[Working]) -> bool:
     """Return whether a bar that is not known yet may have filled an order before the order's end.
 
@@ -62,18 +67,20 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
     and ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
 
     The cancel of a limit order waits for an open at which the order may take, and for a bar that has ended. Otherwise a
-    loss on one instrument could undo a fill on another, whose bar of the same time is read later.
+    loss on one instrument could undo a fill on another, whose bar of the same time is read later. So does that of a
+    stop entry. An order that expires with a bar, as a whole second ends, waits for that bar however late it is known.
 
-    A stop that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a low beyond
-    both would otherwise trigger neither.
+    A stop or target that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a
+    low beyond both would otherwise trigger neither.
     """
     last_at, next_at = next_bar(seen, index, calendar)
     if seen.source.item(index) != BAR or order.ends_at <= order.active_at or order.ends_at <= last_at:
         return False
     outlasts_bar: bool = order.ends_at >= next_at
-    if order.request.order_type == "limit":
-        takes_open = meets_open(order, last_at, next_at) and order.may_take and not order.request.post_only
-        return order.cancel_reason is not None and (takes_open or outlasts_bar)
+    if is_offer(order):
+        if order.cancel_reason is None:
+            return outlasts_bar and not order.ends_at % NS_PER_S
+        return outlasts_bar or (meets_open(order, last_at, next_at) and order.may_take and not order.request.post_only)
     if not order.triggered:
         return any(
             new.request.replaces == order.request.id and not meets_open(new, last_at, next_at) for new in working
@@ -86,12 +93,18 @@ def first_hit(orders: Iterable[Working], moment: Moment, leg: Leg) -> tuple[Work
 
     Where the price jumps, market and limit orders go first, by arrival, then stops, then take-profits: a price that
     jumps to a stop has passed the limit of its entry. Where it moves, it touches a trigger before it goes through a
-    limit at the same price.
+    limit at the same price. A stop entry follows the other triggers, so it can reverse a position at its stop.
     """
     first, least = None, (inf, False, 0)
     for order in orders:
         if not order.is_dormant and (hit := match(order, moment, leg)):
-            rank = 0 if order.triggered else _RANKS[order.request.order_type]
+            rank = (
+                0
+                if order.triggered
+                else len(_RANKS)
+                if order.request.is_stop_entry
+                else _RANKS[order.request.order_type]
+            )
             if not rank and leg.phase != "inside":
                 return order, hit
             turn = abs(hit.price - leg.start) if leg.phase == "inside" else 0.0, not rank, rank

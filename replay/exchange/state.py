@@ -57,15 +57,21 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """Time of the latest price or news that may have led to it."""
 
 
+class Lot(NamedTuple):
+    """The part of a position that one entry has opened."""
+
+    first_price: Decimal
+    quantity: Decimal
+    """What the entry has filled, less what its stops and targets have closed; negative if it sold."""
+
+
 class Held(Position, kw_only=True):
     """The book's position and orders in one instrument."""
 
     orders: dict[str, Working] = msgspec.field(default_factory=dict)
     """By id, in order of arrival."""
-    entry: str = ""
-    """Id of the last entry that filled."""
-    entry_price: Decimal = ZERO
-    """Price of its first fill."""
+    lots: dict[str, Lot] = msgspec.field(default_factory=dict)
+    """By id of the entry. An exit belongs to no entry, so after a partial one they add up to more than the position."""
     fills: tuple[tuple[int, Decimal], ...] = ()
     """Time and signed quantity of the latest fills. This field and the next ones are kept for contracts only."""
     last_fill: str = ""
@@ -136,6 +142,7 @@ class Tape:
         self._seen, self._see = seen, Specialized(_see)
         self._frame: Frame | None = None
         self._lo = self._hi = 0
+        self._latest = seen.last_at.max(initial=0, keepdims=True)
 
     def add(self, frame: Frame, lo: int, hi: int) -> None:
         """Append the rows [lo, hi)."""
@@ -147,14 +154,19 @@ class Tape:
     def read(self) -> Seen:
         """Return what all rows so far have shown."""
         if self._lo < self._hi and self._frame is not None:
-            self._see.call(self._frame.columns, self._lo, self._hi, self._seen)
+            self._see.call(self._frame.columns, self._lo, self._hi, self._seen, self._latest)
             self._lo = self._hi
         return self._seen
 
+    def priced_at(self) -> int:
+        """Return the time of the newest last price of any instrument."""
+        self.read()
+        return int(self._latest.item())
+
 
 @in_place
-def _see(frame: Columns, lo: int, hi: int, seen: Seen) -> None:
-    """Update each instrument's entries in `seen` with rows [lo, hi)."""
+def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> None:
+    """Update `seen` with rows [lo, hi), and keep the maximum of its `last_at` in `latest`."""
     kind, instrument, _, occurred_at, _, values = frame
     source, last_price, last_at, next_at = seen
     row = lo
@@ -165,7 +177,9 @@ def _see(frame: Columns, lo: int, hi: int, seen: Seen) -> None:
             finest = max(finest, kind[row])
             row += 1
         source[i], last = finest, row - 1
+        goes_back = occurred_at[last] < last_at[i] == latest[0]
         last_at[i] = next_at[i] = occurred_at[last]
+        latest[0] = last_at.max() if goes_back else max(latest[0], last_at[i])
         if kind[last] == BAR:
             last_price[i] = values[last, 3]
             next_at[i] += int(values[last, 5])

@@ -30,7 +30,14 @@ Side = Literal["buy", "sell"]
 OrderType = Literal["market", "limit", "stop", "take_profit"]
 OrderRole = Literal["entry", "exit", "stop", "target"]
 ExitKind = Literal[
-    "trailing_stop", "break_even_stop", "rule_stop", "time_exit", "early_exit", "partial_take_profit", "scale_out"
+    "trailing_stop",
+    "break_even_stop",
+    "rule_stop",
+    "rule_target",
+    "time_exit",
+    "early_exit",
+    "partial_take_profit",
+    "scale_out",
 ]
 PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
 Overnight = Literal["borrowing", "swap", "interest"]
@@ -43,13 +50,20 @@ LIQUIDATION, SETTLEMENT = f"{EXTERNAL}liquidation", f"{EXTERNAL}settlement"
 _TAKER: Literal["taker"] = "taker"
 PASSED = "the price has passed its stop or target"
 """Reason for which the simulated exchange cancels an entry that would be closed at once."""
+REMOVED = "the rule has removed it"
+"""The only reason for which an executor cancels the last stop of an open position."""
+OPPOSED = "the book holds the other side"
+"""Reason for which a stop entry is canceled when it triggers."""
 
 
 class OrderRequested(Event, frozen=True, kw_only=True):
     """Place an order. `id` is the client order id.
 
     A stop or take-profit becomes a market order once triggered. If it protects an entry, it is active from the entry's
-    first fill and covers the quantity filled so far.
+    first fill and covers what that entry has filled, less what its stops and targets have closed.
+
+    An entry of type `stop` becomes a limit order instead if it has a `limit_price`. It is canceled if it triggers while
+    the book holds the other side.
     """
 
     instrument: Name
@@ -64,6 +78,9 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     trigger_distance: DecimalLevel | None = None
     """Alternative to `trigger_price` on an order that protects an entry: distance from the price of the entry's
     first fill."""
+    trigger_pct: DecimalLevel | None = None
+    """Alternative to `trigger_distance`: percent of that price. The distance is rounded to the nearest tick, half to
+    even, and is at least one."""
     protects: Label = ""
     """Id of the entry whose position this stop or target closes."""
     max_notional: Notional | None = None
@@ -78,9 +95,9 @@ class OrderRequested(Event, frozen=True, kw_only=True):
     post_only: bool = False
     """Set on limit entries that must not take liquidity. The venue rejects the order if it would trade on arrival."""
     replaces: Label = ""
-    """Id of the looser stop that this one takes over from. The desk cancels that once this one is accepted."""
+    """Id of the stop or target that this one takes over from. The desk cancels that once this one is accepted."""
     exit_kind: ExitKind | None = None
-    """Set on stops and exits that the book's `exits` call for. The entry of such a stop has already filled."""
+    """Set on orders that the rule or the book's `exits` call for. The entry of such a stop or target has filled."""
     on_news: bool = False
     """Set if news or a manual trade may have caused the order. It may then know more than the last price."""
 
@@ -89,13 +106,24 @@ class OrderRequested(Event, frozen=True, kw_only=True):
         """The kind of exit, or else the role, in words."""
         return (self.exit_kind or self.role).replace("_", " ")
 
+    @property
+    def is_stop_entry(self) -> bool:
+        """Whether it opens or adds to a position once the price reaches its trigger."""
+        return self.order_type == "stop" and self.role == "entry" and not self.reduce_only
+
+    @property
+    def counts_from_fill(self) -> bool:
+        """Whether its trigger depends on the price of its entry's first fill."""
+        return self.trigger_distance is not None or self.trigger_pct is not None
+
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse an order that lacks what its type needs."""
         if self.order_type == "limit" and self.limit_price is None:
             return "limit_price", "is missing on a limit order"
-        if self.trigger_distance is not None and not self.protects:
-            return "protects", "must name the entry that trigger_distance counts from"
-        if self.order_type in ("stop", "take_profit") and self.trigger_price is None and self.trigger_distance is None:
+        if self.counts_from_fill and not self.protects:
+            name = "trigger_distance" if self.trigger_distance else "trigger_pct"
+            return "protects", f"must name the entry that {name} counts from"
+        if self.order_type in ("stop", "take_profit") and self.trigger_price is None and not self.counts_from_fill:
             return "trigger_price", f"is missing on a {self.order_type} order"
         return None
 

@@ -12,13 +12,14 @@ from collections.abc import Mapping
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.money import subtract
+from quorum.agents.common.money import ZERO, multiply, subtract
+from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.listing import Listing
-from quorum.replay.exchange.state import empty_state
+from quorum.replay.exchange.state import Lot, empty_state
 from quorum.schemas.base import derived_event
 from quorum.schemas.events.execution import OrderCanceled, OrderRequested
 
@@ -39,20 +40,25 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     for name, held, position in zip(state.instruments, state.held, accounts.positions, strict=True):
         held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{name}/{now}"
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
+    for id, order in (orders.done | orders.working).items():
+        held, left = state.held[order.index], multiply(subtract(order.filled, order.closed), SIGN[order.side])
+        if order.role == "entry" and multiply(left, held.quantity) > ZERO:
+            held.lots[id] = Lot(order.first_price, left)
     canceled = {id: request.instrument for id, request in requests.items() if not orders.known(id)}
     for id, order in orders.working.items():
         held, entry = state.held[order.index], orders.known(order.protects)
         if id in requests and entry and entry.filled and order.status != "requested" and not order.canceling:
-            held.entry, held.entry_price = order.protects, entry.first_price
-            levels = entry.protection[order.role]  # unlike the request, they have followed any split
-            terms = {"quantity": order.quantity, "trigger_price": levels.price, "trigger_distance": levels.distance}
+            trigger = entry.trigger_of(order.role)  # unlike the request, it has followed any split
+            terms = {
+                "quantity": order.quantity,
+                "trigger_price": trigger,
+                "trigger_distance": None,
+                "trigger_pct": None,
+            }
             Listing(order.index, clearing).accept(replace(requests[id], **terms), requests[id].observed_at)
             held.orders[id].open, held.orders[id].answers = order.left, now
         else:
             canceled[id] = state.instruments[order.index]
-    for id, order in (orders.done | orders.working).items():  # a stop that is requested again protects the last entry
-        if order.role == "entry" and order.filled:
-            state.held[order.index].entry, state.held[order.index].entry_price = id, order.first_price
     return pack(state), [
         derived_event(
             OrderCanceled, id, "exchange", now, book=book.name, at=now, key=key, cause=id, order=id, reason=REBUILT

@@ -107,7 +107,11 @@ DOWN = "100 100 80 80"
     Scene(
         "a stop that the open has passed goes before an exit that arrives just after it",
         [bar(0, FLAT), bar(1, "90 90 90 90")],
-        [(0, order("a", "buy")), (0, order("s", "sell", stop="95")), (60, order("x", "sell", reduce=True))],
+        [
+            (0, order("a", "buy")),
+            (0, order("s", "sell", stop="95", reduce=True)),
+            (60, order("x", "sell", reduce=True)),
+        ],
         [
             "a filled 1 @ 100 as taker at 1s",
             "s filled 1 @ 90 as taker at 60s",

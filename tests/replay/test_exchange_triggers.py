@@ -92,7 +92,7 @@ from tests.replay.venue import (
     Scene(
         "a quote triggers a sell stop by the bid and a buy stop by the ask",
         [quote(1, 100, 100), quote(2, 95.5, 104.5), quote(3, 95, 104.5), quote(4, 96, 105)],
-        [(1, order("s", "sell", stop="95")), (1, order("b", "buy", stop="105"))],
+        [(1, order("s", "sell", stop="95")), (1, order("b", "buy", stop="105", reduce=True))],
         ["s filled 1 @ 95 as taker at 3s", "b filled 1 @ 105 as taker at 4s"],
     ),
 )
@@ -193,12 +193,12 @@ _BUY_AT_105: tuple[float, Command] = (60, order("s", "buy", "2", stop="105", red
         [
             (0, order("in", "sell", "2")),
             (2, order("s", "sell", stop="95")),
-            (2, order("u", "buy", stop="105")),
+            (2, order("u", "buy", stop="105", reduce=True)),
         ],
         [
             "in filled 2 @ 100 as taker at 1s",
-            "s filled 1 @ 94 as taker at 61s",
             "u filled 1 @ 106 as taker at 61s",
+            "s filled 1 @ 94 as taker at 61s",
         ],
         _overrun(100),
     ),

@@ -113,7 +113,7 @@ def order(
     instrument: str = COIN,
 ) -> OrderRequested:
     """Return an order; `send` sets its times."""
-    order_type: OrderType = "limit" if limit else "stop" if stop else "take_profit" if target else "market"
+    order_type: OrderType = "stop" if stop else "limit" if limit else "take_profit" if target else "market"
     trigger = stop or target
     return OrderRequested(
         id=name,
@@ -146,8 +146,8 @@ def guard(
     entry: str = "in",
     instrument: str = COIN,
 ) -> OrderRequested:
-    """Return a stop or target for an entry, at a price ("95") or a distance from its first fill ("5 away")."""
-    level, _, is_distance = (stop or target or "").partition(" ")
+    """Return a stop or target for an entry, at a price ("95") or away from its first fill ("5 away", "5 %")."""
+    level, _, unit = (stop or target or "").partition(" ")
     plain = order(
         name, side, quantity, stop=stop and level, target=target and level, reduce=True, instrument=instrument
     )
@@ -155,8 +155,9 @@ def guard(
         plain,
         role="stop" if stop else "target",
         protects=entry,
-        trigger_price=None if is_distance else Decimal(level),
-        trigger_distance=Decimal(level) if is_distance else None,
+        trigger_price=None if unit else Decimal(level),
+        trigger_distance=Decimal(level) if unit == "away" else None,
+        trigger_pct=Decimal(level) if unit == "%" else None,
     )
 
 

@@ -47,7 +47,7 @@ NUMBERS = {
         TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
-        PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size
+        PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size OrderRequested.trigger_pct
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance

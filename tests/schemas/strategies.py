@@ -89,7 +89,7 @@ def _closable_adjustment(adjustment: Event) -> Event:
 def _consistent_order(order: Event) -> Event:
     assert isinstance(order, OrderRequested)
     one = Decimal(1)
-    protects = order.protects or ("entry" if order.trigger_distance else "")
+    protects = order.protects or ("entry" if order.counts_from_fill else "")
     return msgspec.structs.replace(
         order, limit_price=order.limit_price or one, trigger_price=order.trigger_price or one, protects=protects
     )

@@ -1,0 +1,215 @@
+"""Stop entries, orders that lapse with a bar, limit exits, moved levels, and several entries at once."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.replay.exchange.listing import AT_LIMIT, NOTHING_TO_CLOSE
+from quorum.schemas.events.execution import OPPOSED, OrderRequested
+from tests.replay.venue import (
+    FLAT,
+    IN_LONG,
+    LONG,
+    SECOND,
+    TENTH,
+    Command,
+    Scene,
+    bar,
+    cancel,
+    check_scene,
+    guard,
+    ns,
+    order,
+    quote,
+    scenes,
+    trade,
+)
+
+
+def at(seconds: float, *commands: Command) -> list[tuple[float, Command]]:
+    return [(seconds, command) for command in commands]
+
+
+def moved(new: OrderRequested, old: str = "") -> OrderRequested:
+    return replace(new, replaces=old, exit_kind="rule_stop" if new.role == "stop" else "rule_target")
+
+
+def rung(name: str, limit: str, stop: str, target: str) -> list[tuple[float, Command]]:
+    guards = (
+        guard(f"{name} stop", "sell", stop=stop, entry=name),
+        guard(f"{name} target", "sell", target=target, entry=name),
+    )
+    return at(0, *guards, order(name, "buy", "2", limit=limit))
+
+
+@scenes(
+    Scene(
+        "a percentage counts from the fill, to the nearest tick",
+        [bar(0, "104 110 104 110")],
+        at(0, guard("target", "sell", target="3 %"), order("in", "buy", "2", stop="102")),
+        ["in filled 2 @ 104 as taker at 0s", "target filled 2 @ 107 as taker at 60s"],
+    ),
+    Scene(
+        "of a buy stop and a sell stop, the worse one trades",
+        [bar(0, "100 103 97 101")],
+        at(0, order("up", "buy", stop="102"), order("down", "sell", stop="98")),
+        ["down filled 1 @ 98 as taker at 60s", f"up canceled at 60s: {OPPOSED}"],
+    ),
+    Scene(
+        "it reverses a position at its stop",
+        [bar(0, "100 100 90 90")],
+        [LONG, *at(0, order("down", "sell", stop="95"), guard("stop", "sell", stop="95"))],
+        [IN_LONG, "stop filled 2 @ 95 as taker at 60s", "down filled 1 @ 95 as taker at 60s"],
+    ),
+    Scene(
+        "max_notional bounds it after a gap",
+        [bar(0, "200 200 200 200")],
+        at(0, order("in", "buy", "2", stop="102", most="204")),
+        ["in filled 1 @ 200 as taker at 0s, 1 left", f"in canceled at 0s: {AT_LIMIT}"],
+    ),
+    Scene(
+        "within its limit it takes",
+        [bar(0, "100 110 100 110")],
+        at(0, order("in", "buy", stop="102", limit="103")),
+        ["in filled 1 @ 102 as taker at 60s"],
+    ),
+    Scene(
+        "beyond its limit it rests",
+        [bar(0, "105 110 104 110"), bar(1, "110 110 102.5 104")],
+        at(0, order("in", "buy", stop="102", limit="103")),
+        ["in filled 1 @ 103 as maker at 120s"],
+    ),
+    Scene(
+        "and may fill in the same bar",
+        [bar(0, "105 105 100 100")],
+        at(0, order("in", "buy", stop="102", limit="103")),
+        ["in filled 1 @ 103 as maker at 60s"],
+    ),
+    Scene(
+        "a trade triggers it and a quote fills it",
+        [quote(1, 100, 101), trade(2, 102), quote(3, 101, 101.5)],
+        at(0, order("in", "buy", stop="102", limit="103")),
+        ["in filled 1 @ 101.5 as taker at 3s"],
+    ),
+)
+def test_stop_entries(scene: Scene) -> None:
+    check_scene(scene)
+
+
+WIDE = "100 106 94 100"
+OFFERS = pytest.mark.parametrize(
+    ("offer", "fill"),
+    [(order("in", "buy", limit="95"), "1 @ 95 as maker"), (order("in", "buy", stop="105"), "1 @ 105 as taker")],
+)
+LATENCIES = pytest.mark.parametrize("venue", [{}, SECOND])
+
+
+@OFFERS
+@LATENCIES
+@pytest.mark.parametrize("late_s", [0, 3])
+@pytest.mark.parametrize("reached_in", [2, 3])
+def test_an_order_lasts_to_the_end_of_its_last_bar(
+    offer: OrderRequested, fill: str, venue: dict[str, object], late_s: int, reached_in: int
+) -> None:
+    rows = [bar(k, WIDE if k == reached_in else FLAT)._replace(late_s=late_s) for k in range(4)]
+    answer = f"in filled {fill} at 180s" if reached_in == 2 else "in expired at 180s"
+    check_scene(Scene("", rows, at(60 + late_s, replace(offer, expires_at=ns(180) - 1)), [answer], venue))
+
+
+@OFFERS
+@LATENCIES
+def test_only_the_successor_of_an_order_meets_the_next_bar(
+    offer: OrderRequested, fill: str, venue: dict[str, object]
+) -> None:
+    sent = [*at(0, replace(offer, id="old")), *at(60, cancel("old"), offer)]
+    answers = [f"old canceled at {61 if venue else 60}s: not wanted", f"in filled {fill} at 120s"]
+    check_scene(Scene("", [bar(0, FLAT), bar(1, WIDE)], sent, answers, venue))
+
+
+@scenes(
+    Scene(
+        "a looser stop counts for the whole next bar",
+        [bar(0, FLAT), bar(1, WIDE)],
+        [
+            LONG,
+            *at(0, guard("old", "sell", stop="99")),
+            *at(60, moved(guard("new", "sell", stop="95"), "old")),
+            *at(62, cancel("old")),
+        ],
+        ["in filled 2 @ 100 as taker at 1s", "old canceled at 63s: not wanted", "new filled 2 @ 95 as taker at 120s"],
+        SECOND,
+    ),
+    Scene(
+        "so does a target",
+        [bar(0, FLAT), bar(1, WIDE)],
+        [
+            LONG,
+            *at(0, guard("old", "sell", target="101")),
+            *at(60, moved(guard("new", "sell", target="105"), "old")),
+            *at(62, cancel("old")),
+        ],
+        ["in filled 2 @ 100 as taker at 1s", "old canceled at 63s: not wanted", "new filled 2 @ 105 as taker at 120s"],
+        SECOND,
+    ),
+    Scene(
+        "a stop is added to the earlier of two entries",
+        [bar(0, "100 100 97 100"), bar(1, WIDE)],
+        [LONG, *at(0, order("more", "buy", limit="98")), *at(60, moved(guard("stop", "sell", stop="5 %")))],
+        [IN_LONG, "more filled 1 @ 98 as maker at 60s", "stop filled 2 @ 95 as taker at 120s"],
+    ),
+    Scene(
+        "the stop closes what a limit exit has left",
+        [bar(0, "100 103 100 100"), bar(1, WIDE)],
+        [
+            LONG,
+            *at(
+                0,
+                guard("stop", "sell", stop="95"),
+                replace(order("out", "sell", limit="102", reduce=True), role="exit"),
+            ),
+        ],
+        [
+            IN_LONG,
+            "out filled 1 @ 102 as maker at 60s",
+            "stop filled 1 @ 95 as taker at 120s, 1 left",
+            f"stop canceled at 120s: {NOTHING_TO_CLOSE}",
+        ],
+    ),
+    Scene(
+        "rungs fill by price, and each has its own target",
+        [bar(0, "100 100 95 99")],
+        [*rung("b", "96", "9 away", "2 away"), *rung("a", "98", "9 away", "2 away")],
+        [
+            "a filled 2 @ 98 as maker at 60s",
+            "b filled 2 @ 96 as maker at 60s",
+            "b target filled 2 @ 98 as taker at 60s",
+        ],
+    ),
+    Scene(
+        "the stop of a closed rung leaves the others alone",
+        [bar(0, "100 100 97 100"), bar(1, "101 101 90 90")],
+        [LONG, *rung("a", "98", "95", "101")],
+        [
+            IN_LONG,
+            "a filled 2 @ 98 as maker at 60s",
+            "a target filled 2 @ 101 as taker at 60s",
+            f"a stop canceled at 120s: {NOTHING_TO_CLOSE}",
+        ],
+    ),
+    Scene(
+        "a stop covers only what its rung has filled",
+        [bar(0, "100 100 97 100", 25), bar(1, WIDE)],
+        [LONG, *rung("a", "98", "95", "110"), *at(60, cancel("a"))],
+        [
+            IN_LONG,
+            "a filled 0.5 @ 98 as maker at 60s, 1.5 left",
+            "a canceled at 60s: not wanted",
+            "a stop filled 0.5 @ 95 as taker at 120s, 1.5 left",
+            f"a stop canceled at 120s: {NOTHING_TO_CLOSE}",
+        ],
+        TENTH,
+    ),
+)
+def test_levels_and_lots(scene: Scene) -> None:
+    check_scene(scene)

@@ -1,0 +1,174 @@
+"""Runs the library's strategies beside their originals on real data, and compares every fill.
+
+make ports                         # builds the other engines' environment, and compares everything
+python -m benchmarks.ports NAME    # lists the fills that differ
+
+Two fills are the same if they have the same bar, symbol, side and quantity, and prices within 0.0000001. Neither side
+pays fees or slippage. Unless a row says otherwise, both trade a fixed quantity. The other engines' results are cached.
+"""
+
+from __future__ import annotations
+
+import argparse
+import hashlib
+import json
+import os
+import subprocess
+import sys
+import warnings
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any, NamedTuple
+
+import quorum
+from benchmarks.realdata import REAL_DATA
+from quorum.connectors.files.cachefolder import cache_folder
+
+ROOT, CACHE = Path(__file__).parents[1], cache_folder() / "ports"
+PYTHON, PEERS = ROOT / ".venv-ports/bin/python", ROOT / "benchmarks/peers"
+PRICE_TOLERANCE = 1e-7
+HOUR, DAY = 3_600, 86_400
+STOCK = {"calendar": "XNYS", "lot_size": 1}
+
+
+class Port(NamedTuple):
+    """A strategy of the library, whose original is the function `name` in peers/ports_`module`.py."""
+
+    name: str
+    module: str
+    peer: str
+    bar_s: int
+    book: Mapping[str, Any] = {}
+    """Changes to the settings in `replayed`."""
+    instrument: Mapping[str, Any] = {}
+    """Settings of every instrument."""
+
+
+PORTS = [
+    Port("sma_reversal", "backtesting", "backtesting.py", DAY, {}, STOCK),
+    Port("sma_cross", "backtrader", "backtrader", DAY, {}, STOCK),
+]
+
+
+class Fill(NamedTuple):
+    """What was traded at one price in the bar that opens at `time`, in seconds. A sale has a negative quantity."""
+
+    time: float
+    symbol: str
+    quantity: float
+    price: float
+
+    def __str__(self) -> str:
+        """Return the fill as a line of a table."""
+        return f"{datetime.fromtimestamp(self.time, UTC):%F %R} {self.symbol} {self.quantity:+} at {self.price}"
+
+
+def original(module: str, function: str) -> Path:
+    """Return the folder with the bars and fills of an original. It runs again if its program or engine has changed."""
+    files = PEERS / "ports_common.py", PEERS / f"ports_{module}.py", ROOT / "requirements/ports.lock"
+    digest = hashlib.sha256(b"".join(map(Path.read_bytes, files)) + bytes(REAL_DATA)).hexdigest()
+    folder = CACHE / f"{function}-{digest[:12]}"
+    if not (folder / "fills.json").exists():
+        environment = os.environ | {"QUORUM_DATA": str(REAL_DATA), "QUORUM_SOURCES": str(CACHE / "sources")}
+        call(PYTHON, files[0], files[1].stem, function, folder, env=environment)
+    return folder
+
+
+def call(*command: str | Path, env: Mapping[str, str] | None = None) -> None:
+    """Run a program, and exit with its errors if it fails."""
+    done = subprocess.run(command, env=env, capture_output=True, text=True, check=False)  # noqa: S603
+    if done.returncode:
+        sys.exit(done.stderr)
+
+
+def import_bars(files: Iterable[Path], archive: Path) -> None:
+    """Import each file as the instrument of its name."""
+    options = "--instrument", "{file}/USD@x", "--into", archive
+    call(Path(sys.executable).with_name("quorum"), "import", "bars", *files, *options)
+
+
+def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
+    """Return Quorum's fills, without the costs and limits that the other engines lack."""
+    costs = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct", "latency_ms"), 0)
+    book = {
+        "name": "port",
+        "cash": 1_000_000,
+        "mark_every_min": 1_440,
+        "instruments": [{"id": f"{symbol}/USD@x", "tick_size": 1e-8, **port.instrument} for symbol in symbols],
+        "features": {"bar_s": port.bar_s},
+        "risk": {"max_position_pct": 200, "max_exposure_pct": 200, "max_price_age_s": 2 * port.bar_s},
+        "venue": costs | {"max_volume_pct": None},
+    }
+    changes: dict[str, Any] = {"risk": {"order_quantity": 8}, "rule": port.name, **port.book}
+    with warnings.catch_warnings(action="ignore", category=quorum.CaveatWarning):
+        run = quorum.replay(book, archive=archive, out=archive.with_name("run"), report=False, **changes)
+    return [
+        Fill(
+            row["timestamp"].timestamp() // port.bar_s * port.bar_s,
+            row["instrument"].partition("/")[0],
+            row["quantity"] if row["action"] == "BUY" else -row["quantity"],
+            row["price"],
+        )
+        for row in run.fills.to_pylist()
+    ]
+
+
+def merged(fills: Iterable[Fill]) -> list[Fill]:
+    """Add up fills that differ only in their size, such as the two halves of a reversal."""
+    sums: dict[Fill, float] = defaultdict(float)
+    for fill in fills:
+        sums[fill._replace(quantity=fill.quantity > 0)] += fill.quantity
+    return sorted(fill._replace(quantity=round(quantity, 8)) for fill, quantity in sums.items())
+
+
+def differences(ours: list[Fill], theirs: list[Fill]) -> list[tuple[Fill, str]]:
+    """Return the fills that only one side has, in the order of time, each with `ours` or `theirs`."""
+    left, only = list(theirs), []
+    for fill in ours:
+        twin = next((x for x in left if x[:3] == fill[:3] and abs(x.price - fill.price) <= PRICE_TOLERANCE), None)
+        if twin:
+            left.remove(twin)
+        else:
+            only.append((fill, "ours"))
+    return sorted(only + [(fill, "theirs") for fill in left])
+
+
+def read_fills(folder: Path) -> list[Fill]:
+    """Read the fills of an original."""
+    return merged(Fill(*row) for row in json.loads((folder / "fills.json").read_text("utf-8")))
+
+
+def compare(port: Port, archive: Path, *, lists_fills: bool) -> bool:
+    """Print a strategy's row, and return whether all its fills are the same."""
+    folder = original(port.module, port.name)
+    files = sorted(folder.glob("*.csv"))
+    import_bars(files, archive)
+    ours, theirs = merged(replayed(port, [file.stem for file in files], archive)), read_fills(folder)
+    different = differences(ours, theirs)
+    same = (len(ours) + len(theirs) - len(different)) // 2
+    print(f"{port.name:20}{port.peer:16}{len(theirs):7}{len(ours):7}{same:7}", flush=True)
+    for fill, side in different if lists_fills else ():
+        print(f"    only {side:7}{fill}")
+    return same > 0 and not different
+
+
+def main() -> None:
+    """Compare the strategies that the command line names, or all of them."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("names", nargs="*", metavar="NAME")
+    names, ports = parser.parse_args().names, {port.name: port for port in PORTS}
+    if unknown := set(names) - ports.keys():
+        parser.error(f"{min(unknown)} has no original; choose from {', '.join(ports)}")
+    if not PYTHON.exists() or not REAL_DATA.is_dir():
+        parser.error(f"this needs real data in {REAL_DATA}, and the other engines; set QUORUM_DATA and run make ports")
+    print(f"{'fills of':20}{'beside':16} theirs   ours   same")
+    with TemporaryDirectory() as folder:
+        identical = [compare(ports[name], Path(folder, name), lists_fills=bool(names)) for name in names or ports]
+    print(f"{sum(identical)} of {len(identical)} are identical")
+
+
+if __name__ == "__main__":
+    main()

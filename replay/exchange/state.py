@@ -179,7 +179,7 @@ def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> No
         source[i], last = finest, row - 1
         goes_back = occurred_at[last] < last_at[i] == latest[0]
         last_at[i] = next_at[i] = occurred_at[last]
-        latest[0] = last_at.max() if goes_back else max(latest[0], last_at[i])
+        latest[0] = max(last_at) if goes_back else max(latest[0], last_at[i])
         if kind[last] == BAR:
             last_price[i] = values[last, 3]
             next_at[i] += int(values[last, 5])

@@ -35,7 +35,7 @@ from quorum.agents.scan.rows import MAX_NOTES, apply_one_row, scan
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.state.agent import Agent, Handler
 from quorum.agents.state.view import View
-from quorum.agents.strategy import exits, gap, rule
+from quorum.agents.strategy import exits, gap, rule, weights
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
@@ -328,6 +328,8 @@ class Desk:
             answers = rule.answer(strategy, event) if by_rule else []
             if bits & WAKES_STRATEGY and not (answers and any(_is_turn(each, event.key) for each in answers)):
                 answers += gap.on_bar(strategy, k, event)
+                if strategy.portfolio:
+                    weights.on_bar(strategy, k, event)
             agent = risk.name
             if bits & ~WAKES_STRATEGY:
                 answers += losses.on_row(risk, k, event, bits, equity)

@@ -8,6 +8,7 @@ TYPE_CHECKING = False  # not from typing: until `quorum.importpath` has run, a m
 _MODULES = {
     **dict.fromkeys("FLAT LONG SHORT Bar Want formula indicator rule".split(), "quorum.agents.series.define"),
     **dict.fromkeys("Account Cap Entry Halt breaker risk_check".split(), "quorum.agents.series.checks"),
+    **dict.fromkeys("Day portfolio".split(), "quorum.agents.series.portfolio"),
     "CaveatWarning": "quorum.research.backtest",
     "Comparison": "quorum.research.comparison",
     "Run": "quorum.research.run",
@@ -38,6 +39,8 @@ if TYPE_CHECKING:
     from quorum.agents.series.define import formula as formula
     from quorum.agents.series.define import indicator as indicator
     from quorum.agents.series.define import rule as rule
+    from quorum.agents.series.portfolio import Day as Day
+    from quorum.agents.series.portfolio import portfolio as portfolio
     from quorum.research.backtest import CaveatWarning as CaveatWarning
     from quorum.research.backtest import replay as replay
     from quorum.research.backtest import sweep as sweep

@@ -171,6 +171,8 @@ FEW = Meta(max_length=MAX_ITEMS)
 """Limits the length of a list or map."""
 BARS = Meta(max_length=MAX_BARS, extra={"items": MAX_BARS})
 """Limits the length of a history."""
+PER_INSTRUMENT = Meta(max_length=MAX_INSTRUMENTS, extra={"items": MAX_INSTRUMENTS})
+"""Limits the length of a map by instrument."""
 Blob = Annotated[bytes, Meta(max_length=MAX_BLOB_BYTES)]
 
 UNPRINTABLE_IN_NAME = r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"

@@ -27,6 +27,7 @@ from quorum.schemas.events import (
     texts,
     trades,
     verdicts,
+    weights,
 )
 
 Role = Literal[
@@ -251,6 +252,7 @@ TOPICS: tuple[Topic, ...] = (
             decisions.ConsensusFailed,
             decisions.QuestionScreened,
             decisions.PositionWanted,
+            weights.WeightsWanted,
             decisions.RuleFailed,
             predictions.PredictionExpired,
             rollout.CandidateScored,
@@ -260,7 +262,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="proposals",
-        events=(decisions.TradeProposed,),
+        events=(decisions.TradeProposed, weights.IncreasesProposed),
         written_by=("desk",),
     ),
     Topic(
@@ -272,6 +274,7 @@ TOPICS: tuple[Topic, ...] = (
             decisions.BreakerReset,
             decisions.ConfirmationRequested,
             decisions.ScheduleEnded,
+            weights.PortfolioScaled,
             trades.TradesRecalled,
             lessons.TradesReviewed,
             lessons.LossesSearched,

@@ -185,7 +185,7 @@ class _Writer:
         self._steps: dict[str, int] = {}
         self.numbers: list[float] = []
         for n, node in enumerate(graph.nodes):
-            if node.kind != "memory":
+            if node.kind not in ("memory", "portfolio"):
                 self._add(n, node)
         width, self.steps = max(map(len, self._rows)), range(len(self._steps))
         self.plan = np.array([row + [0] * (width - len(row)) for row in self._rows], np.int64)

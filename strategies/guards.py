@@ -7,6 +7,7 @@ is ever parsed a second time, when it could mean something else.
 from __future__ import annotations
 
 import ast
+import re
 import threading
 from copy import copy
 from sys import _getframe
@@ -14,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from quorum.agents.series import exact
 from quorum.agents.series.evaluate import USER_FILE
+from quorum.agents.series.portfolio import Returned
 from quorum.strategies.ordering import known_keys, sort
 from quorum.strategies.purity import RECURSION
 
@@ -73,6 +75,7 @@ HOOKS = {
     "__plain__": plain,
     "__power__": exact.power,
     "__record__": NamedTuple,
+    "__returned__": Returned,
     "__sort__": sort,
     "__spend__": _budget.spend,
     "__turn__": _turn,
@@ -107,6 +110,10 @@ def guarded_file(tree: ast.Module) -> ast.Module:
         match node:
             case ast.ClassDef():
                 node.bases = [name_of("__record__")]
+            case ast.FunctionDef(decorator_list=[mark]) if re.match(r"(quorum\.)?portfolio\b", ast.unparse(mark)):
+                for each in ast.walk(node):
+                    if isinstance(each, ast.Return) and each.value:
+                        each.value = call_of("__returned__", each.value, ast.Constant(each.lineno))
             case ast.Call(func=ast.Attribute(attr="sort", value=values)):
                 node.func, node.args = name_of("__sort__"), [values, *node.args]
             case ast.FormattedValue() | ast.AugAssign(op=ast.Mod()):

@@ -11,7 +11,7 @@ from types import CodeType, FunctionType, ModuleType, NoneType
 from typing import Any, NoReturn
 
 from quorum.agents import indicators
-from quorum.agents.series import checks, define, exact
+from quorum.agents.series import algebra, checks, define, exact, portfolio
 from quorum.agents.series.checks import Check
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.evaluate import USER_FILE, described
@@ -58,6 +58,7 @@ def _module(name: str, contents: Mapping[str, object]) -> ModuleType:
 
 
 _INDICATORS = _picked(indicators, " ".join(indicators.__all__))
+_ALGEBRA = _picked(algebra, " ".join(algebra.__all__))
 IMPORTS = {
     "__future__": {"annotations": None},
     "math": _picked(math, "e fabs inf isfinite isinf isnan nan pi")
@@ -65,7 +66,9 @@ IMPORTS = {
     | {"pow": exact.power},
     "quorum": _picked(define, "FLAT LONG SHORT Bar Want formula indicator rule")
     | _picked(checks, "Account Cap Entry Halt breaker risk_check")
-    | {"indicators": _module("quorum.indicators", _INDICATORS)},
+    | _picked(portfolio, "Day portfolio")
+    | {"indicators": _module("quorum.indicators", _INDICATORS), "portfolios": _module("quorum.portfolios", _ALGEBRA)},
+    "quorum.portfolios": _ALGEBRA,
     "quorum.indicators": _INDICATORS,
     "typing": dict.fromkeys("Any Final NamedTuple Optional Sequence".split(), _annotation),
     "collections.abc": {"Sequence": _annotation},

@@ -81,6 +81,8 @@ NO_LONGER_FITS = "other bars of its moment have left too little room"
 """Why an approved entry is canceled and proposed again."""
 BAR_WAIT_NS = NS_PER_S
 """How long an entry waits for bars of other venues that closed at the same time as the signal's."""
+EXIT_BARS = 3
+"""Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
 RETRY_S = 3600
 """Seconds until a trade is proposed again after a rejection that may pass with time."""
 LEAST_MOVE_TICKS = 0.1

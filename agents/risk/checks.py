@@ -10,6 +10,7 @@ from collections.abc import Callable, Container, Iterable, Iterator
 from decimal import Decimal
 from itertools import repeat
 from operator import attrgetter
+from typing import NamedTuple
 
 from msgspec.structs import asdict, replace
 
@@ -18,6 +19,7 @@ from quorum.agents.common.levels import entry_price
 from quorum.agents.common.margin import Holding, available, cushion, largest_entry, price_after
 from quorum.agents.common.money import (
     COST_STEP,
+    ONE,
     ZERO,
     add,
     divide,
@@ -741,6 +743,55 @@ def _free(entry: Entry) -> Decimal:
     view, k = entry.view, entry.index
     freed = view.total(_frees) if entry.held else add(view.total(_frees, but=(k,)), view.value(k))
     return subtract(add(view.cash(), freed), _min_fee(view, k))
+
+
+# The limits that instruments share, for judging many entries at once
+
+
+class Shared(NamedTuple):
+    """A limit on a sum over instruments."""
+
+    name: str
+    pct: Decimal
+    """The most that the sum may be, in percent of equity."""
+    room: Decimal
+    """What positions and working orders leave of that, in the book's currency."""
+    takes: Callable[[int, int], Decimal]
+    """Returns what a unit of notional adds to the sum, given the instrument and the side."""
+
+
+def shared_limits(view: View, entered: Iterable[int] = ()) -> Iterator[Shared]:
+    """Yield the shared limits that are set. Each of the instruments in `entered` is about to pay a minimum fee."""
+    limits, equity, instruments = view.risk.exact, max(view.equity(), ZERO), view.book.instruments
+
+    def shared(name: str, pct: Decimal, used: Decimal, takes: Callable[[int, int], Decimal]) -> Shared:
+        return Shared(name, pct, subtract(percent_of(equity, pct), used), takes)
+
+    def net(name: str, side: int) -> Shared:
+        return shared(name, limits[name], view.total(View.leaning, side), lambda _, own: Decimal(own * side))
+
+    def group(label: str) -> Shared:
+        own = view.risk.limits.groups[label]
+        pct, used = exact(own.max_exposure_pct), view.total(_in_group, label)
+        return shared(f"groups.{label}", pct, used, lambda k, _: Decimal(_is_named(view, k, own.instruments)))
+
+    def margin(name: str, rate_of: Callable[[Instrument], Decimal]) -> Shared:
+        rates = [ZERO if each.kind == "spot" else rate_of(each) for each in instruments]
+        return shared(name, limits[name], view.total(_margin_of, rate_of), lambda k, _: rates[k])
+
+    yield shared("max_exposure_pct", limits["max_exposure_pct"], view.total(View.largest_notional), lambda *_: ONE)
+    yield from (net("max_net_exposure_pct", side) for side in (1, -1) if "max_net_exposure_pct" in limits)
+    yield from map(group, view.risk.limits.groups)
+    margins = ("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance)
+    yield from (margin(name, rate_of) for name, rate_of in margins if name in limits)
+    if "min_cash_pct" in limits or view.book.has_derivatives:
+        fees = add(view.total(_fees_in_flight), total(_min_fee(view, k) for k in entered))
+        yield shared(
+            "min_cash_pct" if "min_cash_pct" in limits else "leverage",
+            subtract(HUNDRED, limits.get("min_cash_pct", ZERO)),
+            subtract(add(equity, fees), add(view.cash(), view.total(_frees))),
+            lambda k, side: add(_initial(instruments[k]), _fee(view, k, side) if view.price(k) else ZERO),
+        )
 
 
 # The table

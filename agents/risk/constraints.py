@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import BAR_WAIT_NS, RETRY_S, When, proposed_again
+from quorum.agents.common.sizing import BAR_WAIT_NS, EXIT_BARS, RETRY_S, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -28,9 +28,6 @@ from quorum.schemas.events.decisions import (
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
-
-EXIT_BARS = 3
-"""Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
 
 # Operators
 
@@ -76,7 +73,8 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     """Hold back the strategy's entry for as long as the reason for its rejection may last."""
     if event.request:
         return ()
-    k, when = risk.lead_of[event.instrument], When.NOT_REFUSED if event.adds else proposed_again(event.reason)
+    is_dropped = event.adds and event.key not in risk.view.strategy.weights.goals
+    k, when = risk.lead_of[event.instrument], When.NOT_REFUSED if is_dropped else proposed_again(event.reason)
     risk.lift("confirmation", risk.view.instruments[k])
     may_grow = event.reason == "too small" and risk.view.strategy.signals[k].is_partial
     if when is When.NEXT_BAR or (when is When.LATER and may_grow):
@@ -127,7 +125,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     return ()
 
 
-def on_room_made(risk: Risk, event: PositionChanged | BreakerReset | RulesChanged) -> Iterable[Event]:
+def on_room_made(risk: Risk, event: Event) -> Iterable[Event]:
     """Let the next bar try again, as there may be room now. The reset of a breaker that only alerts changes nothing."""
     if risk.state.constraints and not (type(event) is BreakerReset and event.action == "alert"):
         for wait in risk.state.set_by("refusal"):

@@ -35,6 +35,7 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked, KillSwitchPulled, TradeConfirmed, TradeDeclined, TradeWithdrawn
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.weights import WeightsWanted
 from quorum.schemas.fields import LATEST_NS
 
 _DISPLACED = Denial("a newer proposal takes its place")
@@ -245,6 +246,11 @@ def on_kill_switch_pulled(risk: Risk, event: KillSwitchPulled) -> list[Event]:
 def on_book_changed(risk: Risk, event: BookChanged) -> list[Event]:
     """Reject trades that await confirmation, so that they are sized under the new settings."""
     return _reject_all(risk, event, Denial("new settings"))
+
+
+def on_weights_wanted(risk: Risk, event: WeightsWanted) -> list[Event]:
+    """Reject the increases towards the last weights that await confirmation."""
+    return _reject_all(risk, event, _DISPLACED, lambda sizing: not sizing.manual)
 
 
 def on_action_applied(risk: Risk, event: ActionApplied) -> list[Event]:

@@ -23,11 +23,11 @@ from quorum.schemas.events.decisions import TradeApproved
 def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
     """Ask for a clock tick at once if a bar of this moment may still revalue another position or order."""
     view, now, index = risk.view, event.observed_at, risk.index_of[event.instrument]
-    if event.reduce_only:
+    if event.reduce_only or view.has_ticked(now):
         return ()
     seen, scheduled = view.market.seen, (each.index for each in view.orders.schedules.values())
     others = (k for each in (view.portfolio.held, view.orders.working_in, scheduled) for k in each if k != index)
-    if any(seen.item(k, SEEN_AT) < now and seen.item(k, SEEN_KIND) == BAR for k in others) and not view.has_ticked(now):
+    if any(seen.item(k, SEEN_AT) < now and seen.item(k, SEEN_KIND) == BAR for k in others):
         side = SIGN[event.side]
         risk.impose(Constraint("recheck", "other bars may follow", "none", event.instrument, until=now, side=side))
         risk.state.refusals.due = min(risk.state.refusals.due, now)

@@ -75,7 +75,7 @@ def size_entry(
         price=to_tick(price, tick),
         clamps=[],
         max_notional=ZERO,
-        order_pct=risk.state.limits.order_pct,
+        order_pct=risk.state.limits.order_pct if event.weight is None else 0.0,
         adds_to=entry.adds_to,
     )
     if event.stop_price is not None:
@@ -127,6 +127,8 @@ def resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
 def _wanted(entry: Entry, event: TradeProposed, sizing: Sizing) -> Decimal | Denial:
     """Return the notional of an entry, and add each reduction to its clamps."""
     view, limits, unit = entry.view, entry.view.risk.limits, entry.unit
+    if event.weight is not None and event.max_quantity:
+        return multiply(event.max_quantity, unit)
     scalings = _scalings(limits, event)
     if limits.order_quantity is not None:
         notional = multiply(limits.order_quantity, unit)

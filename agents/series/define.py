@@ -74,7 +74,7 @@ class Constants:
 class Definition:
     """A decorated function. Calling it with settings returns a series."""
 
-    role: Literal["rule", "model", "indicator", "formula"]
+    role: Literal["rule", "portfolio", "model", "indicator", "formula"]
     function: Function
     every_s: int = 0
 
@@ -83,7 +83,10 @@ class Definition:
         if code.co_kwonlyargcount or code.co_flags & 0b1100:  # *args, **kwargs
             raise TypeError(f"{self.name} must have plain parameters, without `*` or `**`")
         second = "fitted" if self.role == "model" else "last"
-        if self.role != "formula" and code.co_varnames[: code.co_argcount][1:2] != (second,):
+        if self.role == "portfolio":
+            if code.co_varnames[: code.co_argcount][:1] != ("day",):
+                raise TypeError(f"{self.name} must begin with the parameter `day`")
+        elif self.role != "formula" and code.co_varnames[: code.co_argcount][1:2] != (second,):
             raise TypeError(f"{self.name} must begin with the parameters `bar, {second}`")
 
     @property
@@ -95,7 +98,7 @@ class Definition:
     def parameters(self) -> tuple[str, ...]:
         """Names of the parameters that a caller may set."""
         code = self.function.__code__
-        return code.co_varnames[0 if self.role == "formula" else 2 : code.co_argcount]
+        return code.co_varnames[{"formula": 0, "portfolio": 1}.get(self.role, 2) : code.co_argcount]
 
     @property
     def defaults(self) -> dict[str, Any]:

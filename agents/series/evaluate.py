@@ -70,7 +70,7 @@ class Interpreter:
         self._is_ready: list[bool] = []
         """Whether a node's inputs have values, in the order of the values. A series never loses its value."""
         for n, node in enumerate(graph.nodes):
-            for k in range(count if node.kind != "memory" else 0):
+            for k in range(count if node.kind not in ("memory", "portfolio") else 0):
                 self._steps[node.timeframe * count + k].append((n * count + k, self._step(node, n * count + k, k)))
 
     def __call__(self, bars: Floats, state: Floats) -> Results:

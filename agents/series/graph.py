@@ -20,7 +20,7 @@ from quorum.agents.common.periods import MONTH_S, Periods, periods_of
 from quorum.agents.frame import Columns, Floats
 from quorum.agents.series import bars
 from quorum.agents.series.dates import Dates, may_read_dates
-from quorum.agents.series.define import Constants, Definition, Series
+from quorum.agents.series.define import Constants, Definition, Series, across, close
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import base_of
 from quorum.schemas.zones import DAY_S
@@ -64,7 +64,7 @@ class Input(NamedTuple):
 class Node(NamedTuple):
     """One computation per bar and instrument. It waits until all its inputs have a value."""
 
-    kind: Literal["column", "field", "window", "indicator", "memory", "rule", "table"]
+    kind: Literal["column", "field", "window", "indicator", "memory", "rule", "portfolio", "table"]
     name: str
     timeframe: int
     arguments: tuple[Any, ...]
@@ -81,7 +81,7 @@ class Node(NamedTuple):
 
 @dataclass(frozen=True)
 class Graph:
-    """The last node is the root: a rule, or a table that only reports its inputs."""
+    """The last node is the root: a rule, a table that reports its inputs, or a portfolio, which its owner calls."""
 
     nodes: tuple[Node, ...]
     keys: tuple[str, ...]
@@ -116,8 +116,15 @@ class Graph:
 
     @cached_property
     def in_step(self) -> bool:
-        """Whether a node reads another instrument, so that all instruments must advance together."""
-        return any(each.instrument != OWN for node in self.nodes for each in self.awaited(node))
+        """Whether a node reads another instrument, so that all instruments must advance together.
+
+        A portfolio waits for all bars itself, and needs this only to keep its windows aligned.
+        """
+        return any(
+            each.instrument != OWN and (node.kind != "portfolio" or self.nodes[each.node].kind == "window")
+            for node in self.nodes
+            for each in self.awaited(node)
+        )
 
     @cached_property
     def reads_texts(self) -> bool:
@@ -173,6 +180,19 @@ def rule_graph(rule: Definition, settings: Mapping[str, float], instruments: Seq
         for name, value in zip(rule.parameters, values, strict=True)
     )
     return builder.graph(Node("rule", rule.name, timeframe, arguments, Wanted(), rule.function), rule.parameters)
+
+
+def portfolio_graph(root: Definition, settings: Mapping[str, float], instruments: Sequence[str], bar_s: int) -> Graph:
+    """Return the graph of a portfolio's inputs. Its `across` takes any series. Raises as `rule_graph` does."""
+    builder, arguments = _Builder(instruments, bar_s), []
+    builder.argument("close", close, 0)  # a graph computes at least one node
+    for name, value in zip(root.parameters, with_settings(root(), settings).arguments, strict=True):
+        is_across = isinstance(value, Series) and value.definition is across
+        found = builder.argument(name, value.arguments[0] if is_across else value, 0)
+        if (isinstance(found, Input) and found.instrument == OWN) != is_across:
+            raise TypeError(f'`{name}` must choose its instruments once: `across(roc(20))` or `roc(20).of("SPY")`')
+        arguments.append(found._replace(instrument=ALL) if is_across and isinstance(found, Input) else found)
+    return builder.graph(Node("portfolio", root.name, 0, tuple(arguments), Wanted()), root.parameters)
 
 
 def table_graph(series: Mapping[str, Series], instruments: Sequence[str], bar_s: int, every_s: int = 0) -> Graph:

@@ -10,7 +10,7 @@ from quorum.agents.common.calendar import calendars
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition
 from quorum.agents.series.evaluate import described
-from quorum.agents.series.graph import Graph, rule_graph
+from quorum.agents.series.graph import Graph, portfolio_graph, rule_graph
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -18,10 +18,12 @@ from quorum.schemas.fields import as_name
 
 
 def rule_in(code: Code, defined: Mapping[str, object]) -> Definition:
-    """Return the rule among what a file defines. Raises BookError unless there is exactly one."""
-    rules = [each for each in defined.values() if isinstance(each, Definition) and each.role == "rule"]
+    """Return the rule or the portfolio among what a file defines. Raises BookError unless there is exactly one."""
+    rules = [each for each in defined.values() if isinstance(each, Definition) and each.role in ("rule", "portfolio")]
     if len(rules) != 1:
-        raise BookError(f"{code.file}: has {len(rules)} functions marked with @rule; mark exactly one")
+        raise BookError(f"{code.file}: has {len(rules)} functions marked with @rule or @portfolio; mark exactly one")
+    if (rules[0].role == "portfolio") != code.has_portfolio:
+        raise BookError(f"{code.file}: a line must begin with `@portfolio` if, and only if, it marks the strategy")
     return rules[0]
 
 
@@ -31,7 +33,8 @@ def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
         raise BookError(f"{code.file}: its @risk_check and @breaker functions run only if it is named as risk.code")
     rule, instruments = rule_in(code, defined), [each.id for each in book.instruments]
     try:
-        graph = rule_graph(rule, book.strategy.settings, instruments, book.features.bar_s)
+        build = portfolio_graph if code.has_portfolio else rule_graph
+        graph = build(rule, book.strategy.settings, instruments, book.features.bar_s)
     except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
         raise BookError(f"{code.file}: {described(error)}") from None
     return replace(graph, calendars=calendars(book))

@@ -176,6 +176,40 @@ class ExitsState(Timed, kw_only=True):
         super().move(fresh, reindex)
 
 
+class WeightsState(Timed, kw_only=True):
+    """What a portfolio wants, and what is left to do. Maps are by instrument. `due` is when it next looks."""
+
+    period_ends_at: int = 0
+    """0 until the first call, which comes as soon as there are values."""
+    skips: int = 0
+    """Number of periods that end before the one with the next call."""
+    bars_at: int = 0
+    """End of the bars that are awaited; 0 for the first that come."""
+    is_listening: bool = True
+    """Whether they are overdue, so that the scan stops at every bar."""
+    arrived: int = 0
+    """Number of them that have come. The others are awaited up to `patient_until`."""
+    patient_until: int = 0
+    has_failed: bool = False
+    weights: dict[str, float] = {}
+    """As risk has scaled them."""
+    unchecked: dict[str, None] = {}
+    """Instruments that have yet to be compared with their weights."""
+    reducing: dict[str, None] = {}
+    """Instruments whose working orders may make room."""
+    goals: dict[str, Decimal] = {}
+    """Positions that are below their weights, each with the quantity that completes it once that is known."""
+    increases: dict[str, Decimal] = {}
+    """The signed quantities that risk is judging."""
+    is_waiting: bool = False
+    """Whether they wait for the reductions, which they do for at most `bars_to_wait` more bars."""
+    bars_to_wait: int = 0
+
+    def forget(self) -> None:
+        """Drop the weights, and all that is left to do."""
+        self.weights, self.unchecked, self.reducing, self.goals, self.is_waiting = {}, {}, {}, {}, False
+
+
 class StrategyState(Timed, kw_only=True):
     """`due` is the time at which the next vote expires."""
 
@@ -189,3 +223,4 @@ class StrategyState(Timed, kw_only=True):
     rule: RuleState
     model: ModelState
     exits: ExitsState
+    weights: WeightsState = msgspec.field(default_factory=WeightsState)

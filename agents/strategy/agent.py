@@ -19,7 +19,8 @@ from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.frame import Floats
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.graph import Graph, Wanted
-from quorum.agents.series.loading import graph_of, printable
+from quorum.agents.series.loading import graph_of, printable, rule_in
+from quorum.agents.series.portfolio import Allocation, PortfolioDefinition
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.market import bars_needed
 from quorum.agents.state.strategy import (
@@ -37,6 +38,7 @@ from quorum.agents.state.strategy import (
 )
 from quorum.agents.state.view import View
 from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.timetable import Timetable
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.exits import EXITS
@@ -73,9 +75,13 @@ class Strategy(Agent[StrategyState]):
         """Name of the strategy file with the rule or the model; empty if the book has none."""
         self.ahead: Ahead | None = None
         """Evaluates the rule of that file. A model runs elsewhere."""
+        self.portfolio: tuple[Allocation, Timetable] | None = None
+        """The `@portfolio` of that file, and when it is called. `ahead` then computes its inputs."""
         if code and not model:
             graph = graph_of(book, code, runtime.load(code))
             self.ahead = Ahead(graph, runtime.evaluator(graph), lambda k, now: view.tone(view.instruments[k], now))
+            if isinstance(root := rule_in(code, runtime.load(code)), PortfolioDefinition):
+                self.portfolio = Allocation(book, root, graph), Timetable(view, root.unit, root.count)
         self.ema_bars = bars_needed(book) if settings.rule == "ema_cross" else NEVER
         """Number of closed bars from which the EMA cross takes a side; NEVER if it is not the book's rule."""
         self.entry_bars = bars_needed(book) if code and (settings.stop_atr or settings.target_atr) else 0
@@ -91,7 +97,7 @@ class Strategy(Agent[StrategyState]):
 
     def target(self, k: int) -> Target:
         """Return the sides that rule and vote allow in the `k`-th instrument, before any constraint."""
-        if self.view.is_manual(k):
+        if self.portfolio or self.view.is_manual(k):
             return ANY_SIDE
         settings, rule = self.book.strategy, self.rule_side(k)
         vote = self.state.votes.get(self.view.instruments[k])

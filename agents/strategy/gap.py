@@ -96,7 +96,9 @@ def _to_size(strategy: Strategy, k: int, reason: str, size: Size) -> TradePropos
     held = magnitude(view.portfolio.quantity(k)) if view.orders.sides[k] == size.side else ZERO
     change = subtract(size.quantity, held)
     adds = held > ZERO and change > ZERO
-    if not change or (adds and next_side(strategy, lead, 0)[:2] != (0, size.side)):
+    if (not change and (size.quantity or view.orders.sides[k] != size.side)) or (
+        adds and not strategy.portfolio and next_side(strategy, lead, 0)[:2] != (0, size.side)
+    ):
         return None
     draft = strategy.proposal(lead, size.side if change > ZERO else 0, reason)
     most = plain(magnitude(change)) if size.quantity else None
@@ -110,9 +112,10 @@ def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
     `close_gap` cannot know it: an approval, a refusal or a fill changes the answer afterwards.
     """
     view, wake = strategy.view, strategy.wake
+    is_listening = strategy.portfolio and strategy.state.weights.is_listening
     for k in view.changed:
         held, side, from_bar = next_side(strategy, k, view.orders.sides[k])
-        wake[k, 0] = 0 if side != held or _has_turned(strategy, k) else from_bar
+        wake[k, 0] = 0 if is_listening or side != held or _has_turned(strategy, k) else from_bar
         if strategy.ema_bars != NEVER:
             wake[k, 1] = strategy.rule_side(k) or 0
     return ()

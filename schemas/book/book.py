@@ -294,6 +294,11 @@ class Book(Section, frozen=True, kw_only=True):
         return any(instrument.kind != "spot" for instrument in self.instruments)
 
     @property
+    def has_portfolio(self) -> bool:
+        """Whether the book's strategy is a `@portfolio`."""
+        return isinstance(self.strategy.rule, Code) and self.strategy.rule.has_portfolio
+
+    @property
     def conversions(self) -> dict[str, tuple[Leg, ...]]:
         """The pairs that convert each foreign currency of the instruments; none if the book lacks them.
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from hashlib import sha256
 from typing import Annotated
@@ -32,6 +33,11 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     def __str__(self) -> str:
         """Return the name and a short digest, for people to read."""
         return " + ".join([f"{self.file} ({self.sha256[:8]})", *map(str, self.files or ())])
+
+    @property
+    def has_portfolio(self) -> bool:
+        """Whether it marks a function with `@portfolio`. That is known without running it."""
+        return re.search(r"^@(quorum\.)?portfolio\b", self.source, re.MULTILINE) is not None
 
     @classmethod
     def of(cls, file: str, source: str) -> Code:

@@ -39,6 +39,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _command_contradictions(book)
     yield from _check_contradictions(book)
     yield from _calendar_contradictions(book)
+    yield from _portfolio_contradictions(book)
     yield from _exit_contradictions(book)
     yield from _cost_contradictions(book)
     yield from _routing_contradictions(book)
@@ -74,6 +75,26 @@ def _calendar_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield f"calendars.{name}", f"no instrument has `calendar: {name}`; add that, or remove the calendar"
     if book.strategy.flat_before_close_min and not (book.calendars and book.features.bar_s <= DAY_S):
         yield "strategy.flat_before_close_min", "needs an instrument with a `calendar`, and bars of a day or less"
+
+
+def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    strategy, risk = book.strategy, book.risk
+    if not book.has_portfolio:
+        return
+    settings = {
+        "exits": book.exits.in_use,
+        "strategy.stop_atr": strategy.stop_atr,
+        "strategy.target_atr": strategy.target_atr,
+        "strategy.hold_exits": strategy.hold_exits,
+        "strategy.mode": strategy.mode == "override",
+        "risk.sizing": risk.sizing != "fixed_fraction",
+        "risk.order_quantity": risk.order_quantity,
+        "risk.min_reward_to_risk": risk.min_reward_to_risk,
+        "execution.route": book.execution.route,
+        **{f"instruments[{i}].roll_to": each.roll_to for i, each in enumerate(book.instruments)},
+    }
+    for field in filter(settings.get, settings):
+        yield field, "the weights of a @portfolio alone decide what is held and how much; remove this setting"
 
 
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -191,6 +191,8 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     """Set if the book's `exits` call for the trade. A partial exit closes only `max_quantity`."""
     adds: bool = False
     """Whether the trade adds to the open position."""
+    weight: float | None = None
+    """Share of equity that a portfolio trades towards. `max_quantity` is then the size, whatever `risk.order_pct`."""
 
 
 class Clamp(Record, frozen=True, kw_only=True):

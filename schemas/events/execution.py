@@ -38,8 +38,9 @@ ExitKind = Literal[
     "early_exit",
     "partial_take_profit",
     "scale_out",
+    "rebalance",
 ]
-PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out")
+PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out", "rebalance")
 Overnight = Literal["borrowing", "swap", "interest"]
 PAYMENTS = ("funding", "dividend", *get_args(Overnight))
 """Reasons of a `PositionChanged` that follows a `FundingPaid`."""

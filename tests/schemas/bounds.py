@@ -90,7 +90,7 @@ NUMBERS = {
     "0 to 1": """
         LessonProposed.p_value Performance.accuracy Performance.low Performance.high Performance.one_sided
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
-        TradeProposed.confidence
+        TradeProposed.confidence PortfolioScaled.scale
         Vote.confidence QuestionScreened.confidence TradeProposed.conviction OutcomeMeasured.confidence
         PredictionsScored.accuracy PredictionsScored.mean_confidence PredictionsScored.brier
         SentimentMeasured.positive_share Neighbour.similarity Neighbour.weight TradesRecalled.win_rate
@@ -193,7 +193,7 @@ MULTILINE = {
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
 MAY_BE_EMPTY = """
-    NoticeQueued.text NoticeQueued.incident
+    NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency FundingPaid.currency
     Checked.limit Checked.limit_value Checked.value Checked.reason

@@ -24,6 +24,7 @@ from quorum.schemas.events import (
     texts,
     trades,
     verdicts,
+    weights,
 )
 from quorum.schemas.topics import EVENT_TYPES, TOPIC_OF, TOPICS, TOPICS_OF, Topic
 
@@ -44,6 +45,7 @@ MODULES = (
     texts,
     trades,
     verdicts,
+    weights,
 )
 
 

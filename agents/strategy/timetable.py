@@ -1,0 +1,77 @@
+"""When the bars and the periods of a portfolio end, and whose bars have arrived. Times are in ns.
+
+With several calendars, a day, a week or a month ends when the last market has closed.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import NDArray
+
+from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.periods import BY_TIME, MONTH_S, START, WEEK_S, current_start, periods_of
+from quorum.agents.common.records import FORMING, SEEN_OCCURRED_AT
+from quorum.agents.frame import Ints
+from quorum.agents.series.bars import DONE_UNTIL
+from quorum.agents.state.view import View
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.zones import DAY_S
+
+
+class Timetable:
+    """The calendars of a book's traded instruments, and how often its portfolio is called."""
+
+    def __init__(self, view: View, unit: str, count: int) -> None:
+        """Weeks and months follow the calendar: three months are quarters. Bars and sessions are counted."""
+        self._view, self.bar_s = view, view.book.features.bar_s
+        self.period_s = {"bar": self.bar_s, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[unit]
+        self.skipped = count - 1 if unit in ("bar", "session") else 0
+        """Number of periods between two calls."""
+        self._all = tuple(dict.fromkeys(view.calendars))
+        self._places = np.array([self._all.index(each) for each in view.calendars])
+        traded = (calendar for calendar, each in zip(view.calendars, view.book.instruments, strict=True) if each.traded)
+        self._traded = tuple(dict.fromkeys(traded)) or self._all
+
+    @property
+    def priced_at(self) -> Ints:
+        """When each instrument's last price occurred; 0 if it has had none."""
+        return self._view.market.seen[:, SEEN_OCCURRED_AT]
+
+    @property
+    def closed_at(self) -> int:
+        """A time within the last second of the newest closed bar."""
+        done_until = int(self._view.market.rows[:, FORMING + DONE_UNTIL].max()) * NS_PER_S
+        return min(done_until, int(self.priced_at.max())) - 1
+
+    def next_end(self, length_s: int) -> int:
+        """Return the end of the first period of this length that is not over at the newest price."""
+        at = int(self.priced_at.max())
+        spans = [self._span(place, at, length_s) for place in range(len(self._traded))]
+        return max(end for start, end in spans if start == min(spans)[0])
+
+    def _span(self, place: int, at: int, length_s: int) -> tuple[int, int]:
+        """Return the name of a calendar's period, which is its start in s, and its end."""
+        periods, calendar = periods_of(self._traded, length_s), self._traded[place]
+        at = calendar.opens_at(at) if calendar else at
+        start = current_start(periods, place, at // NS_PER_S, length_s)
+        if len(sessions := periods.sessions[slice(*periods.rows[place])]):
+            return start, int(sessions[sessions[:, START].searchsorted(start), BY_TIME + 2]) * NS_PER_S
+        end = (start + length_s) * NS_PER_S
+        return start, min(end, calendar.closes_at(at)) if calendar else end
+
+    def _last_open(self, at: int) -> Ints:
+        """Return the last time up to `at` at which each instrument's market was open."""
+        return np.array([_last_open(calendar, at) for calendar in self._all])[self._places]
+
+    def has_closed(self, at: int) -> NDArray[np.bool_]:
+        """Return, by instrument, whether its last bar up to this time has closed. A tick may precede its bar."""
+        ends, done_until = self._last_open(at), self._view.market.rows[:, FORMING + DONE_UNTIL]
+        return (self.priced_at >= ends) & (done_until > ends // NS_PER_S - self.bar_s / 2)
+
+    def is_alive(self, at: int) -> NDArray[np.bool_]:
+        """Return, by instrument, whether it has had a price within two weeks, or two bars if that is longer."""
+        return self.priced_at >= self._last_open(at) - 2 * max(WEEK_S, self.bar_s) * NS_PER_S
+
+
+def _last_open(calendar: Calendar | None, at: int) -> int:
+    return min(at, int(calendar.closes[calendar.opens.searchsorted(at) - 1])) if calendar else at

@@ -1,0 +1,365 @@
+"""Calls the book's `@portfolio` at the end of each period, and trades towards its weights.
+
+    WeightsWanted ─▶ PortfolioScaled ─▶ reductions, IncreasesProposed ─▶ PortfolioScaled ─▶ increases
+
+- Everything is decided at a clock tick, which comes after all bars of its moment, and in the order of the ids.
+- An instrument is compared with its weight once per call, so prices alone never cause a trade.
+- Increases go out together. If they need the room of the reductions, they wait for those fills and are sized then.
+- An increase that a vote, a halt or the venue holds up is tried again with each bar, until there are new weights.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from decimal import Decimal
+from typing import cast
+
+import numpy as np
+
+from quorum.agents.common.calendar import weekday_of
+from quorum.agents.common.money import (
+    ZERO,
+    add,
+    divide,
+    exact,
+    floor_to_step,
+    magnitude,
+    multiply,
+    percent_of,
+    subtract,
+)
+from quorum.agents.common.position import sign
+from quorum.agents.common.records import BARS
+from quorum.agents.common.sizing import EXIT_BARS, When, proposed_again
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.series.evaluate import described
+from quorum.agents.series.loading import printable
+from quorum.agents.series.portfolio import Allocation, Day
+from quorum.agents.state.view import View
+from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.gap import Size, close_gap
+from quorum.agents.strategy.timetable import Timetable
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import BookResumed, ClockTicked
+from quorum.schemas.events.decisions import ConsensusReached, RuleFailed, TradeApproved, TradeRejected
+from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
+
+MOST_PATIENCE_NS = 30 * NS_PER_S
+"""How long after the last bar of a moment the missing ones are awaited; at most a twentieth of a bar. A simulated order
+that is this late still fills at the next open."""
+UNSIZED = ZERO
+"""The goal of an increase that has not been proposed."""
+_NUDGE = Decimal("1.000000000000001")
+"""The float 1/3 is less than a third, which must not cost a lot."""
+_PASSING = ("operator", "breaker", "close")
+"""Sources of constraints that keep an instrument flat without ending its membership."""
+
+
+def _parts(strategy: Strategy) -> tuple[Allocation, Timetable]:
+    return cast("tuple[Allocation, Timetable]", strategy.portfolio)  # this module is on only in a book that has one
+
+
+# When to act
+
+
+def on_bar(strategy: Strategy, k: int, event: Event) -> None:
+    """Look at the bars again once all of this moment have been read."""
+    state = strategy.state.weights
+    state.bars_at = state.bars_at or strategy.view.priced_at(k)
+    _tick_soon(strategy, event)
+
+
+def _tick_soon(strategy: Strategy, cause: Event) -> None:
+    state, now = strategy.state.weights, cause.observed_at
+    if state.due > now:
+        state.due = now + strategy.view.has_ticked(now)
+
+
+def _listen(strategy: Strategy, *, is_on: bool) -> None:
+    if strategy.state.weights.is_listening != is_on:
+        strategy.state.weights.is_listening = is_on
+        strategy.view.changed.update(strategy.index_of.values())
+
+
+def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
+    """Call the portfolio if its period has ended. Otherwise go on towards its last weights."""
+    state, now, (_, timetable) = strategy.state.weights, event.observed_at, _parts(strategy)
+    if now < state.due:
+        return ()
+    answers: list[Event] = []
+    if now >= state.bars_at:
+        has_bars = _have_bars_arrived(strategy, now)
+        _listen(strategy, is_on=not has_bars)
+        if not has_bars:
+            return ()
+        state.arrived, state.bars_to_wait = 0, max(state.bars_to_wait - 1, 0)
+        if timetable.priced_at.max() >= state.period_ends_at:
+            answers = _end_period(strategy, event)
+    answers = answers or _advance(strategy, event)
+    _plan(strategy, now)
+    return answers
+
+
+def _have_bars_arrived(strategy: Strategy, now: int) -> bool:
+    """Return whether all awaited bars are in, or no more are coming. If not, set the time at which to give up."""
+    state, (_, timetable) = strategy.state.weights, _parts(strategy)
+    has_closed = timetable.has_closed(state.bars_at)
+    arrived = int(np.count_nonzero(has_closed & (timetable.priced_at >= state.bars_at))) if state.bars_at else 0
+    if arrived > state.arrived:
+        state.arrived, state.patient_until = arrived, now + min(MOST_PATIENCE_NS, timetable.bar_s * NS_PER_S // 20)
+    state.due = state.patient_until if arrived else NEVER
+    missing = np.flatnonzero(~has_closed & (timetable.is_alive(state.bars_at) | (not state.period_ends_at))).tolist()
+    return bool(arrived) and (now >= state.due or not any(_is_member(strategy.view, k) for k in missing))
+
+
+def _plan(strategy: Strategy, now: int) -> None:
+    """Await the next bar if anything is left to do, or else the end of the period."""
+    state, (_, timetable) = strategy.state.weights, _parts(strategy)
+    state.bars_at = state.period_ends_at
+    if state.bars_at <= timetable.priced_at.max():
+        state.bars_at = timetable.next_end(timetable.bar_s)
+    elif state.unchecked or state.goals:
+        state.bars_at = min(state.bars_at, timetable.next_end(timetable.bar_s))
+    state.due = max(state.bars_at, now + 1)
+
+
+# The call
+
+
+def _is_member(view: View, k: int) -> bool:
+    return all(each.effect != "flat" or each.source in _PASSING for each in view.constraints_on(k))
+
+
+def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
+    """Return the new weights, if there are any. Until some instrument has all its values, the period goes on."""
+    state, view, (allocation, timetable) = strategy.state.weights, strategy.view, _parts(strategy)
+    if state.skips or state.has_failed or strategy.state.rule.has_failed:
+        state.skips, state.period_ends_at = max(state.skips - 1, 0), timetable.next_end(timetable.period_s)
+        return []
+    values, is_alive = cast("Ahead", strategy.ahead).rewind()[0], timetable.is_alive(state.bars_at)
+    members = [k for k in allocation.with_values(values) if is_alive[k] and _is_member(view, k)]
+    if not members:
+        return []
+    state.skips, state.period_ends_at = timetable.skipped, timetable.next_end(timetable.period_s)
+    equity, days = float(view.equity()), timetable.closed_at // NS_PER_DAY
+    held = {k: float(view.value(k)) / (abs(equity) or 1.0) for k in allocation.order if k in view.portfolio.held}
+    date, symbols = np.array(days, "datetime64[D]").item(), allocation.symbols
+    shown = tuple(symbols[k] for k in members), {symbols[k]: weight for k, weight in held.items()}
+    try:
+        day = Day(date.year, date.month, date.day, weekday_of(days), *shown, equity)
+        weights = allocation.weights(day, members, values)
+    except Exception as error:  # noqa: BLE001 - whatever a user's function raises
+        state.forget()
+        state.has_failed = True
+        return [strategy.emit(RuleFailed, tick, file=strategy.file, error=printable(described(error)))]
+    if weights is None:
+        return []
+    state.forget()
+    state.weights = weights
+    before = {view.instruments[k]: round(weight, 6) for k, weight in held.items()}
+    return [strategy.emit(WeightsWanted, tick, weights=weights, held=before)]
+
+
+def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[Event]:
+    """Trade what risk has left of the weights, or of the increases."""
+    state, view = strategy.state.weights, strategy.view
+    if event.of == "increases":
+        state.is_waiting = event.waits
+        return () if event.waits else list(_increase(strategy, event))
+    busy = (*view.portfolio.held, *view.orders.working_in, *(each.index for each in view.orders.schedules.values()))
+    state.weights = {key: weight * event.scale for key, weight in state.weights.items()}
+    state.unchecked = dict.fromkeys(sorted({*state.weights, *(view.instruments[k] for k in busy)}))
+    state.bars_to_wait = EXIT_BARS
+    answers = _advance(strategy, event)
+    _plan(strategy, event.observed_at)
+    return answers
+
+
+# Reductions, then increases
+
+
+def _advance(strategy: Strategy, cause: Event) -> list[Event]:
+    """Propose the reductions that are due, and then all increases as a whole."""
+    state, view, index_of = strategy.state.weights, strategy.view, strategy.index_of
+    equity = max(view.equity(), ZERO)
+    state.reducing = {key: None for key in state.reducing if view.orders.under_way(index_of[key])}
+    answers = [proposal for key in list(state.unchecked) for proposal in _compare(strategy, cause, key, equity)]
+    can_wait = bool(state.reducing and state.bars_to_wait)
+    state.increases = {} if state.is_waiting and can_wait else dict(_increases(strategy, equity))
+    if state.increases:
+        answers.append(strategy.emit(IncreasesProposed, cause, quantities=state.increases, can_wait=can_wait))
+    return answers
+
+
+def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Iterable[Event]:
+    """Reduce a position that is above its weight, and note one that is below. Orders on its side finish first."""
+    state, view, k = strategy.state.weights, strategy.view, strategy.index_of[key]
+    weight, side = state.weights.get(key, 0.0), view.orders.sides[k]
+    stays = side * weight > 0.0
+    if stays and view.orders.under_way(k):
+        state.reducing[key] = None
+        return ()
+    del state.unchecked[key]
+    wanted, unit = ZERO, view.unit(k)
+    if view.is_manual(k) or (stays and unit <= ZERO):  # no weight can be measured at a price below zero
+        return ()
+    if stays:
+        wanted = _quantity(view, k, weight, equity, unit)
+        excess = subtract(magnitude(view.portfolio.quantity(k)), wanted)
+        band = percent_of(equity, exact(_parts(strategy)[0].definition.tolerance_pct))
+        if wanted and (multiply(magnitude(excess), unit) <= band or _is_dust(view, k, magnitude(excess))):
+            return ()
+        if excess < ZERO:
+            state.goals[key] = UNSIZED
+            return ()
+    elif weight:
+        state.goals[key] = UNSIZED
+    if side or view.portfolio.quantity(k):
+        state.reducing[key] = None
+    if not side:
+        return ()
+    terms = {"weight": weight, "exit_kind": "rebalance" if wanted else None}
+    return close_gap(strategy, k, cause, _reason(strategy, weight), Size(side, wanted, terms))
+
+
+def _increases(strategy: Strategy, equity: Decimal) -> Iterator[tuple[str, Decimal]]:
+    """Yield the signed quantity of each increase that can go out now, and forget those that are complete."""
+    state, view = strategy.state.weights, strategy.view
+    for key, goal in sorted(state.goals.items()):
+        k, weight = strategy.index_of[key], state.weights[key]
+        side, orders = sign(weight), view.orders.under_way(k)
+        held = view.open_on(k, side)
+        if (orders and held) or (view.orders.sides[k] == -side and key not in state.reducing):
+            continue
+        if UNSIZED < goal <= held or view.is_manual(k) or not _is_member(view, k):
+            del state.goals[key]
+        elif (unit := view.unit(k)) > ZERO and not _is_held_up(strategy, k, side):
+            more = subtract(_quantity(view, k, weight, equity, unit), held)
+            if _is_dust(view, k, more):
+                del state.goals[key]
+            else:
+                yield key, multiply(more, side)
+
+
+def _is_held_up(strategy: Strategy, k: int, side: int) -> bool:
+    """Return whether a constraint or the vote is in the way of an increase."""
+    view = strategy.view
+    for each in view.constraints_on(k):
+        is_refused = each.source == "refusal" and view.market.rows.item(k, BARS) < each.until_bar
+        if is_refused or each.source == "confirmation" or each.effect == "flat":
+            return True
+    vote = strategy.state.votes.get(view.instruments[k])
+    voted = (vote.action == "BUY") - (vote.action == "SELL") if vote else 0
+    return voted == -side if strategy.book.strategy.mode == "advisory" else voted != side
+
+
+def _increase(strategy: Strategy, scaled: PortfolioScaled) -> Iterator[Event]:
+    """Propose each increase at its share of the room.
+
+    A hedge counts from its fill, so what the limit on net exposure has cut follows with the next bars.
+    """
+    state, view, scale = strategy.state.weights, strategy.view, exact(scaled.scale)
+    increases, state.increases = state.increases, {}
+    for key, asked in increases.items():
+        k, side, weight = strategy.index_of[key], sign(asked), state.weights[key]
+        more = floor_to_step(multiply(magnitude(asked), scale), strategy.book.instruments[k].lot_size)
+        is_final, is_dust = scaled.limit != "max_net_exposure_pct" and not state.reducing, _is_dust(view, k, more)
+        if not is_dust:
+            goal = add(view.open_on(k, side), more)
+            state.goals[key] = goal if is_final or not scaled.limit else UNSIZED
+            terms = {"weight": weight, "stop_price": None, "target_price": None}
+            yield from close_gap(strategy, k, scaled, _reason(strategy, weight), Size(side, goal, terms))
+        elif is_final:
+            del state.goals[key]
+
+
+def _quantity(view: View, k: int, weight: float, equity: Decimal, unit: Decimal) -> Decimal:
+    """Return the whole lots that a weight pays for."""
+    notional = multiply(multiply(exact(abs(weight)), _NUDGE), equity)
+    return floor_to_step(divide(notional, unit), view.book.instruments[k].lot_size)
+
+
+def _is_dust(view: View, k: int, quantity: Decimal) -> bool:
+    """Return whether the venue would refuse an order as too small."""
+    instrument = view.book.instruments[k]
+    least = instrument.min_notional
+    is_cheap = bool(least) and multiply(quantity, view.unit(k)) < multiply(least, view.rate(k))
+    return is_cheap or quantity < instrument.lot_size
+
+
+def _reason(strategy: Strategy, weight: float) -> str:
+    return f"{strategy.file} rebalances to {100 * weight:.4g} % of equity"
+
+
+# What becomes of the proposals
+
+
+def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
+    """Settle for what the limits have left of an increase. Only what exceeds the largest order follows later."""
+    goals = strategy.state.weights.goals
+    if event.clamps and event.key in goals and event.clamps[-1].limit != "max_order_notional":
+        goals[event.key] = add(event.adds_to or ZERO, event.quantity)
+    return ()
+
+
+def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
+    """Drop an increase that has no room, or was refused for good."""
+    if not event.request and (event.reason == "too small" or proposed_again(event.reason) is When.NEW_SIGNAL):
+        strategy.state.weights.goals.pop(event.key, None)
+    return ()
+
+
+def on_order_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """Go on once the orders that a rebalance waits for are done."""
+    state = strategy.state.weights
+    if event.key in state.reducing and not strategy.view.orders.under_way(strategy.index_of[event.key]):
+        del state.reducing[event.key]
+        if event.key in state.unchecked or (state.goals and not state.reducing):
+            _tick_soon(strategy, event)
+    return ()
+
+
+def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
+    """Note a position that a halt has closed, to open it again afterwards. One that anything else closed stays so."""
+    state, view, key = strategy.state.weights, strategy.view, event.key
+    if not event.quantity and view.portfolio.side_before * state.weights.get(key, 0.0) > 0.0:
+        order = view.orders.known(event.order)
+        if order is None or order.role != "exit" or view.is_manual(order.index):
+            state.goals.pop(key, None)
+            state.unchecked.pop(key, None)
+        else:
+            state.goals[key] = UNSIZED
+            _tick_soon(strategy, event)
+    return on_order_ended(strategy, event)
+
+
+def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterable[Event]:
+    """Let a new vote release an increase."""
+    if strategy.state.weights.goals.get(event.key) == UNSIZED:
+        _tick_soon(strategy, event)
+    return ()
+
+
+def on_book_resumed(strategy: Strategy, event: BookResumed) -> Iterable[Event]:
+    """Call a portfolio that has failed with the next bar."""
+    if strategy.state.weights.has_failed or strategy.state.rule.has_failed:
+        _begin_again(strategy)
+    return ()
+
+
+def adapt(strategy: Strategy, before: Book) -> None:
+    """Call the portfolio with the next bar if the settings that its weights depend on have changed."""
+    book = strategy.book
+    if any(getattr(before, name) != getattr(book, name) for name in ("strategy", "instruments", "cash", "risk")):
+        _begin_again(strategy)
+
+
+def _begin_again(strategy: Strategy) -> None:
+    state, (_, timetable) = strategy.state.weights, _parts(strategy)
+    state.forget()
+    state.has_failed, state.skips, state.period_ends_at, state.arrived, state.due = False, 0, 0, 0, NEVER
+    state.bars_at = state.bars_at and timetable.next_end(timetable.bar_s)
+    _listen(strategy, is_on=True)

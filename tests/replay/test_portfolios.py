@@ -1,0 +1,93 @@
+"""Portfolios on daily bars, from imported files to the fills, through the commands that a user types."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.schemas.base import NS_PER_S, base_of
+from quorum.schemas.book.code import Code
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.weights import WeightsWanted
+from quorum.storage.rundir import RunDir
+from tests.cli.commands import quorum
+from tests.cli.markets import dates, import_text, summary_of, write_book
+from tests.strategies.portfolios import portfolio_file
+
+MARCH = dates("2024-03-01", 31)
+ROTATION = portfolio_file('return {"A": 0.98} if day.day == 1 else {"B": 0.98} if day.day == 3 else None')
+ROTATED = {"A": [97] * 8, "B": [10, 10, 10, 10, 10, 11, 12, 12]}
+
+
+def book_with(
+    folder: Path,
+    code: Code,
+    prices: Mapping[str, Sequence[float]],
+    days: Sequence[str] = MARCH,
+    calendar: str = "",
+    **changes: Any,
+) -> Path:
+    """Import bars with one price each, none where that is 0, and write a book of 10,000 that trades whole shares."""
+    for name, own in prices.items():
+        rows = "".join(f"{day},{x},{x},{x},{x},1e9\n" for day, x in zip(days, own, strict=False) if x)
+        import_text(folder, f"{name}/USD@x", f"date,open,high,low,close,volume\n{rows}")
+    instruments = [{"id": f"{name}/USD@x", "lot_size": 1, "calendar": calendar} for name in prices]
+    book = write_book(folder, [], **{"instruments": instruments, "cash": 10_000} | changes)
+    (folder / "rule.py").write_text(code.source)
+    return book
+
+
+def day_of(at: int) -> str:
+    return f"{datetime.fromtimestamp(at // NS_PER_S, UTC):%m-%d}"
+
+
+def fills_of(book: Path) -> list[str]:
+    summary_of(book)
+    fills = RunDir(book.parent / "run").events("journal", OrderFilled)
+    return [f"{day_of(each.occurred_at)} {each.side} {each.quantity} {base_of(each.key)}" for each in fills]
+
+
+def test_fixed_weights_are_restored_after_prices_have_moved(tmp_path: Path) -> None:
+    code = portfolio_file("return [0.6, 0.4]", terms='every="3 sessions"')
+    book = book_with(tmp_path, code, {"A": [10, 10, 20, 30, 30, 30, 30, 30], "B": [10] * 8})
+    assert fills_of(book) == ["03-02 buy 600 A", "03-02 buy 400 B", "03-05 sell 160 A", "03-06 buy 480 B"]
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
+
+
+@pytest.mark.parametrize("latency_ms", [0, 100])
+@pytest.mark.parametrize(("limit", "bought"), [(100, "03-05"), (200, "03-04")])
+def test_a_purchase_waits_for_a_sale_only_if_it_needs_its_room(
+    tmp_path: Path, limit: int, bought: str, latency_ms: int
+) -> None:
+    book = book_with(tmp_path, ROTATION, ROTATED, risk={"max_exposure_pct": limit}, venue={"latency_ms": latency_ms})
+    assert fills_of(book) == ["03-02 buy 101 A", "03-04 sell 101 A", f"{bought} buy 980 B"]
+
+
+@pytest.mark.parametrize(
+    ("every", "calls"),
+    [
+        ("week", ["03-25", "03-28", "04-05"]),
+        ("month", ["03-25", "03-28"]),
+        ("quarter", ["03-25", "03-28"]),
+        ("year", ["03-25"]),
+        ("4 sessions", ["03-25", "04-01", "04-05"]),
+        ("5 bars", ["03-25", "04-02"]),
+    ],
+)
+def test_a_period_ends_with_its_last_session(tmp_path: Path, every: str, calls: list[str]) -> None:
+    days = [each for each in dates("2024-03-25", 11, weekdays=True) if each != "2024-03-29"]  # Good Friday
+    code = portfolio_file("return [day.month / 10 + day.day / 1000]", terms=f"every={every!r}")
+    summary_of(book_with(tmp_path, code, {"A": [10] * 10}, days, "NYSE"))
+    wanted = list(RunDir(tmp_path / "run").events("signals", WeightsWanted))
+    assert [day_of(each.observed_at) for each in wanted] == calls
+    assert [round(1000 * each.weights["A/USD@x"]) for each in wanted] == [int(x.replace("-", "")) for x in calls]
+
+
+def test_an_instrument_without_bars_delays_nobody(tmp_path: Path) -> None:
+    code = portfolio_file('return {"A": 0.11} if day.day == 4 else None', "prices=across(close)")
+    book = book_with(tmp_path, code, {"A": [10, 10, 10, 10, 11, 12], "DEAD": [5, 5], "NEW": [0, 0, 0, 0, 7, 7]})
+    assert fills_of(book) == ["03-05 buy 110 A"]

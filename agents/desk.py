@@ -177,7 +177,7 @@ class Desk:
             self._dispatch(answers, emitted)
         if self.view.changed:
             for step in self._last:
-                if answers := _call((step,), entry):
+                while answers := _call((step,), entry):
                     self._dispatch(answers, emitted)
             self.view.changed.clear()
         if emitted:
@@ -247,7 +247,7 @@ class Desk:
         timers = mark_at, self.portfolio.every, day_at
         strategy, managed = self.strategy, self.strategy.state.exits
         ahead = None if strategy.state.rule.has_failed else strategy.ahead
-        answered = rule.next_row(strategy, frame, lo) if ahead else hi
+        answered = ahead.next_row(frame, lo) if ahead else hi
         if managed.positions:
             answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
         if self._has_windows:
@@ -303,7 +303,7 @@ class Desk:
         bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.state.cash_float, row)
         by_rule = False
         if strategy.ahead and not strategy.state.rule.has_failed:
-            by_rule = rule.next_row(strategy, frame, row) == row
+            by_rule = strategy.ahead.next_row(frame, row) == row
             strategy.ahead.advance(row + 1)
         trips = self._has_windows and rolling.advance(self.risk, frame, row, row + 1)
         if not (bits or by_rule or trips or self._has_market_handlers or self._reaches(frame, row)):
@@ -313,7 +313,7 @@ class Desk:
         emitted: list[Event] = []
         if answers := self._call_strategy_and_breakers(event, k, bits, equity, by_rule=by_rule, trips=trips):
             self._dispatch(answers, emitted)
-        moves = self._call_exits(event, frame, row, by_rule=by_rule) if strategy.state.exits.positions else ()
+        moves = _call([(exits.on_price, strategy)], event) if self._reaches(frame, row) else ()
         return self.follow(event, moves, emitted)
 
     def _call_strategy_and_breakers(
@@ -338,12 +338,6 @@ class Desk:
         except Exception as error:
             raise _stopped(agent, event, error) from error
         return answers + self.handle(event) if self._has_market_handlers else answers
-
-    def _call_exits(self, event: Event, frame: Frame, row: int, *, by_rule: bool) -> list[Event]:
-        """Return what the exits propose, if the row's price or the rule's answer concerns them."""
-        if (has_price := self._reaches(frame, row)) or by_rule:
-            return _call([(partial(exits.answer, has_price=has_price), self.strategy)], event)
-        return []
 
     def _reaches(self, frame: Frame, row: int) -> bool:
         """Return whether a row's price calls for something to be done with an open position."""

@@ -6,7 +6,9 @@ Each public name is imported when it is first used, so `import quorum` loads nei
 TYPE_CHECKING = False  # not from typing: until `quorum.importpath` has run, a module may be a stranger's file
 
 _MODULES = {
-    **dict.fromkeys("FLAT LONG SHORT Bar Want formula indicator rule".split(), "quorum.agents.series.define"),
+    **dict.fromkeys(
+        "FLAT LONG REMOVE SHORT Bar Position Want formula indicator rule".split(), "quorum.agents.series.define"
+    ),
     **dict.fromkeys("Account Cap Entry Halt breaker risk_check".split(), "quorum.agents.series.checks"),
     **dict.fromkeys("Day portfolio".split(), "quorum.agents.series.portfolio"),
     "CaveatWarning": "quorum.research.backtest",
@@ -33,8 +35,10 @@ if TYPE_CHECKING:
     from quorum.agents.series.checks import risk_check as risk_check
     from quorum.agents.series.define import FLAT as FLAT
     from quorum.agents.series.define import LONG as LONG
+    from quorum.agents.series.define import REMOVE as REMOVE
     from quorum.agents.series.define import SHORT as SHORT
     from quorum.agents.series.define import Bar as Bar
+    from quorum.agents.series.define import Position as Position
     from quorum.agents.series.define import Want as Want
     from quorum.agents.series.define import formula as formula
     from quorum.agents.series.define import indicator as indicator

@@ -20,7 +20,6 @@ from quorum.agents.series.checks import Check
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.loading import graph_of
-from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.collector import gc_paused
 from quorum.formats import moment
 from quorum.replay.backtest import Backtest, Data
@@ -31,7 +30,6 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError, StoppedError
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.compile import Compiled
 from quorum.strategies.confined import TOO_SLOW, bounded
 from quorum.strategies.guards import TOO_LONG, TOO_LONG_NESTED
@@ -139,8 +137,6 @@ def _behavior(events: Sequence[Event], turns: Sequence[PositionWanted], market: 
     yield "signals", f"{sides[1]:,} long and {sides[-1]:,} short, which led to {entries:,} entry orders"
     if not sides[1] and not sides[-1]:
         yield "note", "The rule never wanted a position here, so the checks below prove little."
-    if any(type(event) is AlertRaised and event.text == NOT_AMENDED for event in events):
-        yield "note", NOT_AMENDED
 
 
 class _Trial:

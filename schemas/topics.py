@@ -262,7 +262,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="proposals",
-        events=(decisions.TradeProposed, weights.IncreasesProposed),
+        events=(decisions.TradeProposed, weights.IncreasesProposed, decisions.StopProposed),
         written_by=("desk",),
     ),
     Topic(
@@ -270,6 +270,7 @@ TOPICS: tuple[Topic, ...] = (
         events=(
             decisions.TradeApproved,
             decisions.TradeRejected,
+            decisions.StopApproved,
             decisions.BreakerTripped,
             decisions.BreakerReset,
             decisions.ConfirmationRequested,

@@ -248,9 +248,9 @@ class _Writer:
         yield "if invalid_term(answer) >= 0: return -1"
         terms = ", ".join(f"answer[{j}]" for j in fields[:-1])
         yield f"wanted = next_wanted(last, Record{own.node}({terms}, 0.0), answer.locked != {NO_TERMS})"
-        yield f"if {' and '.join(f'wanted[{j}] == last[{j}]' for j in fields)}: return 0"
+        yield f"if not wanted.bars and {' and '.join(f'wanted[{j}] == last[{j}]' for j in fields)}: return 0"
         yield from self._store(own, "wanted")
-        yield from self._row("max(answer.locked, 0.0)", [f"wanted[{j}]" for j in fields])
+        yield from self._row("answer.locked", [f"wanted[{j}]" for j in fields])
 
     def _row(self, reason: str, wanted: list[str]) -> Iterator[str]:
         yield f"table[n, {BAR}], table[n, {REASON}] = i, {reason}"

@@ -64,7 +64,7 @@ IMPORTS = {
     "math": _picked(math, "e fabs inf isfinite isinf isnan nan pi")
     | _picked(exact, "ceil exp floor log log2 log10 sqrt tanh")
     | {"pow": exact.power},
-    "quorum": _picked(define, "FLAT LONG SHORT Bar Want formula indicator rule")
+    "quorum": _picked(define, "FLAT LONG REMOVE SHORT Bar Position Want formula indicator rule")
     | _picked(checks, "Account Cap Entry Halt breaker risk_check")
     | _picked(portfolio, "Day portfolio")
     | {"indicators": _module("quorum.indicators", _INDICATORS), "portfolios": _module("quorum.portfolios", _ALGEBRA)},

@@ -62,7 +62,7 @@ class Translator:
         """The constant reasons in the functions. Compiled code passes their indexes."""
 
     def twin(self, function: Any, *, is_rule: bool = False) -> Any:
-        """Return a function's twin. A rule's twin returns its answer as six floats, and its state or None."""
+        """Return a function's twin. A rule's twin returns its answer as a Wanted, and its state or None."""
         if (function, is_rule) not in self._twins:
             is_users = function.__code__.co_filename.startswith(USER_FILE)
             tree = _tree_of(function, is_users=is_users)
@@ -197,10 +197,10 @@ def _answer(value: object, last: float) -> Wanted:
 @overload(_answer, strict=False)
 def _compiled_answer(value: Any, last: Any) -> Any:
     if isinstance(value, types.NoneType):
-        return lambda value, last: Wanted(last, 0.0, 0.0, 0.0, 0.0, NO_TERMS)
+        return lambda value, last: Wanted(last, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, NO_TERMS)
     if getattr(value, "instance_class", None) is Wanted:
         return lambda value, last: value
-    return lambda value, last: Wanted(value * 1.0, 0.0, 0.0, 0.0, 0.0, NO_TERMS)
+    return lambda value, last: Wanted(value * 1.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, NO_TERMS)
 
 
 def _compile_extreme(function: Any, pick: Any) -> None:

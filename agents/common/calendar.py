@@ -89,6 +89,10 @@ class Clock:
         """Return the first time at which this much trading time has passed since `at`."""
         return at + duration
 
+    def minutes(self, times: Ints) -> Ints:
+        """Return the whole minutes of trading time from 1970 to each of these times."""
+        return times // NS_PER_MIN
+
 
 class SessionClock(Clock):
     """A clock that stands still while the market is closed."""
@@ -109,6 +113,13 @@ class SessionClock(Clock):
         total = self._elapsed(at) + duration
         opens, length, before, counts = self._sessions[_first_after(self._totals, total - 1)].tolist()
         return max(at, int(opens - (before - total) * length // counts))
+
+    def minutes(self, times: Ints) -> Ints:
+        """See `Clock.minutes`."""
+        rows = self._sessions.take(self._closes.searchsorted(times, "right"), axis=0, mode="clip")
+        opens, length, before, counts = rows.T // NS_PER_MIN
+        minutes: Ints = before + np.maximum(0, times // NS_PER_MIN - opens) * counts // length
+        return minutes
 
     def _elapsed(self, now: int) -> int:
         opens, length, before, counts = self._sessions[_first_after(self._closes, now)].tolist()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
+
 from msgspec.structs import replace
 
 from quorum.schemas.events.verdicts import VerdictGiven
@@ -64,6 +66,10 @@ def atr_distance(atrs: float | None, atr: float, price: float) -> float | None:
     return None if atrs is None else max(atrs * atr, abs(price) * MIN_DISTANCE)
 
 
-def entry_price(price: float, limit: float | None, side: int) -> float:
-    """Return the price at which an entry is expected to fill: the market's, or a better limit."""
-    return price if limit is None or side * (price - limit) < 0.0 else limit
+def entry_price(
+    price: float, limit: float | Decimal | None, side: int, trigger: float | Decimal | None = None
+) -> float:
+    """Return the price at which an entry is expected to fill: the market's, a worse trigger, or a better limit."""
+    if trigger and side * (float(trigger) - price) > 0.0:
+        price = float(trigger)
+    return price if not limit or side * (price - float(limit)) < 0.0 else float(limit)

@@ -7,7 +7,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.agents.common.money import ZERO, add, distance_on_tick, level_on_tick, subtract
+from quorum.agents.common.money import ZERO, add, distance_of, distance_on_tick, level_on_tick, plain, subtract
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import (
     PARTIAL_EXITS,
@@ -60,10 +60,18 @@ class Levels(msgspec.Struct, frozen=True, gc=False):
     price: Decimal | None
     distance: Decimal | None
     kind: ExitKind | None = None
+    percent: Decimal | None = None
+    """Set if the distance is a share of the first fill's price, until that is known."""
 
     def on_tick(self, tick: Decimal, side: int) -> Levels:
         """Return the levels rounded to another tick size. The market is below the price (side 1) or above it (-1)."""
-        return Levels(level_on_tick(self.price, tick, side), distance_on_tick(self.distance, tick), self.kind)
+        return Levels(
+            level_on_tick(self.price, tick, side), distance_on_tick(self.distance, tick), self.kind, self.percent
+        )
+
+    def from_fill(self, price: Decimal, tick: Decimal) -> Levels:
+        """Return the levels of an entry whose first fill has this price."""
+        return Levels(None, plain(distance_of(price, self.percent, tick))) if self.percent else self
 
 
 class Order(msgspec.Struct, kw_only=True, gc=False):
@@ -92,11 +100,15 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     first_price: Decimal = ZERO
     """Price of an entry's first fill."""
     moves_to: Decimal | None = None
-    """Trigger of a moved stop. It becomes the entry's `protection` once the stop is accepted."""
+    """Trigger of a moved stop or target. It becomes the entry's `protection` once the order is accepted."""
     replaces: str = ""
     is_replaced: bool = False
     adds: bool = False
     """Whether an entry was approved as an add to an open position."""
+    price: Decimal | None = None
+    """The trigger or the limit that a rule's or a person's entry or exit waits for."""
+    is_emptied: bool = False
+    """Whether reductions have taken all that an entry has filled, so that it needs no stop any more."""
 
     @property
     def closes_all(self) -> bool:

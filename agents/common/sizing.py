@@ -54,6 +54,7 @@ Reason = Literal[
     "too many open orders",
     "outside the price collar",
     "too little reward for the risk",
+    "the stop is too wide",
     "too close to liquidation",
     "too small",
     "risk rule",
@@ -77,7 +78,7 @@ Reason = Literal[
 WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
 DAY_IS_ENDING: Reason = "the trading day is ending"
-NO_LONGER_FITS = "other bars of its moment have left too little room"
+NO_LONGER_FITS = "newer prices have left too little room"
 """Why an approved entry is canceled and proposed again."""
 BAR_WAIT_NS = NS_PER_S
 """How long an entry waits for bars of other venues that closed at the same time as the signal's."""
@@ -148,6 +149,10 @@ class Sizing(msgspec.Struct, kw_only=True):
     target_distance: Decimal | None = None
     expires_at: int = 0
     limit_price: Decimal | None = None
+    trigger_price: Decimal | None = None
+    stop_pct: Decimal | None = None
+    target_pct: Decimal | None = None
+    either_side: bool = False
     wanted: Decimal = ZERO
     """Notional before any limit."""
     order_pct: float = 0.0
@@ -184,15 +189,19 @@ class Denial(msgspec.Struct, frozen=True):
     checks: tuple[Checked, ...] = ()
 
 
+def expected_fill(entry: TradeProposed | TradeApproved | Sizing, market: float | Decimal, side: int) -> float:
+    """Return the price at which an entry is expected to fill."""
+    return entry_price(float(market), entry.limit_price, side, entry.trigger_price)
+
+
 def passed_level(entry: TradeProposed | TradeApproved | Sizing, market: float, side: int) -> Denial | None:
-    """Return a denial if the market's price is beyond an entry's own stop or target, else None."""
-    levels = entry.stop_price, entry.target_price, entry.limit_price
-    stop, target, limit = (None if level is None else float(level) for level in levels)
-    price = entry_price(market, limit, side)
+    """Return a denial if an entry would fill beyond its own stop or target, else None."""
+    stop, target = (None if level is None else float(level) for level in (entry.stop_price, entry.target_price))
+    price = expected_fill(entry, market, side)
     if stop is not None and side * (price - stop) <= 0.0:
         return Denial("the price has passed the stop", "stop_price", str(stop), str(price))
-    if target is not None and side * (target - market) < 0.0:
-        return Denial("the price has passed the target", "target_price", str(target), str(market))
+    if target is not None and side * (target - price) < 0.0:
+        return Denial("the price has passed the target", "target_price", str(target), str(price))
     return None
 
 
@@ -231,6 +240,7 @@ RECONSIDERED: dict[Reason, When] = {
     "too many open orders": When.NEXT_BAR,
     "outside the price collar": When.NEXT_BAR,
     "too little reward for the risk": When.LATER,
+    "the stop is too wide": When.NEXT_BAR,
     "too close to liquidation": When.LATER,
     "too small": When.LATER,
     "risk rule": When.NEXT_BAR,

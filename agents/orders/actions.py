@@ -27,7 +27,8 @@ def _restate(order: Order, split: ActionApplied) -> None:
     order.quantity, order.filled = new_progress(order.quantity, order.filled, split, opens=order.role == "entry")
     order.closed, order.part_of = new_lots(order.closed, split), new_lots(order.part_of, split)
     order.first_price, order.moves_to = new_level(order.first_price, split) or ZERO, new_level(order.moves_to, split)
+    order.price = new_level(order.price, split)
     order.protection = {
-        role: Levels(new_level(levels.price, split), new_level(levels.distance, split), levels.kind)
+        role: Levels(new_level(levels.price, split), new_level(levels.distance, split), levels.kind, levels.percent)
         for role, levels in order.protection.items()
     }

@@ -56,12 +56,17 @@ class Orders(Agent[OrdersState]):
             approval=terms.id,
             part_of=add(terms.adds_to, part_of or terms.quantity) if terms.adds_to else part_of,
             adds=bool(terms.adds_to),
-            post_only=terms.limit_price is not None and self.book.execution.style in ("post_only", "chase"),
         )
+        if terms.limit_price or terms.trigger_price:
+            order.post_only = not terms.trigger_price and self.book.execution.style in ("post_only", "chase")
+            order.price = None if part_of else terms.trigger_price or terms.limit_price
+        for other in self.state.under_way(order.index) if order.adds else ():
+            if other.role == "entry" and other.side == order.side:  # they may fill in any order
+                other.part_of = max(other.part_of, order.part_of)
         if terms.stop_price is not None or terms.stop_distance is not None:
-            order.protection["stop"] = Levels(terms.stop_price, terms.stop_distance)
+            order.protection["stop"] = Levels(terms.stop_price, terms.stop_distance, None, terms.stop_pct)
         if terms.target_price is not None or terms.target_distance is not None:
-            order.protection["target"] = Levels(terms.target_price, terms.target_distance)
+            order.protection["target"] = Levels(terms.target_price, terms.target_distance, None, terms.target_pct)
         entry = self.request(cause, order, approval=terms)
         return [*self.protect(cause, entry.id, order), entry]  # stop first: no reader sees an unprotected entry
 
@@ -114,7 +119,9 @@ class Orders(Agent[OrdersState]):
             replaces=order.replaces,
             exit_kind=order.exit_kind,
         )
-        if levels:
+        if levels and levels.percent:
+            draft = replace(draft, trigger_pct=levels.percent)
+        elif levels:
             draft = replace(draft, trigger_price=levels.price, trigger_distance=levels.distance)
         elif (opens_at := self.view.opens_at(order.index, cause.observed_at)) > cause.observed_at:
             draft = replace(draft, place_from=opens_at)
@@ -122,12 +129,15 @@ class Orders(Agent[OrdersState]):
             limit = approval.limit_price or approval.collar_price
             draft = replace(
                 draft,
-                order_type="market" if limit is None else "limit",
+                order_type="stop" if approval.trigger_price else "market" if limit is None else "limit",
+                trigger_price=approval.trigger_price,
                 limit_price=limit,
                 max_notional=approval.max_notional,
                 place_by=approval.place_by,
                 expires_at=approval.expires_at,
             )
+        elif order.price:
+            draft = replace(draft, order_type="limit", limit_price=order.price)
         if key in self.view.strategy.manual or (
             self.view.market.tones and self._follows_news(order, cause.observed_at)
         ):
@@ -192,7 +202,8 @@ class Orders(Agent[OrdersState]):
         state, entered, is_closed = self.state, 0, False
         for order in state.working_in.get(index, {}).values():
             if order.role == "entry" and not order.canceling:
-                entered = SIGN[order.side]
+                has_lost_race = order.price and sign(held) == -SIGN[order.side] and not is_closed
+                entered = entered if has_lost_race else SIGN[order.side]
             elif order.role == "exit":
                 is_closed = is_closed or order.closes_all
         for schedule in state.schedules.values():

@@ -71,11 +71,18 @@ def on_trade_approved(orders: Orders, event: TradeApproved) -> list[Event]:
     if not event.reduce_only:
         return [] if event.style else orders.enter(event, event)
     index, quantity, had_schedules = orders.index_of[event.instrument], event.quantity, bool(orders.state.schedules)
-    answers = orders.cancel_entries(event, "another side is called for", index, OTHER[event.side])
+    side = OTHER[event.side]
+    answers = [] if event.limit_price else orders.cancel_entries(event, "another side is called for", index, side)
     if had_schedules and not (quantity := min(quantity, orders.view.at_stake(index, -SIGN[event.side]))):
         return answers
     order = Order(
-        index=index, role="exit", side=event.side, quantity=quantity, approval=event.id, exit_kind=event.exit_kind
+        index=index,
+        role="exit",
+        side=event.side,
+        quantity=quantity,
+        approval=event.id,
+        exit_kind=event.exit_kind,
+        price=event.limit_price,
     )
     return [*answers, orders.request(event, order)]
 
@@ -130,8 +137,11 @@ def on_rules_changed(orders: Orders, event: RulesChanged) -> list[Event]:
 
 
 def on_book_changed(orders: Orders, event: BookChanged) -> list[Event]:
-    """Cancel all entries that are still filling, so that they are sized under the new settings."""
-    return orders.cancel_entries(event, "new settings", None)
+    """Cancel all entries that are still filling and all limit exits, so that they follow the new settings."""
+    answers, working = orders.cancel_entries(event, "new settings", None), orders.state.working.items()
+    return answers + [
+        orders.cancel(event, key, each, "new settings") for key, each in working if each.price and not each.canceling
+    ]
 
 
 def on_trade_withdrawn(orders: Orders, event: TradeWithdrawn) -> list[Event]:
@@ -168,10 +178,10 @@ def _is_unfilled_child(orders: Orders, entry_id: str) -> bool:
     return bool(entry and entry.part_of and not entry.filled)
 
 
-def _is_closed_child(orders: Orders, entry_id: str) -> bool:
-    """Return whether a child has ended and holds nothing any more, although its siblings may."""
+def _is_closed(orders: Orders, entry_id: str) -> bool:
+    """Return whether an entry has ended and holds nothing any more, although others may."""
     entry = orders.state.done.get(entry_id)
-    return bool(entry and entry.part_of and entry.closed >= entry.filled)
+    return bool(entry and (entry.part_of or entry.filled) and entry.closed >= entry.filled)
 
 
 # Venue events
@@ -209,6 +219,9 @@ def on_venue_answer(orders: Orders, event: OrderAccepted | OrderFilled) -> Itera
     if type(event) is OrderFilled:
         if known and known.role == "entry" and not known.filled:
             known.first_price = event.price
+            if known.protection:
+                tick = orders.book.instruments[known.index].at(event.occurred_at).tick_size
+                known.protection = {role: each.from_fill(event.price, tick) for role, each in known.protection.items()}
         order = _move(orders, event, known)
         index, change = orders.index_of[event.key], add if event.side == "buy" else subtract
         orders.update_side(index, change(orders.view.portfolio.positions[index].quantity, event.quantity))
@@ -235,7 +248,7 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
     index, held = order.index, orders.view.portfolio.quantity(order.index)
     orders.update_side(index, held)
     if order.role != "entry":
-        return _replace_ended(orders, event, order)
+        return [] if order.price else _replace_ended(orders, event, order)
     answers = _cancel_idle(orders, event, index, held)
     if schedule := orders.state.schedules.get(order.approval):
         if type(event) is OrderExpired or (order.post_only if type(event) is OrderRejected else order.canceling):
@@ -250,12 +263,12 @@ def _replace_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
     held, entry = orders.view.portfolio.quantity(order.index), orders.state.known(order.protects)
     if order.is_replaced and order.filled and multiply(held, SIGN[order.side]) < ZERO:
         return _close_together(orders, event, order, magnitude(held))
-    others = orders.protection_of(order.protects, "stop").values() if order.role == "stop" else ()
+    others = orders.protection_of(order.protects, order.role).values()
     if others and any(stop.moves_to for stop in (order, *others)):
         return []
     if order.moves_to and entry and entry.closed >= entry.filled:
         return []
-    if order.canceling or held * SIGN[order.side] >= ZERO or _is_closed_child(orders, order.protects):
+    if order.canceling or held * SIGN[order.side] >= ZERO or _is_closed(orders, order.protects):
         return []
     if type(event) is OrderCanceled and event.reason == TOO_SMALL_ALONE and order.role in PROTECTIVE:
         return _close_together(orders, event, order, magnitude(held))
@@ -316,36 +329,40 @@ def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
 def _is_held(orders: Orders, entry_id: str) -> bool:
     entry = orders.state.known(entry_id)
     is_on_its_side = entry is not None and orders.view.portfolio.quantity(entry.index) * SIGN[entry.side] > ZERO
-    return is_on_its_side and not _is_closed_child(orders, entry_id)
+    return is_on_its_side and not _is_closed(orders, entry_id)
 
 
 def _finish(orders: Orders, order_id: str) -> None:
-    """Move an order to the finished ones. Forget the oldest, but no entry whose stop or target is working or owed."""
+    """Move an order to the finished ones. Forget the oldest, but no entry that has or may get a stop or a target."""
     state = orders.state
     done, index = state.done, state.working_in
     order = done[order_id] = state.working.pop(order_id)
     del index[order.index][order_id]
     if not index[order.index]:
         del index[order.index]
-    while len(done) > MAX_DONE + len(state.working) + len(state.unprotected):
+    for _ in range(min(2, len(done) - MAX_DONE - len(state.working) - len(state.unprotected))):
         entry = done.pop(oldest := next(iter(done)))
-        if oldest in state.unprotected or oldest in map(_PROTECTS, index.get(entry.index, {}).values()):
+        position = orders.view.strategy.exits.positions.get(orders.view.instruments[entry.index])
+        is_needed = oldest in state.unprotected or (position and oldest in position.entries)
+        if is_needed or oldest in map(_PROTECTS, index.get(entry.index, {}).values()):
             done[oldest] = entry
 
 
-def _take_over(orders: Orders, cause: Event, stop: Order) -> list[Event]:
-    """Make a moved stop its entry's, and cancel the old one now that the executor has accepted the new one."""
-    entry = orders.state.known(stop.protects)
-    if entry is None:
+def _take_over(orders: Orders, cause: Event, moved: Order) -> list[Event]:
+    """Make a moved stop or target its entry's, and cancel the old one now that the executor has accepted the new."""
+    entry, role = orders.state.known(moved.protects), moved.role
+    if entry is None or entry.is_emptied:
         return []
-    tick = orders.book.instruments[stop.index].at(cause.observed_at).tick_size
-    levels = Levels(stop.moves_to, None, stop.exit_kind).on_tick(tick, SIGN[stop.side])
-    entry.protection = entry.protection | {"stop": levels}
-    old = orders.protection_of(stop.protects, "stop").get(stop.replaces)
+    tick = orders.book.instruments[moved.index].at(cause.observed_at).tick_size
+    levels = Levels(moved.moves_to, None, moved.exit_kind).on_tick(
+        tick, SIGN[moved.side if role == "stop" else entry.side]
+    )
+    entry.protection = entry.protection | {role: levels}
+    old = orders.protection_of(moved.protects, role).get(moved.replaces)
     if old is None:
         return []
     old.is_replaced = True
-    return [orders.cancel(cause, stop.replaces, old, "the stop has moved")]
+    return [orders.cancel(cause, moved.replaces, old, f"the {role} has moved")]
 
 
 def close_surplus(orders: Orders, event: PositionChanged) -> Iterable[Event]:
@@ -355,7 +372,7 @@ def close_surplus(orders: Orders, event: PositionChanged) -> Iterable[Event]:
         return ()
     surplus, side = subtract(multiply(event.quantity, SIGN[child.side]), child.part_of), OTHER[child.side]
     for order in orders.state.under_way(child.index):
-        if order.role == "exit" and order.side == side:
+        if order.role == "exit" and order.side == side and not order.price:
             surplus = subtract(surplus, order.left)
     if surplus <= ZERO:
         return ()

@@ -19,9 +19,7 @@ def on_action_applied(risk: Risk, event: ActionApplied) -> tuple[Event, ...]:
     state.rolling.prices[k] *= event.factor
     state.fills.prices[k] *= event.factor
     slippage, per_new_share = state.slippage, event.old_shares / event.new_shares
-    for name, (entry, price) in slippage.expected.items():
+    for name, price in slippage.expected.items():
         if (order := risk.view.orders.known(name)) and order.index == k:
-            slippage.expected[name] = entry, price * (per_new_share if order.protects else event.factor)
-            if name in slippage.first_fills:
-                slippage.first_fills[name] *= per_new_share
+            slippage.expected[name] = price * (per_new_share if order.protects else event.factor)
     return ()

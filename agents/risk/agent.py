@@ -71,7 +71,7 @@ class Risk(Agent[RiskState]):
             ),
             fills=FillsState(at=np.zeros(n, np.int64), prices=np.zeros(n)),
             silence=Timed(),
-            slippage=SlippageState(expected={}, first_fills={}),
+            slippage=SlippageState(expected={}),
             custom=CustomState(halted={}),
         )
         super().__init__(view, state)

@@ -15,7 +15,6 @@ from typing import NamedTuple
 from msgspec.structs import asdict, replace
 
 from quorum.agents.common.bars import LATE_BAR_S
-from quorum.agents.common.levels import entry_price
 from quorum.agents.common.margin import Holding, available, cushion, largest_entry, price_after
 from quorum.agents.common.money import (
     COST_STEP,
@@ -47,6 +46,7 @@ from quorum.agents.common.sizing import (
     WAITING_FOR_EXITS,
     Denial,
     Sizing,
+    expected_fill,
     passed_level,
 )
 from quorum.agents.frame import BAR
@@ -91,7 +91,10 @@ class Checks:
         """Apply the checks that reject. Return the entry for `cut`, or a denial for the first that fails."""
         view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
         instrument, equity = view.book.instruments[index].at(now), max(view.equity(), ZERO)
-        unit = view.unit(index, price)
+        highest = view.highest_price(index, price)
+        if terms.limit_price or terms.trigger_price:
+            highest = max(highest, exact(expected_fill(terms, price, side)))
+        unit = view.unit(index, highest)
         entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity)
         if quantity := view.open_on(index, side):
             entry.adds_to, entry.held = quantity, multiply(quantity, unit)
@@ -151,11 +154,14 @@ class Checks:
         return None
 
     def still_fits(self, now: int, index: int, side: int) -> bool:
-        """Return whether the checks that reduce would leave an entry in flight its size, at the last prices."""
+        """Return whether the checks that reduce would leave the entries in flight their size, at their own prices."""
         view, instrument = self._view, self._view.book.instruments[index]
-        if not any(order.role == "entry" and not order.canceling for order in view.orders.under_way(index)):
+        orders = view.orders.under_way(index)
+        entries = [each for each in orders if each.role == "entry" and SIGN[each.side] == side and not each.canceling]
+        if not entries:
             return True
-        price, unit, quantity = exact(view.price(index)), view.unit(index), view.open_on(index, side)
+        price, quantity = exact(view.price(index)), view.open_on(index, side)
+        unit = view.unit(index, max(each.price or price for each in entries))
         if unit <= ZERO:
             return False
         terms = Sizing(
@@ -195,7 +201,11 @@ def _awaited(entry: Entry, bounds: list[Bound]) -> Bound | None:
     if wait and wait.reason == WAITING_FOR_EXITS and view.market.rows.item(own[0], BARS) >= wait.until_bar:
         return None
     held = view.portfolio.held.difference(own)
-    exits = [order for order in view.orders.working.values() if order.role == "exit" and order.index in held]
+    exits = [
+        order
+        for order in view.orders.working.values()
+        if order.role == "exit" and order.index in held and not order.price
+    ]
     lowest = min(map(_MOST, bounds))
     tightest = [bound for bound in bounds if bound.most == lowest]
     return tightest[0] if all(each.is_eased_by and any(map(each.is_eased_by, exits)) for each in tightest) else None
@@ -311,8 +321,15 @@ def short_sale(entry: Entry) -> Reading | None:
 
 
 def old_position(entry: Entry) -> Reading | None:
-    """Fail while an earlier position or entry on this side has not ended. An add waits only for orders."""
-    is_busy = entry.view.orders.under_way(entry.index) if entry.terms.adds else entry.adds_to
+    """Fail while an earlier position or entry on this side has not ended.
+
+    An add waits only for cancels and market orders. One that rests itself may follow a market entry.
+    """
+    terms = entry.terms
+    if not terms.adds:
+        return FAILED if entry.adds_to else None
+    rests, orders = terms.limit_price or terms.trigger_price, entry.view.orders.under_way(entry.index)
+    is_busy = any(each.canceling or not (each.price or (rests and each.role == "entry")) for each in orders)
     return FAILED if is_busy else None
 
 
@@ -387,7 +404,11 @@ def isolated_distance(entry: Entry) -> Reading | None:
     if instrument.kind == "spot" or instrument.margin_mode == "cross" or entry.unit <= ZERO:
         return None
     new = Holding(
-        instrument, Decimal(entry.side), multiply(entry.unit, entry.side), price, entry.view.rate(entry.index)
+        instrument,
+        Decimal(entry.side),
+        multiply(entry.view.unit(entry.index, price), entry.side),
+        price,
+        entry.view.rate(entry.index),
     )
     parts = (part for part in (new, entry.view.holding(entry.index)) if multiply(part.quantity, entry.side) > ZERO)
     move = min(multiply(subtract(price, price_after(part, cushion(part, ZERO, ()))), entry.side) for part in parts)
@@ -413,6 +434,7 @@ def _distance(entry: Entry, reference: Decimal, most: Decimal) -> Reading:
     if not reference:
         return Reading(passed=False, limit_value=figure(most), value="no fresh quote")
     quote = _quote(entry)
+    reference = _shifted(entry, reference) if entry.terms.limit_price else reference
     price = entry.terms.limit_price or (entry.price if quote is None else quote.ask if entry.side > 0 else quote.bid)
     bps = divide(multiply(magnitude(subtract(_decimal(price), reference)), 10_000), reference)
     return Reading(bps <= most, figure(most), figure(bps))
@@ -425,8 +447,14 @@ def collar_price(entry: Entry) -> Decimal | None:
     if account and account.kind == "metatrader":  # it refuses a limit that would trade at once
         return None
     collars = (entry.price, limits.collar_last_bps), (_mid(entry), limits.collar_mid_bps)
-    edges = [moved_by_bps(reference, side * bps) for reference, bps in collars if bps]
+    edges = [moved_by_bps(_shifted(entry, reference), side * bps) for reference, bps in collars if bps]
     return level_on_tick(min(edges) if side > 0 else max(edges), entry.instrument.tick_size, -side)
+
+
+def _shifted(entry: Entry, reference: Decimal) -> Decimal:
+    """Return a collar's reference as it will be when the entry trades. For a stop entry, that is its trigger."""
+    trigger = entry.terms.trigger_price
+    return (max if entry.side > 0 else min)(reference, _decimal(trigger)) if trigger else reference
 
 
 def _quote(entry: Entry) -> Quote | None:
@@ -445,7 +473,7 @@ def stop(entry: Entry) -> Reading | None:
 
 
 def target(entry: Entry) -> Reading | None:
-    """Fail if the market is already beyond the entry's target."""
+    """Fail if the entry would fill beyond its target."""
     return _level(entry, "target_price") if entry.terms.target_price else None
 
 
@@ -464,7 +492,7 @@ def reward_to_risk(entry: Entry) -> Reading:
     The ratio is compared as it is logged, so that 3 ATRs over 1.5 ATRs are 2 whatever the floats' last digits.
     """
     terms, least = entry.terms, entry.view.risk.exact["min_reward_to_risk"]
-    price = exact(entry_price(float(entry.price), float(terms.limit_price) if terms.limit_price else None, entry.side))
+    price = exact(expected_fill(terms, entry.price, entry.side))
     risk = _away(price, terms.stop_price, terms.stop_distance, -entry.side)
     reward = _away(price, terms.target_price, terms.target_distance, entry.side)
     if risk <= ZERO or reward <= ZERO:
@@ -485,8 +513,8 @@ def _decimal(number: Decimal | float) -> Decimal:
 
 
 # Checks that reduce. Each measure returns the largest notional that its limit leaves for an entry.
-# Entries in flight count as filled at the last price, and exits as not filled. The exception is the other side of the
-# entry's own instrument, which the same proposal closes.
+# Entries in flight count as filled, at the last price or their own if that is higher, and exits as not filled.
+# The exception is the other side of the entry's own instrument, which the same proposal closes.
 
 
 def position_exposure(entry: Entry, name: str) -> Iterable[Bound]:
@@ -717,7 +745,7 @@ def _order_fee(view: View, k: int, side: int, notional: Decimal) -> Decimal:
 
 def _unfilled(view: View, k: int) -> Decimal:
     """Return the notional that an instrument's entries in flight may add."""
-    return multiply(subtract(view.largest_quantity(k), magnitude(view.portfolio.quantity(k))), magnitude(view.unit(k)))
+    return multiply(subtract(view.largest_quantity(k), magnitude(view.portfolio.quantity(k))), view.largest_unit(k))
 
 
 def _fees_in_flight(view: View, k: int) -> Decimal:

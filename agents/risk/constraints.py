@@ -75,7 +75,8 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
         return ()
     is_dropped = event.adds and event.key not in risk.view.strategy.weights.goals
     k, when = risk.lead_of[event.instrument], When.NOT_REFUSED if is_dropped else proposed_again(event.reason)
-    risk.lift("confirmation", risk.view.instruments[k])
+    if not any(each.index in risk.listings[k] and each.adds for each in risk.state.waiting.values()):
+        risk.lift("confirmation", risk.view.instruments[k])
     may_grow = event.reason == "too small" and risk.view.strategy.signals[k].is_partial
     if when is When.NEXT_BAR or (when is When.LATER and may_grow):
         _wait(risk, k, event.reason, bars=1)

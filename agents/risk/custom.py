@@ -11,9 +11,8 @@ from decimal import Decimal
 from functools import partial
 from math import ceil, isfinite
 
-from quorum.agents.common.levels import entry_price
 from quorum.agents.common.money import COST_STEP, exact, floor_to_step, multiply, subtract
-from quorum.agents.common.sizing import Denial, Sizing
+from quorum.agents.common.sizing import Denial, Sizing, expected_fill
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import trip_custom
@@ -83,7 +82,7 @@ def _bounds(risk: Risk, now: int, sizing: Sizing, notional: Decimal) -> list[Bou
 
 def _entry(risk: Risk, sizing: Sizing, notional: Decimal) -> Entry:
     side = 1 if sizing.side == "buy" else -1
-    price = entry_price(float(sizing.price), float(sizing.limit_price) if sizing.limit_price else None, side)
+    price = expected_fill(sizing, sizing.price, side)
     stop = float(sizing.stop_price) if sizing.stop_price else None
     if stop is None and sizing.stop_distance:
         stop = price - side * float(sizing.stop_distance)

@@ -18,6 +18,7 @@ from quorum.agents.common.money import (
     add,
     divide,
     exact,
+    level_on_tick,
     multiply,
     plain,
     to_cent,
@@ -25,7 +26,7 @@ from quorum.agents.common.money import (
     to_tick,
 )
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, patience_s
+from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, expected_fill, patience_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.routing import choose_listing
@@ -38,6 +39,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.schemas.fields import LATEST_NS
 
+MANUAL_LIMIT_S = 3600
 _DISPLACED = Denial("a newer proposal takes its place")
 _CLOSES = {"long": (-1,), "short": (1,), "flat": (1, -1)}
 """The sides that a proposal closes, by its target."""
@@ -59,7 +61,7 @@ def on_trade_proposed(risk: Risk, event: TradeProposed) -> list[Event]:
     listings = risk.listings[index] if risk.listings[index][0] == index else (index,)
     if risk.state.waiting:
         answers = _reject_all(risk, event, _DISPLACED, lambda other: other.index in listings and not other.manual)
-    exits = _close(risk, event, event, index, price)
+    exits = [] if event.either_side else _close(risk, event, event, index, price)
     for other in listings[1:]:
         exits += _close(risk, event, event, other, last_price(risk, other))
     if not wanted or (risk.view.orders.sides[index] == wanted and not event.adds):
@@ -101,6 +103,9 @@ def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: De
                 reduce_only=True,
                 request=event.request,
             )
+            if event.limit_price and event.exit_kind == "limit_exit":
+                limit = level_on_tick(exact(event.limit_price), instrument.at(cause.observed_at).tick_size, side)
+                draft = msgspec.structs.replace(draft, limit_price=limit)
             approvals.append(risk.derive(draft, cause))
     return approvals
 
@@ -156,7 +161,7 @@ def _must_ask(risk: Risk, sizing: Sizing, price: Decimal) -> bool:
     bound = risk.state.exact.get("confirm_above_notional")
     if bound is None:
         return False
-    stated = max(price, sizing.price)  # the approval rounds the price to a tick
+    stated = max(price, sizing.price, sizing.trigger_price or price)  # the approval rounds the price to a tick
     if _notional(risk, sizing, stated, sizing.adds_to) > bound:  # adds must not creep past it
         return True
     sizing.max_notional = min(sizing.max_notional, plain(bound))
@@ -169,8 +174,8 @@ def _notional(risk: Risk, sizing: Sizing, price: Decimal, held: Decimal = ZERO) 
 
 def _ask(risk: Risk, event: TradeProposed, sizing: Sizing, price: Decimal) -> Event:
     sizing.expires_at = event.observed_at + int(risk.state.limits.confirm_within_s) * NS_PER_S
-    if sizing.side == "sell" and sizing.limit_price:
-        price = max(price, sizing.limit_price)  # it sells for no less
+    if sizing.limit_price or sizing.trigger_price:
+        price = max(price, exact(expected_fill(sizing, price, SIGN[sizing.side])))
     key = risk.book.instruments[sizing.index].id
     request = risk.emit(
         ConfirmationRequested,
@@ -216,7 +221,10 @@ def _resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
     closes_more = sizing.manual and risk.view.at_stake(index, -side) > sizing.closes
     side_then = -side if sizing.closes else side if sizing.adds else 0
     is_resized = sizing.adds and risk.view.open_on(index, side) != sizing.adds_to
-    if closes_more or is_resized or risk.view.orders.sides[index] != side_then:
+    has_turned = (
+        risk.view.portfolio.quantity(index) if sizing.either_side else risk.view.orders.sides[index] != side_then
+    )
+    if closes_more or is_resized or has_turned:
         return Denial("the position has changed since")
     if sizing.manual and sizing.manual.target == "flat":
         return None if _to_close(risk, sizing.manual, index) else Denial("already flat")
@@ -285,10 +293,12 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
     book, limits = risk.book, risk.state.limits
     key, style = book.instruments[sizing.index].id, book.execution.style
     lasts_s = patience_s(limits, book.features.bar_s)
-    if sizing.limit_price:
-        lasts_s = max(lasts_s, book.strategy.limit_expiry_s)
+    if rests := sizing.limit_price or sizing.trigger_price:
+        lasts_s = max(lasts_s, book.strategy.limit_expiry_s or max(MANUAL_LIMIT_S, 5 * book.features.bar_s))
     view, k = risk.view, sizing.index
     expires_at = min(view.clocks[k].after(view.priced_at(k), lasts_s * NS_PER_S), LATEST_NS)
+    if rests and not sizing.manual:  # it stands until the strategy withdraws it, and `recheck` watches it
+        expires_at = sizing.closes_at
     most = sizing.max_notional
     if sizing.index in risk.view.rates.foreign:  # the venue bounds the fill in its own currency
         most = plain(to_step(divide(most, risk.view.rate(sizing.index)), COST_STEP))
@@ -313,12 +323,15 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
         expires_at=before_close(expires_at, sizing.closes_at),
         limit_price=sizing.limit_price,
         request=sizing.request,
-        style="" if style == "market" or sizing.limit_price else style,
+        style="" if style == "market" or rests else style,
         routes=sizing.routes,
         adds_to=plain(sizing.adds_to) if sizing.adds_to else None,
         checks=sizing.checks,
         collar_price=sizing.collar_price,
         closes_at=sizing.closes_at,
+        trigger_price=sizing.trigger_price,
+        stop_pct=sizing.stop_pct,
+        target_pct=sizing.target_pct,
     )
     return risk.derive(draft, cause)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from decimal import Decimal
 from math import sqrt
 
-from quorum.agents.common.levels import MIN_DISTANCE, entry_price
+from quorum.agents.common.levels import MIN_DISTANCE
 from quorum.agents.common.money import (
     ONE,
     ZERO,
@@ -25,7 +25,7 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import ATR, BARS, VARIANCE
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Denial, Sizing
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Denial, Sizing, expected_fill
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.custom import own_checks
 from quorum.agents.state.entry import Entry
@@ -84,9 +84,14 @@ def size_entry(
         sizing.target_price = level_on_tick(exact(event.target_price), tick, side)
     if event.limit_price is not None:
         sizing.limit_price = level_on_tick(exact(event.limit_price), tick, -side)
+    if event.trigger_price is not None:
+        sizing.trigger_price = level_on_tick(exact(event.trigger_price), tick, side)
+        sizing.either_side = event.either_side
     if event.stop_distance is not None:
+        sizing.stop_pct = plain(exact(event.stop_pct)) if event.stop_pct else None
         sizing.stop_distance = plain(to_tick(exact(event.stop_distance), tick))
     if event.target_distance is not None:
+        sizing.target_pct = plain(exact(event.target_pct)) if event.target_pct else None
         sizing.target_distance = plain(to_tick(exact(event.target_distance), tick))
     notional = _wanted(entry, event, sizing)
     if isinstance(notional, Denial):
@@ -169,7 +174,7 @@ def _asked(entry: Entry, sizing: Sizing) -> Decimal | Denial:
     if limits.sizing == "volatility":
         budget_pct, risk = limits.target_volatility_pct, _yearly_volatility(view, sizing)
     else:
-        budget_pct, risk = limits.risk_per_trade_pct, _loss_at_stop(view, sizing)
+        budget_pct, risk = limits.risk_per_trade_pct, loss_at_stop(view, sizing)
     return risk if isinstance(risk, Denial) else divide(percent_of(equity, exact(budget_pct)), exact(risk))
 
 
@@ -185,15 +190,14 @@ def _yearly_volatility(view: View, sizing: Sizing) -> float | Denial:
     return denial or per_bar * sqrt(days * day_s / settings.bar_s)
 
 
-def _loss_at_stop(view: View, sizing: Sizing) -> float | Denial:
+def loss_at_stop(view: View, sizing: Sizing) -> float | Denial:
     """Return the share of the notional that is lost at the stop, with the fees and slippage of both fills."""
     book, atr = view.book, view.market.rows.item(sizing.index, ATR)
     price, side = float(sizing.price), SIGN[sizing.side]
     if sizing.stop_price is None:
         distance = float(sizing.stop_distance or UNSTOPPED_ATR * atr)
     else:
-        limit = float(sizing.limit_price) if sizing.limit_price else None
-        distance = side * (entry_price(price, limit, side) - float(sizing.stop_price))
+        distance = side * (expected_fill(sizing, price, side) - float(sizing.stop_price))
     costs = (view.fee_bps(sizing.index, 1) + view.fee_bps(sizing.index, -1) + 2 * book.venue.slippage_bps) / 10_000
     return _unmeasured(view, sizing, book.features.atr, atr) or max(distance, NEAREST_STOP_ATR * atr) / price + costs
 

@@ -24,10 +24,11 @@ from quorum.agents.frame import Columns, Floats
     ROW,  # of the frame: the market event that closed the bar
     STEP,  # the same number for bars that close together
     TIMEFRAME,  # 0 for the book's own bars, then the longer ones
+    MINUTE,  # of that market event, in trading time; 0 unless the rule reads its position
     SENTIMENT,
     TEXTS,
     WIDTH,
-) = range(13)
+) = range(14)
 """Columns of a table of closed bars."""
 IS_OPEN, DONE_UNTIL, FORMING_WIDTH = TIME + 1, TIME + 2, len(Forming._fields)
 """Further columns of a forming bar; see Forming."""

@@ -14,6 +14,8 @@ from typing import Any, Literal, NamedTuple, NoReturn, overload
 from quorum.agents.common.periods import MONTH_S, WEEK_S
 
 LONG, FLAT, SHORT = 1.0, 0.0, -1.0
+REMOVE = -1e300
+"""As a `stop`, a `target` or a `trail_pct`: the position is to have none. No price is computed to be this."""
 MAX_WINDOW = 5_000
 _SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": WEEK_S, "mo": MONTH_S}
 Function = Callable[..., Any]
@@ -49,17 +51,48 @@ class Bar(NamedTuple):
 
 
 class Want(NamedTuple):
-    """A wanted position, with the terms of its entry."""
+    """A position to hold, now or once a price is reached. A level that is left out stays where it is."""
 
     position: float
     """From -1 (a full short position) to 1 (a full long one)."""
     stop: float | None = None
     target: float | None = None
     limit: float | None = None
-    """Worst price at which to enter. Without it, the entry is a market order."""
+    """Worst price at which to get there, by an entry or an exit. Without it, the order is a market order."""
     minutes: float | None = None
     """Time after which the position is no longer wanted."""
+    trigger: float | None = None
+    """Price that the market must reach before an entry trades: a stop entry."""
+    bars: float | None = None
+    """Number of the rule's bars after which an unfilled order lapses. Without it, the order stands."""
+    stop_pct: float | None = None
+    """Distance of the stop from the position's average fill price, in percent. `target_pct` is that of the target."""
+    target_pct: float | None = None
+    trail_pct: float | None = None
+    """Distance at which the stop follows the price, in percent."""
     reason: str = ""
+
+
+class Position(NamedTuple):
+    """What the book holds, from the fills that were observed by the bar's close. Without a position, all are 0."""
+
+    side: float = 0.0
+    quantity: float = 0.0
+    """Not signed, and neither is `fraction`."""
+    fraction: float = 0.0
+    """Part of a full position that has filled."""
+    entry: float = 0.0
+    """Average price."""
+    adds: float = 0.0
+    """Number of times that it has been increased."""
+    opened: float = 0.0
+    """Minute of its first fill, counted in trading time since 1970."""
+    minutes: float = 0.0
+    """Whole minutes of trading time since then."""
+    profit_pct: float = 0.0
+    """Gain from `entry` to the bar's close, before fees."""
+    peak: float = 0.0
+    """Best price since the first fill: the highest of a long position, the lowest of a short one."""
 
 
 @dataclass(frozen=True)
@@ -77,6 +110,7 @@ class Definition:
     role: Literal["rule", "portfolio", "model", "indicator", "formula"]
     function: Function
     every_s: int = 0
+    reenters: bool = True
 
     def __post_init__(self) -> None:
         code = self.function.__code__
@@ -122,7 +156,9 @@ class Definition:
 class Series:
     """A value on every bar of every instrument."""
 
-    definition: Definition | Literal["column", "window", "field", "every", "of", "across", "single", "score"]
+    definition: (
+        Definition | Literal["column", "position", "window", "field", "every", "of", "across", "single", "score"]
+    )
     arguments: tuple[Any, ...]
 
     def every(self, timeframe: str) -> Series:
@@ -173,11 +209,16 @@ class Series:
 @overload
 def rule(function: Function, /) -> Definition: ...
 @overload
-def rule(*, every: str = "") -> Callable[[Function], Definition]: ...
-def rule(function: Function | None = None, /, *, every: str = "") -> Definition | Callable[[Function], Definition]:
-    """Mark the function `(bar, last, ...)` that returns the wanted position after each bar, or each bar of `every`."""
+def rule(*, every: str = "", reenter: bool = True) -> Callable[[Function], Definition]: ...
+def rule(
+    function: Function | None = None, /, *, every: str = "", reenter: bool = True
+) -> Definition | Callable[[Function], Definition]:
+    """Mark the function `(bar, last, ...)` that returns the wanted position after each bar, or each bar of `every`.
+
+    Without `reenter`, a side whose trade has ended counts as FLAT until the function has returned something else.
+    """
     if function is None:
-        return lambda decorated: Definition("rule", decorated, seconds_of(every) if every else 0)
+        return lambda decorated: Definition("rule", decorated, seconds_of(every) if every else 0, reenters=reenter)
     return Definition("rule", function)
 
 
@@ -200,6 +241,22 @@ def column(name: str) -> Any:
 
 
 close = column("close")
+position: Any = Series("position", (column("minute"),))
+
+
+@indicator
+def valued(bar: Bar, last: Position = Position(), minute: float = 0.0, bar_minutes: float = 0.0) -> Position:
+    """Value a position, whose fields up to `opened` the book writes, at a bar's close.
+
+    Of a bar that began before the first fill, only the close counts towards the peak.
+    """
+    if not last.side:
+        return last
+    minutes = max(minute - last.opened, 0.0)
+    best = bar.close if minutes < bar_minutes else bar.high if last.side > 0.0 else bar.low
+    gain = last.side * (bar.close - last.entry) / abs(last.entry) if last.entry else 0.0
+    peak = best if last.side * (best - last.peak) > 0.0 else last.peak
+    return last._replace(minutes=minutes, profit_pct=100.0 * gain, peak=peak)
 
 
 def single(of: object) -> Series:

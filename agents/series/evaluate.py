@@ -5,7 +5,7 @@ Bars that close together form a step. Within a step, each node is computed for a
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import pairwise, repeat
 from math import copysign, inf, isfinite, isnan
@@ -18,7 +18,7 @@ from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
 from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.dates import TYPES
-from quorum.agents.series.define import Bar, Constants, Want
+from quorum.agents.series.define import REMOVE, Bar, Constants, Want
 from quorum.agents.series.graph import ALL, Graph, Input, Node, Wanted
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -28,22 +28,40 @@ BAR, REASON, WANTED = range(3)
 SHOWN = WANTED + len(Wanted._fields)
 """Columns of `Results.table`: the bar's index, the reason's index, the fields of Wanted, then `Graph.shown`."""
 NO_TERMS = -1.0
-"""In compiled code, the reason of an answer that is a bare number."""
+"""In place of its index, the reason of an answer that is a bare number."""
 USER_FILE = "<strategy>/"
 """How the file name of a user's function begins."""
 MAX_MINUTES = 10_000_000
+MAX_ORDERS = 50
+"""Maximum length of a list of Wants."""
+_BOUNDS = {
+    "position": "from -1 to 1",
+    "minutes": f"above 0 and at most {MAX_MINUTES:,}",
+    "trigger": "a price above 0 at which to enter; to leave at a worse price, set a `stop`",
+    "bars": "a whole number from 1 on, for an order with a `limit` or a `trigger`",
+    "stop_pct": "above 0 and below 100, and not beside a `stop`",
+    "target_pct": "above 0 and below 10,000 (100 if short), and not beside a `target`",
+    "trail_pct": "above 0 and below 100",
+}
+Ladder = list[tuple[Wanted, str]]
+"""The Wants of one answer, each with its reason."""
 _NO_DATES = tuple(map(repeat, Bar._field_defaults.values()))
 Step = Callable[[int, Bar], None]
 
 
 class Results(NamedTuple):
-    """One row for each bar on which a rule changed what it wants. A table has a row for every bar."""
+    """One row for each bar on which a rule changed what it wants, returned a list, or has an order that may lapse.
+
+    A table has a row for every bar.
+    """
 
     table: Floats
     reasons: list[str]
     failed_at: int = -1
     """Index of the bar on which a function failed, or -1. The state is then unusable."""
     failure: str = ""
+    ladders: Mapping[int, Ladder] = {}
+    """The answers that were lists, by row."""
 
 
 Evaluate = Callable[[Floats, Floats], Results]
@@ -65,6 +83,7 @@ class Interpreter:
         self._bars = np.empty((0, b.WIDTH))
         self._rows: list[tuple[float, ...]] = []
         self._reasons: list[str] = []
+        self._ladders: dict[int, Ladder] = {}
         self._steps: list[list[tuple[int, Step]]] = [[] for _ in range(len(graph.timeframes) * count)]
         """Nodes and their steps, by timeframe * count + instrument."""
         self._is_ready: list[bool] = []
@@ -76,7 +95,7 @@ class Interpreter:
     def __call__(self, bars: Floats, state: Floats) -> Results:
         """Evaluate the bars in order, up to the first on which a function fails."""
         self._load(state)
-        self._bars, self._rows, self._reasons = bars, [], [""]
+        self._bars, self._rows, self._reasons, self._ladders = bars, [], [""], {}
         is_ready, i, failed_at, failure = self._is_ready, 0, -1, ""
         try:
             for i, bar, steps in self._schedule(bars):
@@ -87,7 +106,7 @@ class Interpreter:
             failed_at, failure = i, described(error)
         self._store(state)
         table = np.array(self._rows, np.float64).reshape(-1, SHOWN + len(self._graph.shown))
-        return Results(table, self._reasons, failed_at, failure)
+        return Results(table, self._reasons, failed_at, failure, self._ladders)
 
     def _schedule(self, bars: Floats) -> Iterator[tuple[int, Bar, list[tuple[int, Step]]]]:
         """Yield each bar with its steps. Bars that close together take turns, in the order of the nodes."""
@@ -184,13 +203,19 @@ class Interpreter:
             if type(answer) is tuple and len(answer) == len(("position", "state")) and memory is not None:
                 place = self._slot(Input(memory), k)
                 answer, values[place] = answer[0], _record(node.name, values[place], answer[1])
-            if type(answer) is float and answer == last[0] and not last.locked:
+            if type(answer) is float and answer == last[0] and not (last.locked or last.bars):
                 return
-            wanted = next_wanted(last, _wanted(position if answer is None else answer), type(answer) is Want)
-            if wanted != last:
-                values[slot] = wanted
-                self._reasons.append(answer.reason if type(answer) is Want else "")
-                self._rows.append((i, len(self._reasons) - 1, *wanted, *show(values)[1:]))
+            ladder = _ladder(answer) if type(answer) in (list, tuple) else None
+            has_terms = type(answer) is Want or ladder is not None
+            given = _wanted(position if answer is None else answer) if ladder is None else _summary(ladder, position)
+            wanted = next_wanted(last, given, has_terms)
+            if ladder is not None and not wanted.locked:
+                self._ladders[len(self._rows)] = ladder
+            elif wanted == last and not wanted.bars:
+                return
+            values[slot] = wanted
+            self._reasons.append(answer.reason if type(answer) is Want else "")
+            self._rows.append((i, len(self._reasons) - 1 if has_terms else NO_TERMS, *wanted, *show(values)[1:]))
 
         return rule if node.kind == "rule" else table
 
@@ -214,24 +239,40 @@ def weekday_of(time: Any) -> Any:
 
 
 def next_wanted(last: Wanted, answer: Wanted, has_terms: bool) -> Wanted:  # noqa: FBT001 - compiled code calls it too
-    """Return what is wanted after an answer. A bare number on the same side keeps the stop and the other terms."""
+    """Return what a graph remembers after an answer. Its position is the rule's next `last`.
+
+    Returning `last` only counts down `bars`. While a limit exit rests, `last` stays, and the limit is negative.
+    """
     if answer.position * last.locked > 0.0:
         return last
-    if answer.position == 0.0:
-        return Wanted(0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
-    if not has_terms and answer.position * last.position > 0.0:
-        return Wanted(answer.position, last.stop, last.target, last.limit, last.minutes, 0.0)
-    return answer
+    position, limit, bars, terms = answer.position, answer.limit, answer.bars, answer
+    if not has_terms and position == last.position:
+        limit, bars, terms = last.limit, max(last.bars - 1.0, 0.0), last
+    elif position == 0.0:
+        position, limit = last.position if limit and not isnan(last.position) else 0.0, 0.0 - limit
+    _, stop, target, _, minutes, trigger, _, stop_pct, target_pct, trail_pct, _ = terms
+    return Wanted(position, stop, target, limit, minutes, trigger, bars, stop_pct, target_pct, trail_pct, 0.0)
 
 
 def invalid_term(answer: Wanted) -> int:
     """Return the index of the first field of an answer that is out of bounds, or -1."""
-    if not -1.0 <= answer.position <= 1.0:
-        return 0
-    for place in range(1, 4):
-        if answer[place] != 0.0 and not MIN_PRICE <= answer[place] <= MAX_PRICE:
+    position, stop, target, limit, minutes, trigger, bars, stop_pct, target_pct, trail_pct, _ = answer
+    are_valid = (
+        -1.0 <= position <= 1.0,
+        MIN_PRICE <= stop <= MAX_PRICE or stop == REMOVE,
+        MIN_PRICE <= target <= MAX_PRICE or target == REMOVE,
+        MIN_PRICE <= limit <= MAX_PRICE,
+        0.0 < minutes <= MAX_MINUTES,
+        MIN_PRICE <= trigger <= MAX_PRICE and position != 0.0,
+        1.0 <= bars <= MAX_MINUTES and bars % 1.0 == 0.0 and limit + trigger > 0.0,
+        MIN_PRICE <= stop_pct / 100.0 < 1.0 and stop == 0.0,
+        MIN_PRICE <= target_pct / 100.0 < (1.0 if position < 0.0 else 100.0) and target == 0.0,
+        MIN_PRICE <= trail_pct / 100.0 < 1.0 or trail_pct == REMOVE,
+    )
+    for place, is_valid in enumerate(are_valid):
+        if not is_valid and answer[place] != 0.0:
             return place
-    return -1 if 0.0 <= answer.minutes <= MAX_MINUTES else 4
+    return -1
 
 
 def term(value: float | None) -> float:
@@ -247,17 +288,45 @@ def may_follow(last: float, value: float) -> bool:
 
 
 def _wanted(answer: object) -> Wanted:
-    want: Any = answer if type(answer) is Want else (answer, None, None, None, None, "")
+    want: Any = answer if type(answer) is Want else (answer, "")
     if not isinstance(want[0], int | float) or not isinstance(want[-1], str):
         raise AnswerError(
             f"the rule returned a {type(answer).__name__} that is not a position; return LONG, SHORT, FLAT, a number"
-            " between them, or Want(position, reason=text)"
+            " between them, Want(position, reason=text), or a list of these"
         )
     wanted = Wanted(float(want[0]), *map(term, want[1:-1]))
     if (place := invalid_term(wanted)) >= 0:
-        bounds = ("from -1 to 1", *["a price above 0"] * 3, f"above 0 and at most {MAX_MINUTES:,}")[place]
+        bounds = _BOUNDS.get(Want._fields[place], "a price above 0")
         raise AnswerError(f"the rule returned {want[place]} as its {Want._fields[place]}, which must be {bounds}")
     return wanted
+
+
+def _ladder(answers: Sequence[object]) -> Ladder:
+    """Return a list of Wants in floats. Raises AnswerError if they contradict each other."""
+    if len(answers) > MAX_ORDERS:
+        raise AnswerError(f"the rule returned {len(answers):,} orders; return the nearest {MAX_ORDERS} at most")
+    wants = [*map(_wanted, answers)]
+    now, positions = [each for each in wants if not (each.limit or each.trigger)], [each.position for each in wants]
+    problems = {
+        "two positions to hold now; give all but one a `limit` or a `trigger`": len(now) > 1,
+        "FLAT beside other orders; give it a `limit`, or return it alone": now and not now[0].position and wants[1:],
+        "orders on both sides, which only stop entries can be; give each a `trigger`": (
+            wants and min(positions) < 0.0 < max(positions) and not all(each.trigger for each in wants)
+        ),
+        "one position twice; each names all that is held at its price, as in 0.25, 0.5, 0.75": (
+            len({*positions}) < len(positions)
+        ),
+    }
+    for problem in filter(problems.get, problems):
+        raise AnswerError(f"the rule returned {problem}")
+    return [(want, each.reason if type(each) is Want else "") for want, each in zip(wants, answers, strict=True)]
+
+
+def _summary(ladder: Ladder, last: float) -> Wanted:
+    """Return what stands for a list in a graph's state. Its trigger keeps it from being equal to any single Want."""
+    positions = [want.position for want, _ in ladder if want.position]
+    position = positions[0] if positions and all(each * last <= 0.0 for each in positions) else last
+    return Wanted(position, trigger=-1.0, bars=max((want.bars for want, _ in ladder), default=0.0))
 
 
 def _checked(node: Node, last: Any, value: Any) -> Any:

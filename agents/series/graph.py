@@ -20,7 +20,7 @@ from quorum.agents.common.periods import MONTH_S, Periods, periods_of
 from quorum.agents.frame import Columns, Floats
 from quorum.agents.series import bars
 from quorum.agents.series.dates import Dates, may_read_dates
-from quorum.agents.series.define import Constants, Definition, Series, across, close
+from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import base_of
 from quorum.schemas.zones import DAY_S
@@ -36,13 +36,14 @@ COLUMNS = {
     "low": bars.LOW,
     "close": bars.CLOSE,
     "volume": bars.VOLUME,
+    "minute": bars.MINUTE,
     "sentiment": bars.SENTIMENT,
     "texts": bars.TEXTS,
 }
 
 
 class Wanted(NamedTuple):
-    """What a rule wants at the moment. A term that it has not set is 0."""
+    """A `Want` in floats. A term that is not set is 0."""
 
     position: float = nan
     """NaN until the rule has answered."""
@@ -50,8 +51,35 @@ class Wanted(NamedTuple):
     target: float = 0.0
     limit: float = 0.0
     minutes: float = 0.0
+    trigger: float = 0.0
+    bars: float = 0.0
+    stop_pct: float = 0.0
+    target_pct: float = 0.0
+    trail_pct: float = 0.0
     locked: float = 0.0
     """Side whose trade has ended. It counts as flat until the rule answers something else."""
+
+    def split(self, shares: float) -> Wanted:
+        """Return the same with the prices that apply once a share has become so many."""
+        prices = {name: getattr(self, name) for name in ("stop", "target", "limit", "trigger")}
+        return self._replace(**{name: price / shares for name, price in prices.items() if price > 0.0})
+
+    def over(self, earlier: Wanted) -> Wanted:
+        """Return the same with the earlier stop, target and trailing distance, where it leaves them out."""
+        stop = self if self.stop or self.stop_pct else earlier
+        target = self if self.target or self.target_pct else earlier
+        return self._replace(
+            stop=stop.stop,
+            stop_pct=stop.stop_pct,
+            target=target.target,
+            target_pct=target.target_pct,
+            trail_pct=self.trail_pct or earlier.trail_pct,
+        )
+
+    @property
+    def has_levels(self) -> bool:
+        """Whether it sets or removes a stop or a target."""
+        return bool(self.stop or self.target or self.stop_pct or self.target_pct or self.trail_pct)
 
 
 class Input(NamedTuple):
@@ -93,6 +121,8 @@ class Graph:
     """Inputs of the root that are single numbers, by name; for a rule, then the shares of its confluence scores."""
     calendars: tuple[Calendar | None, ...] = ()
     """The calendar of each instrument; empty if none has one."""
+    reenters: bool = True
+    """See `define.rule`."""
 
     @cached_property
     def periods(self) -> list[Periods]:
@@ -135,6 +165,11 @@ class Graph:
     def memory(self) -> int | None:
         """The node that holds the rule's own state, if it has any."""
         return next((n for n, node in enumerate(self.nodes) if node.kind == "memory"), None)
+
+    @cached_property
+    def position(self) -> int | None:
+        """The node that holds the book's position, if the rule reads it."""
+        return next((n for n, node in enumerate(self.nodes) if node.function is valued.function), None)
 
     def awaited(self, node: Node) -> list[Input]:
         """Return the inputs that must have a value before a node is computed."""
@@ -274,6 +309,8 @@ class _Builder:
                 for signal, node in self._shares.get(each.node, {}).items()
             )
         graph = Graph(tuple(self._nodes), tuple(self._keys), tuple(self._timeframes), len(self._instruments), shown)
+        if root.kind != "rule" and graph.position is not None:
+            raise TypeError("only a @rule can read `position`")
         if (size := graph.offsets[-1] * graph.instruments) > MAX_STATE:
             raise ValueError(
                 f"its state has {size:,} numbers, and {MAX_STATE:,} can be saved; use shorter windows on longer bars"
@@ -330,13 +367,15 @@ class _Builder:
     def _is_number(self, argument: Input | Constants | float) -> bool:
         return isinstance(argument, Input) and argument.instrument != ALL and self._nodes[argument.node].is_number
 
-    def _input(self, name: str, series: Series, timeframe: int) -> Input:
+    def _input(self, name: str, series: Series, timeframe: int) -> Input:  # noqa: C901 - one case for each kind
         if isinstance(series.definition, Definition):
             return self._defined(series.definition, series.arguments, timeframe)
         inner, detail = series.arguments[0], series.arguments[-1]
         match series.definition:
             case "column":
                 found = self.add(Node("column", detail, timeframe, (COLUMNS[detail],)))
+            case "position":  # on the book's own bars, so that a longer one's high from before the fill is no peak
+                found = self._defined(valued, (inner, self._timeframes[0] / 60), 0)
             case "window":
                 arguments = self.number(name, inner, timeframe), detail
                 found = self.add(Node("window", "window", timeframe, arguments, (nan,) * detail))

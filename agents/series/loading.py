@@ -37,7 +37,7 @@ def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
         graph = build(rule, book.strategy.settings, instruments, book.features.bar_s)
     except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
         raise BookError(f"{code.file}: {described(error)}") from None
-    return replace(graph, calendars=calendars(book))
+    return replace(graph, calendars=calendars(book), reenters=rule.reenters)
 
 
 def printable(text: str) -> str:

@@ -131,7 +131,7 @@ def adopt(graph: Graph, instruments: Sequence[str], series: bytes, state: tuple[
         raise ValueError("the series do not fit the rule")
     gains = bars_until_warm(graph, past, forming, now_s) < bars_until_warm(graph, values, forming, now_s)
     for n in range(len(graph.nodes) - 1):
-        if n != graph.memory:
+        if n not in (graph.memory, graph.position):
             columns = slice(graph.offsets[n], graph.offsets[n + 1])
             values[gains, columns] = past[gains, columns]
     done_until = np.minimum(past_forming[0, gains, b.DONE_UNTIL], now_s)  # a feed may repeat the newest bars

@@ -30,7 +30,7 @@ class Entry(msgspec.Struct):
     side: int
     price: Decimal
     unit: Decimal
-    """Notional of one unit at that price, in the book's currency."""
+    """Notional of one unit in the book's currency, at that price or at a higher one that an entry waits for."""
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
     adds_to: Decimal = ZERO

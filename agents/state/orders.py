@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, add, level_on_tick, multiply, subtract
-from quorum.agents.common.order import PROTECTIVE, SIGN, Order
+from quorum.agents.common.order import PROTECTIVE, SIGN, Levels, Order
 from quorum.agents.common.snapshot import Reindex, Timed
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled
@@ -45,16 +45,17 @@ class Schedule(msgspec.Struct, kw_only=True):
         """Count a fill. The first fixes stop and target, so that all parts of the position close together."""
         terms, side = self.terms, SIGN[self.terms.side]
         if not self.filled:
-            if stop := _level(fill.price, terms.stop_distance, -side, tick):
-                terms = replace(terms, stop_price=stop, stop_distance=None)
-            if target := _level(fill.price, terms.target_distance, side, tick):
-                terms = replace(terms, target_price=target, target_distance=None)
+            if stop := _level(fill.price, Levels(None, terms.stop_distance, None, terms.stop_pct), -side, tick):
+                terms = replace(terms, stop_price=stop, stop_distance=None, stop_pct=None)
+            if target := _level(fill.price, Levels(None, terms.target_distance, None, terms.target_pct), side, tick):
+                terms = replace(terms, target_price=target, target_distance=None, target_pct=None)
         self.terms, self.filled = terms, add(self.filled, fill.quantity)
         self.paid = add(self.paid, multiply(fill.quantity, fill.price))
 
 
-def _level(start: Decimal, distance: Decimal | None, side: int, tick: Decimal) -> Decimal | None:
+def _level(start: Decimal, levels: Levels, side: int, tick: Decimal) -> Decimal | None:
     """Return the price at a distance above (side 1) or below (-1) `start`, or None if there is no such price."""
+    distance = levels.from_fill(start, tick).distance
     level = add(start, multiply(distance, side)) if distance else ZERO
     return level_on_tick(level, tick, side) if level > ZERO else None
 

@@ -108,9 +108,8 @@ class FillsState(State, kw_only=True):
 class SlippageState(State, kw_only=True):
     """Prices by order, for the orders that the book remembers."""
 
-    expected: dict[str, tuple[str, float]]
-    """A price, or an entry and the signed distance from its first fill."""
-    first_fills: dict[str, float]
+    expected: dict[str, float]
+    """0 for a stop or a target that counts from its entry's first fill."""
 
 
 class CustomState(Timed, kw_only=True):

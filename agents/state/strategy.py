@@ -9,7 +9,8 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.snapshot import NEVER, Reindex, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
+from quorum.agents.series.graph import Wanted
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import ExitKind
 
@@ -69,9 +70,6 @@ class RuleState(Answers, kw_only=True):
     series: dict[str, np.ndarray] = {}
     """Values of the graph's nodes, and the forming bars, with one row per instrument. Written for snapshots only."""
     ends_at: list[int]
-    has_warned: bool = False
-    targets: dict[str, float] = {}
-    """With `exits.follow_rule`: the take-profit that the rule last set, by instrument."""
     shares: dict[str, float] = {}
     """Number of shares that one has become since the rule began, for each instrument that has been split."""
 
@@ -107,6 +105,89 @@ class ModelState(Answers, kw_only=True):
         self.due = min(each.due for each in self.answers)
 
 
+class Rung(msgspec.Struct, gc=False):
+    """One Want of a rule's last answer, and what has become of it."""
+
+    want: Wanted
+    reason: str
+    side: int
+    increases: bool = True
+    bars_left: int = 0
+    """Number of the rule's bars until it lapses; 0 if it stands."""
+    is_done: bool = False
+    trade: str = ""
+    """Its key in `Ladder.trades`, while it has one."""
+    from_bar: int = 0
+    """Number of closed bars before which it is not proposed again."""
+    failures: int = 0
+
+    @property
+    def fraction(self) -> float:
+        """Part of a full position that it leads to."""
+        return abs(self.want.position)
+
+    @property
+    def rests(self) -> bool:
+        """Whether its order waits for a price."""
+        return bool(self.want.limit or self.want.trigger)
+
+
+class RungTrade(msgspec.Struct, gc=False):
+    """A trade for a rung, from its proposal until its last order has ended."""
+
+    side: int
+    """Side of the position that it changes."""
+    change: float
+    """Fraction of a full position that it has yet to add; negative for a reduction."""
+    rests: bool
+    levels: Wanted | None = None
+    """For the entry that opens a position: where its stop and its target are expected to be."""
+    left: Decimal | None = None
+    """Quantity that has yet to fill; None until it is approved."""
+    has_filled: bool = False
+    was_recalled: bool = False
+    """Whether the book has canceled it, or its time has run out."""
+
+
+class Ladder(msgspec.Struct, gc=False):
+    """What a rule or a model wants of an instrument: one rung for most, several for a ladder or a grid."""
+
+    rungs: list[Rung] = []
+    trades: dict[str, RungTrade] = {}
+    """By the id of the proposal and, once there is one, of the approval."""
+    last: float = 0.0
+    """What the rule receives as `last`."""
+    minutes: float = 0.0
+    """The time limit that it has last set."""
+    levels: Wanted | None = None
+    """The stop and the target that it has last set on this side."""
+    new_levels: Wanted | None = None
+    """Those of them that the open position has not been given yet."""
+
+    def first(self, side: int) -> Rung | None:
+        """Return the rung that opens a position on a side."""
+        found = None
+        for rung in self.rungs:
+            if rung.side == side and rung.increases and not (found and found.fraction < rung.fraction):
+                found = rung
+        return found
+
+    def rung_of(self, trade: str) -> Rung | None:
+        """Return the rung of a trade, or None if the trade is no longer wanted."""
+        for rung in self.rungs:
+            if rung.trade == trade:
+                return rung
+        return None
+
+
+class LaddersState(State, kw_only=True):
+    """The ladders, by the instrument that has the signal."""
+
+    by_instrument = ("of",)
+
+    of: list[Ladder]
+
+
 class ManualTrade(NamedTuple):
     """An approved request, and the side (1 long, -1 short, 0 flat) that it asked for."""
 
@@ -127,8 +208,15 @@ class Managed(msgspec.Struct, kw_only=True):
     """Where the stops of all its entries should be; ANY_PRICE if it has none."""
     stop_kind: ExitKind | None = None
     """Set once the stop has moved."""
+    widest_stop: Decimal
+    """The stop that the book's settings, the vote or trailing have set. The rule cannot widen it beyond that."""
+    was_widened: bool = False
+    trail_pct: float = 0.0
+    """Distance at which the rule has the stop follow the price."""
     target_price: Decimal | None
     """Not signed."""
+    target_kind: ExitKind | None = None
+    """Set once the target has moved."""
     entries: list[str] = []
     largest: Decimal = ZERO
     taken_atr: float = 0.0
@@ -141,19 +229,22 @@ class Managed(msgspec.Struct, kw_only=True):
     added_at: Decimal
     """Price of the last attempt to add, or of the first fill."""
     adds: int = 0
+    """Number of approved adds by the book's `exits`."""
+    increases: int = 0
+    """Number of adds of any kind that have filled."""
     is_stopped: bool = False
     """Whether a stop or a target has traded."""
     is_leftover: bool = False
     """Whether an add has filled after a stop or a target traded, or after the position was closed."""
     may_add: bool = True
-    fraction: Decimal
-    """Part of a full entry that the position stands for."""
-    fraction_per_unit: Decimal = ZERO
-    """What each unit of the latest add contributes to it."""
+    fraction: float
+    """Part of a full position that the rule has got. The book's own adds and partial exits do not change it."""
+    opening: Decimal = ZERO
+    """Quantity that its first entry has filled."""
     refusals: int = 0
-    """Number of times that the venue has not taken a moved stop."""
+    """Number of times that the venue has not taken a moved stop or target."""
     pauses: dict[str, int] = {}
-    """Times until which a `stop`, an `add`, a `part`, a `close` or a `leftover` is not tried again."""
+    """Times until which a `stop`, a `target`, a `part`, a `close` or a `leftover` is not tried again."""
     due: int = NEVER
     """Time of its next `Close`, or of the end of a pause."""
 
@@ -161,14 +252,11 @@ class Managed(msgspec.Struct, kw_only=True):
 class ExitsState(Timed, kw_only=True):
     """`due` is the earliest of `positions`."""
 
-    by_instrument = ("levels", "proposed")
+    by_instrument = ("levels",)
 
     positions: dict[str, Managed]
     levels: np.ndarray
     """float64[instruments, 2]: a position's side, and the signed price from which a row needs an answer."""
-    proposed: list[float]
-    """Fraction of the last proposed entry or add, by the instrument that has the signal."""
-    has_warned: bool = False
 
     def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the positions in instruments that have left the book."""
@@ -222,5 +310,6 @@ class StrategyState(Timed, kw_only=True):
     """The manual trades that the strategy leaves alone, by instrument."""
     rule: RuleState
     model: ModelState
+    ladders: LaddersState
     exits: ExitsState
     weights: WeightsState = msgspec.field(default_factory=WeightsState)

@@ -227,9 +227,20 @@ class View:
         """Return the largest position, on either side, that holdings and working orders may lead to."""
         return max(self.open_on(index, 1), self.open_on(index, -1))
 
+    def highest_price(self, index: int, price: Decimal) -> Decimal:
+        """Return the highest of a price and those that an instrument's entries wait for."""
+        for order in self.orders.working_in[index].values() if index in self.orders.working_in else ():
+            if order.price and order.role == "entry":
+                price = max(price, order.price)
+        return price
+
+    def largest_unit(self, index: int) -> Decimal:
+        """Return the notional of one unit at the last price, or at a higher one that an entry waits for."""
+        return self.unit(index, self.highest_price(index, exact(abs(self.price(index)))))
+
     def largest_notional(self, index: int) -> Decimal:
-        """Return the notional of `largest_quantity` at the last price."""
-        return multiply(self.largest_quantity(index), self.unit(index).copy_abs())
+        """Return the notional of `largest_quantity`."""
+        return multiply(self.largest_quantity(index), self.largest_unit(index))
 
     def at_stake(self, index: int, side: int) -> Decimal:
         """Return the part of `open_on` that no working exit closes.
@@ -250,7 +261,8 @@ class View:
         orders = self.orders.under_way(index)
         exits = total(order.left for order in orders if order.role == "exit" and SIGN[order.side] == side)
         hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
-        return multiply(subtract(self.open_on(index, side), hedge), self.unit(index).copy_abs())
+        net = subtract(self.open_on(index, side), hedge)
+        return multiply(net, self.largest_unit(index) if net > ZERO else self.unit(index).copy_abs())
 
     def is_staying_open(self, position: Managed) -> bool:
         """Return whether the book holds a position and is not leaving it."""

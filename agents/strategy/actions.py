@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from quorum.agents.common.actions import in_new_shares, new_level, new_lots, per_new_share, with_levels
 from quorum.agents.series.bars import HAS_ENDED
-from quorum.agents.state.strategy import Managed
+from quorum.agents.state.strategy import Ladder, Managed
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied
@@ -23,8 +23,8 @@ def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, 
         return ()
     if ahead and ahead.rewind()[1][0, strategy.index_of[key]].any():  # it has seen the old shares
         state.rule.shares[key] = state.rule.shares.get(key, 1.0) * event.new_shares / event.old_shares
-        state.rule.targets.pop(key, None)
         ahead.use_shares(state.rule.shares, strategy.index_of)
+    _restate_ladder(state.ladders.of[strategy.index_of[key]], event)
     if key in state.votes:
         state.votes[key] = with_levels(state.votes[key], event.factor)
     if key in state.exits.positions:
@@ -33,7 +33,20 @@ def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, 
 
 
 def _restate(position: Managed, split: ActionApplied) -> None:
-    for name in ("first_price", "atr", "stop", "added_at", "fraction_per_unit"):
+    for name in ("first_price", "atr", "stop", "added_at", "widest_stop"):
         setattr(position, name, per_new_share(getattr(position, name), split))
+    position.opening = in_new_shares(position.opening, split)
     position.target_price = new_level(position.target_price, split)
     position.largest, position.untaken = in_new_shares(position.largest, split), new_lots(position.untaken, split)
+
+
+def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:
+    shares = split.new_shares / split.old_shares
+    ladder.levels, ladder.new_levels = (each and each.split(shares) for each in (ladder.levels, ladder.new_levels))
+    for rung in ladder.rungs:
+        rung.want = rung.want.split(shares)
+    for trade in ladder.trades.values():
+        trade.left, trade.levels = (
+            trade.left and new_lots(trade.left, split),
+            trade.levels and trade.levels.split(shares),
+        )

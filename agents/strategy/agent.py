@@ -10,6 +10,7 @@ from itertools import pairwise
 from math import inf, isnan, nan
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.common.indicators import ema_side
 from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
@@ -30,6 +31,8 @@ from quorum.agents.state.strategy import (
     Answered,
     Answers,
     ExitsState,
+    Ladder,
+    LaddersState,
     ModelState,
     RuleState,
     Signal,
@@ -45,6 +48,7 @@ from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted, RuleFailed, TradeProposed
 from quorum.schemas.events.decisions import Target as TargetName
+from quorum.schemas.fields import MIN_PRICE
 
 NO_LEVEL = (0.0, inf)
 """A row of `ExitsState.levels` that no price reaches."""
@@ -67,7 +71,8 @@ class Strategy(Agent[StrategyState]):
             signals=[Signal() for _ in range(n)],
             rule=RuleState(sides=[None] * n, reasons=[""] * n, ends_at=[NEVER] * n),
             model=ModelState(sides=[None] * n, reasons=[""] * n, model_sha256=digest, answers=answers),
-            exits=ExitsState(positions={}, levels=np.full((n, 2), NO_LEVEL), proposed=[1.0] * n),
+            exits=ExitsState(positions={}, levels=np.full((n, 2), NO_LEVEL)),
+            ladders=LaddersState(of=[Ladder() for _ in range(n)]),
         )
         super().__init__(view, state)
         code = None if isinstance(settings.rule, str) else settings.rule
@@ -79,7 +84,7 @@ class Strategy(Agent[StrategyState]):
         """The `@portfolio` of that file, and when it is called. `ahead` then computes its inputs."""
         if code and not model:
             graph = graph_of(book, code, runtime.load(code))
-            self.ahead = Ahead(graph, runtime.evaluator(graph), lambda k, now: view.tone(view.instruments[k], now))
+            self.ahead = Ahead(graph, runtime.evaluator(graph), view)
             if isinstance(root := rule_in(code, runtime.load(code)), PortfolioDefinition):
                 self.portfolio = Allocation(book, root, graph), Timetable(view, root.unit, root.count)
         self.ema_bars = bars_needed(book) if settings.rule == "ema_cross" else NEVER
@@ -95,11 +100,14 @@ class Strategy(Agent[StrategyState]):
 
     # Targets
 
-    def target(self, k: int) -> Target:
-        """Return the sides that rule and vote allow in the `k`-th instrument, before any constraint."""
+    def target(self, k: int, wanted: int = 0) -> Target:
+        """Return the sides that rule and vote allow in the `k`-th instrument, before any constraint.
+
+        A side that is `wanted` stands in for the rule's.
+        """
         if self.portfolio or self.view.is_manual(k):
             return ANY_SIDE
-        settings, rule = self.book.strategy, self.rule_side(k)
+        settings, rule = self.book.strategy, wanted or self.rule_side(k)
         vote = self.state.votes.get(self.view.instruments[k])
         voted = None if vote is None else _VOTED[vote.action]
         if settings.mode == "advisory":
@@ -129,12 +137,12 @@ class Strategy(Agent[StrategyState]):
         """What the rule or the model of the strategy file wants."""
         return self.state.rule if self.ahead else self.state.model
 
-    def wanted(self, k: int) -> Wanted:
-        """Return the size and the levels that the strategy file asks for. A model gives only a size."""
-        if self.ahead:
-            return self.ahead.wanted(k)
-        model = self.state.model
-        return Wanted(model.answers[k].position if model.sides[k] else 0.0)
+    def _opening(self, k: int, side: int) -> Wanted:
+        """Return the terms on which the strategy file opens a position on a side."""
+        ladder = self.state.ladders.of[k]
+        if not (self.answers.sides[k] and (rung := ladder.first(side))):
+            return _NO_TERMS
+        return rung.want.over(ladder.levels) if ladder.levels else rung.want
 
     def lock(self, k: int, side: int) -> None:
         """Do not enter this side again before a new signal. 0 lifts the lock."""
@@ -156,20 +164,24 @@ class Strategy(Agent[StrategyState]):
 
     # Proposals
 
-    def proposal(self, k: int, side: int, reason: str) -> TradeProposed:
-        """Draft the proposal of a side, with the stop and the take-profit that rule, vote and settings give it."""
+    def proposal(self, k: int, side: int, reason: str, terms: Wanted | None = None) -> TradeProposed:
+        """Draft the proposal of a side, with the stop and the take-profit that rule, vote and settings give it.
+
+        The rule's `terms` are by default those on which it opens that side.
+        """
         settings, instrument = self.book.strategy, self.book.instruments[k]
         vote, row = self.state.votes.get(instrument.id), self.view.market.rows[k]
         backing = vote if vote is not None and side and _VOTED[vote.action] == side else None
         price, atr = row.item(PRICE) or float(instrument.tick_size), row.item(ATR)  # a fill may precede any price
         stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
         own = atr_distance(settings.stop_atr, atr, price) if side else None
-        terms = wanted if self.file and (wanted := self.wanted(k)).position * side > 0.0 else _NO_TERMS
+        terms = terms or (self._opening(k, side) if self.file and side else _NO_TERMS)
         signal = self.state.signals[k]
         signal.proposed, signal.is_partial = side, abs(terms.position) < 1.0
-        stop = nearest_stop(stop, terms.stop, own, entry_price(price, terms.limit or None, side), side)
-        target = terms.target or on_side(target, price, side)
-        return TradeProposed(
+        fill = entry_price(price, terms.limit, side, terms.trigger)
+        stop = nearest_stop(stop, max(terms.stop, 0.0), own, fill, side)
+        target = max(terms.target, 0.0) or on_side(target, fill if terms.trigger else price, side)
+        draft = TradeProposed(
             id="",
             key=instrument.id,
             occurred_at=0,
@@ -188,7 +200,9 @@ class Strategy(Agent[StrategyState]):
             target_distance=atr_distance(settings.target_atr, atr, price) if side and target is None else None,
             limit_price=terms.limit or None,
             fraction=abs(terms.position) if signal.is_partial else None,
+            trigger_price=terms.trigger or None,
         )
+        return _with_percents(draft, terms, fill, side) if terms.has_levels else draft
 
     def reason(self, k: int) -> str:
         """Describe the rule and the vote in words."""
@@ -224,8 +238,21 @@ class Strategy(Agent[StrategyState]):
                     reindex.rows(state.series[key], part)
             ahead.restart(values, forming)
             ahead.use_shares(state.shares, self.index_of)
-            state.sides = [None if isnan(ahead.wanted(k).position) else side for k, side in enumerate(state.sides)]
+            lasts = values[:, ahead.graph.offsets[-2]].tolist()
+            state.sides = [None if isnan(last) else side for last, side in zip(lasts, state.sides, strict=True)]
             state.due = min(state.ends_at)
+
+
+def _with_percents(draft: TradeProposed, terms: Wanted, fill: float, side: int) -> TradeProposed:
+    """Return a proposal with the rule's levels in percent of the fill, unless another stop is nearer."""
+    if percent := min((each for each in (terms.stop_pct, terms.trail_pct) if each > 0.0), default=0.0):
+        distance = max(abs(fill) * percent / 100, MIN_PRICE)
+        if distance < (side * (fill - draft.stop_price) if draft.stop_price else draft.stop_distance or inf):
+            draft = replace(draft, stop_price=None, stop_distance=distance, stop_pct=percent)
+    if terms.target_pct:
+        distance = max(abs(fill) * terms.target_pct / 100, MIN_PRICE)
+        draft = replace(draft, target_price=None, target_distance=distance, target_pct=terms.target_pct)
+    return replace(draft, target_price=None, target_distance=None) if terms.target < 0.0 else draft
 
 
 def _parts(graph: Graph, values: Floats, forming: Floats) -> dict[str, Floats]:

@@ -7,27 +7,42 @@ ahead is dropped and the state goes back to the desk's row.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
+from typing import NamedTuple
 
 import numpy as np
 
 from quorum.agents.common.actions import per_shares
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
-from quorum.agents.series.evaluate import BAR, REASON, SHOWN, WANTED, Evaluate, Results
+from quorum.agents.series.define import Position
+from quorum.agents.series.evaluate import BAR, NO_TERMS, REASON, SHOWN, WANTED, Evaluate, Ladder, Results
 from quorum.agents.series.graph import Graph, Wanted
+from quorum.agents.state.view import View
 
-FEWEST_ROWS, MOST_ROWS = 128, 32_768
+FEWEST_ROWS, MOST_ROWS = 8, 32_768
 """Bounds of the span that is evaluated at once. It doubles when fully used, and shrinks when it is dropped."""
 _NOTHING = Results(np.empty((0, SHOWN)), [])
+
+
+class Answer(NamedTuple):
+    """What a rule has returned for an instrument."""
+
+    k: int
+    last: float
+    """Its next `last`."""
+    ladder: Ladder | None
+    """None if it was that bare number."""
+    shown: list[float]
 
 
 class Ahead:
     """A rule's state as of the desk's row, and its results for the rows that follow."""
 
-    def __init__(self, graph: Graph, evaluate: Evaluate, tone: Callable[[int, int], tuple[int, float]]) -> None:
-        """`tone` returns the number of texts and their sentiment for an instrument and a time."""
-        self.graph, self._evaluate, self._tone = graph, evaluate, tone
+    def __init__(self, graph: Graph, evaluate: Evaluate, view: View) -> None:
+        """Start before the first bar. The view has the texts and the clocks."""
+        self.graph, self._evaluate, self._view = graph, evaluate, view
+        self._clock_of = np.array([*map(view.distinct_clocks.index, view.clocks)])
         self._span = FEWEST_ROWS
         self._shares: dict[int, float] = {}
         self._unsplit: tuple[Frame, Frame] | None = None
@@ -37,7 +52,6 @@ class Ahead:
     def restart(self, values: Floats, forming: Floats) -> None:
         """Continue from this state of the graph and these forming bars."""
         self._before = self._after = values, forming
-        self._wanted = values[:, self.graph.offsets[-2] :].copy()
         self._frame: Frame | None = None
         self._lo = self._at = self._hi = 0
         self._keep(np.empty((0, b.WIDTH)), _NOTHING)
@@ -58,38 +72,43 @@ class Ahead:
         self.rewind()
         self._shares, self._unsplit = {index_of[key]: n for key, n in shares.items() if key in index_of}, None
 
-    def next_row(self, frame: Frame, lo: int, *, any_change: bool) -> int:
-        """Return the first row from `lo` on that the desk must not skip.
+    def set_last(self, k: int, last: Wanted) -> None:
+        """Replace what the rule has last answered for an instrument."""
+        self.rewind()[0][k, self.graph.offsets[-2] :] = last
 
-        That is where the rule turns to another side (with `any_change`, changes anything), fails, or was not evaluated.
-        """
+    def show(self, k: int, held: Position) -> None:
+        """Let a rule that reads its position see this one, from the desk's row on."""
+        start, shares = self.graph.offsets[self.graph.position or 0], self._shares.get(k, 1.0)
+        columns, booked = slice(start, start + len(held)), Position._fields.index("minutes")
+        held = held._replace(quantity=held.quantity / shares, entry=held.entry * shares)
+        if held[:booked] != tuple(self._before[0][k, columns].tolist())[:booked]:
+            values = self.rewind()[0]
+            before = Position(*values[k, columns].tolist())
+            values[k, columns] = held._replace(peak=before.peak if before.side == held.side else held.entry)
+
+    def next_row(self, frame: Frame, lo: int) -> int:
+        """Return the first row from `lo` on at which the rule has a new answer, fails, or was not evaluated."""
         if frame is not self._frame or lo != self._at or lo == self._hi:
             self._run(frame, lo)
-        rows = self._rows if any_change else self._turns
-        found = bisect_left(rows, lo)
-        return min(rows[found] if found < len(rows) else self._hi, self._fails_at)
+        found = bisect_left(self._rows, lo)
+        return min(self._rows[found] if found < len(self._rows) else self._hi, self._fails_at)
 
     def advance(self, row: int) -> None:
         """Note that the desk has applied all rows before `row`."""
-        lo, hi = bisect_left(self._rows, self._at), bisect_left(self._rows, row)
-        if lo < hi:
-            self._wanted[self._instruments[lo:hi]] = self._results.table[lo:hi, WANTED:SHOWN]
         self._at = row
 
-    def wanted(self, k: int) -> Wanted:
-        """Return what the rule wants for an instrument, as of the desk's row."""
-        wanted = Wanted(*self._wanted[k].tolist())
-        if shares := self._shares.get(k):
-            return wanted._replace(
-                stop=wanted.stop / shares, target=wanted.target / shares, limit=wanted.limit / shares
-            )
-        return wanted
-
-    def changes(self) -> Iterator[tuple[int, str, list[float]]]:
-        """Yield instrument, reason and shown values of each change on the row that the desk has just applied."""
+    def answers(self) -> Iterator[Answer]:
+        """Yield the new answers on the row that the desk has just applied, with prices per present share."""
         for i in range(bisect_left(self._rows, self._at - 1), bisect_left(self._rows, self._at)):
-            row = self._results.table[i].tolist()
-            yield self._instruments.item(i), self._results.reasons[int(row[REASON])], row[SHOWN:]
+            row, ladder = self._results.table[i].tolist(), self._results.ladders.get(i)
+            k = int(self._bars.item(int(row[BAR]), b.INSTRUMENT))
+            if ladder is None and row[REASON] != NO_TERMS:
+                want = Wanted(*[each + 0.0 for each in row[WANTED:SHOWN]])  # compilers differ in the sign of a zero
+                want = want._replace(position=0.0, limit=-want.limit) if want.limit < 0.0 else want
+                ladder = [(want, self._results.reasons[int(row[REASON])])]
+            if ladder and (shares := self._shares.get(k)):
+                ladder = [(want.split(shares), reason) for want, reason in ladder]
+            yield Answer(k, row[WANTED] + 0.0, ladder, row[SHOWN:])
 
     def failure(self) -> str:
         """Return why the rule failed on the row that the desk has just applied, or an empty string."""
@@ -112,19 +131,14 @@ class Ahead:
         bars = self._closed(frame, lo, self._hi, forming)
         for bar in bars if self.graph.reads_texts else ():
             now = frame.observed_at.item(int(bar[b.ROW]))
-            bar[b.TEXTS], bar[b.SENTIMENT] = self._tone(int(bar[b.INSTRUMENT]), now)
+            bar[b.TEXTS], bar[b.SENTIMENT] = self._view.tone(self._view.instruments[int(bar[b.INSTRUMENT])], now)
+        for n, clock in enumerate(self._view.distinct_clocks if self.graph.position is not None else ()):
+            own = self._clock_of[bars[:, b.INSTRUMENT].astype(np.int64)] == n
+            bars[own, b.MINUTE] = clock.minutes(frame.occurred_at[bars[own, b.ROW].astype(np.int64)])
         self._keep(bars, self._evaluate(bars, values) if len(bars) else _NOTHING)
 
     def _keep(self, bars: Floats, results: Results) -> None:
-        """Keep the results with the rows on which they change, turn and fail."""
+        """Keep the results with the rows on which they change and fail."""
         self._bars, self._results = bars, results
         self._fails_at = int(bars[results.failed_at, b.ROW]) if results.failure else self._hi
-        self._rows: list[int] = []
-        self._turns: list[int] = []
-        if len(results.table):
-            changed = results.table[:, BAR].astype(np.int64)
-            rows, self._instruments = (bars[changed, column].astype(np.int64) for column in (b.ROW, b.INSTRUMENT))
-            order = self._instruments.argsort(kind="stable")
-            own, sides = self._instruments[order], np.sign(results.table[order, WANTED])
-            before = np.where(np.diff(own, prepend=-1), np.sign(self._wanted[own, 0]), np.roll(sides, 1))
-            self._rows, self._turns = rows.tolist(), rows[np.sort(order[sides != before])].tolist()
+        self._rows: list[int] = bars[results.table[:, BAR].astype(np.int64), b.ROW].astype(np.int64).tolist()

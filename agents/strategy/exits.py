@@ -12,20 +12,24 @@ from math import inf
 from operator import attrgetter
 
 from quorum.agents import strategy as package
-from quorum.agents.common.money import CONTEXT, ZERO, divide, exact
+from quorum.agents.common.levels import on_side
+from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
-from quorum.agents.common.records import ATR, BARS, SEEN_AT
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS, RETRY_S, When, proposed_again
+from quorum.agents.common.records import ATR, BARS, SEEN_KIND
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.frame import BAR
+from quorum.agents.series.define import REMOVE
+from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed
 from quorum.agents.strategy import *  # noqa: F403 # loads the files that `EXITS` names: they are the package's `__all__`
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
 from quorum.agents.strategy.gap import Size, close_gap
-from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, OpenPosition, Reduce, Tighten, resize
+from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, OpenPosition, Reduce, Tighten, trail_by_percent
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
@@ -35,28 +39,20 @@ _PRECEDENCE = {Add: 0, Reduce: 1, Close: 2}
 """Of several trades that are due, the highest is made; of equal ones, the last."""
 REFUSED_S = 60
 """Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
-NO_MORE_ADDS = "The rule wanted a larger position, but it already had `exits.max_adds` adds and stayed as it was."
 
 
-# Prices and the rule
+# Prices
 
 
-def answer(strategy: Strategy, event: Event, *, has_price: bool = False) -> list[Event]:
-    """Make the moves that the rule calls for and, with `has_price`, those that the event's price has reached."""
-    answers, positions = list[Event](), strategy.state.exits.positions
+def on_price(strategy: Strategy, event: Event) -> list[Event]:
+    """Make the moves that a market event's price has reached."""
+    position = strategy.state.exits.positions.get(event.key)
+    if not (position and event.occurred_at >= position.opened_at and strategy.view.is_staying_open(position)):
+        return []
     with localcontext(CONTEXT):
-        for key in (
-            positions if _follows_rule(strategy) else (event.key,) if has_price and event.key in positions else ()
-        ):
-            position = positions[key]
-            is_priced = has_price and key == event.key and event.occurred_at >= position.opened_at
-            if (is_priced or _follows_rule(strategy)) and strategy.view.is_staying_open(position):
-                if is_priced and not position.atr:
-                    position.atr = _measured_atr(strategy, position.index)
-                held = _describe(strategy, event, position)
-                answers += _make_moves(strategy, event, held, float(held.price) if is_priced else -inf)
-                answers += _plan_next_move(strategy, event, position)
-    return answers
+        position.atr = position.atr or _measured_atr(strategy, position.index)
+        held = describe(strategy, event, position)
+        return [*_make_moves(strategy, event, held), *_plan_next_move(strategy, event, position)]
 
 
 def _moves(strategy: Strategy, held: OpenPosition) -> list[Move]:
@@ -65,36 +61,36 @@ def _moves(strategy: Strategy, held: OpenPosition) -> list[Move]:
     allowed = {
         Tighten: True,
         Add: not orders and held.position.may_add and held.position.adds < held.settings.max_adds,
-        Reduce: "part" not in pauses and all(order.role == "entry" for order in orders),
+        Reduce: "part" not in pauses and all(order.role == "entry" or order.price for order in orders),
         Close: "close" not in pauses,
     }
     exits = strategy.exits_in_use.items()
-    return [move for setting, value in exits for move in _FUNCTIONS[setting](held, value) if allowed[type(move)]]
+    moves = [move for setting, value in exits for move in _FUNCTIONS[setting](held, value) if allowed[type(move)]]
+    if percent := held.position.trail_pct:  # only ticks come often enough to flood a venue
+        has_bars = strategy.view.market.seen.item(held.position.index, SEEN_KIND) == BAR
+        moves += trail_by_percent(held, percent, held.instrument.tick_size if has_bars else None)
+    return moves
 
 
-def _make_moves(strategy: Strategy, cause: Event, held: OpenPosition, price: float) -> Iterable[Event]:
+def _make_moves(strategy: Strategy, cause: Event, held: OpenPosition) -> Iterable[Event]:
     """Choose the tightest stop, and then make at most one trade. Levels are compared as floats, as a scan does."""
-    position, k = held.position, held.position.index
-    for move in _moves(strategy, held):
-        if isinstance(move, Tighten) and price >= float(move.at) and move.stop > position.stop:
-            position.stop, position.stop_kind = move.stop, move.kind
+    position, price = held.position, float(held.price)
+    _tighten(strategy, held)
     trades = [move for move in _moves(strategy, held) if not isinstance(move, Tighten) and price >= float(move.at)]
     if not trades:
-        return _warn_of_max_adds(strategy, cause, held)
+        return ()
     if isinstance(trade := max(reversed(trades), key=lambda move: _PRECEDENCE[type(move)]), Close):
         return _close(strategy, cause, position, trade)
     if isinstance(trade, Reduce):
         return _reduce(strategy, cause, held, trade)
-    is_fresh = strategy.index_of.get(cause.key) == k or strategy.view.market.seen.item(k, SEEN_AT) >= cause.observed_at
-    return _add(strategy, cause, held, trade) if is_fresh else ()  # an old price waits for the next
+    return _add(strategy, cause, held, trade)
 
 
-def _warn_of_max_adds(strategy: Strategy, cause: Event, held: OpenPosition) -> Iterable[Event]:
-    state, position = strategy.state.exits, held.position
-    if position.adds < held.settings.max_adds or state.has_warned or strategy.view.orders.under_way(position.index):
-        return ()
-    state.has_warned = resize(held) > ZERO
-    return (strategy.emit(AlertRaised, cause, severity="info", text=NO_MORE_ADDS),) if state.has_warned else ()
+def _tighten(strategy: Strategy, held: OpenPosition) -> None:
+    position, price = held.position, float(held.price)
+    for move in _moves(strategy, held):
+        if isinstance(move, Tighten) and price >= float(move.at) and move.stop > position.stop:
+            position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, move.kind
 
 
 def _reduce(strategy: Strategy, cause: Event, held: OpenPosition, move: Reduce) -> Iterable[Event]:
@@ -111,17 +107,18 @@ def _reduce(strategy: Strategy, cause: Event, held: OpenPosition, move: Reduce) 
 def _add(strategy: Strategy, cause: Event, held: OpenPosition, move: Add) -> Iterable[Event]:
     position, target = held.position, held.position.target_price
     position.added_at = held.price
-    if move.at == ANY_PRICE:
-        position.pauses["add"] = cause.observed_at + RETRY_S * NS_PER_S
     terms = {
         "fraction": float(move.fraction),
         "target_price": float(target) if target and target > ZERO else None,
         "target_distance": None,
+        "target_pct": None,
         "limit_price": None,
+        "trigger_price": None,
     }
     if position.stop != ANY_PRICE:
-        terms |= {"stop_price": float(abs(held.on_tick(position.stop))), "stop_distance": None}
-    quantity = held.quantity + held.in_proportion(move.fraction)  # sized by risk alone, a near stop would make it huge
+        terms |= {"stop_price": float(abs(held.on_tick(position.stop))), "stop_distance": None, "stop_pct": None}
+    # Sized by risk alone, a near stop would make it huge.
+    quantity = held.quantity + to_tick(position.opening * move.fraction, held.instrument.lot_size)
     reason = f"add {position.adds + 1} of at most {strategy.book.exits.max_adds}: {move.reason}"
     return _hold(strategy, cause, position, quantity, reason, **terms)
 
@@ -141,6 +138,46 @@ def _hold(
     return close_gap(strategy, position.index, cause, reason, size)
 
 
+# The rule's levels
+
+
+def set_levels(strategy: Strategy, cause: Event, position: Managed, levels: Wanted) -> list[Event]:
+    """Put the stop and the target where the rule wants them. A wider stop is only proposed."""
+    side, booked, answers = position.side, strategy.view.portfolio.positions[position.index], list[Event]()
+    with localcontext(CONTEXT):
+        held = describe(strategy, cause, position)
+        tick, key = held.instrument.tick_size, held.instrument.id
+        entry = round(booked.cost / booked.quantity / held.instrument.multiplier / tick, 6) * tick
+
+        def level(price: float, percent: float, way: int) -> Decimal | None:
+            found = entry + way * distance_of(entry, exact(percent), tick) if percent else exact(price)
+            return None if price == REMOVE else level_on_tick(found, tick, way)
+
+        if levels.target or levels.target_pct:
+            position.target_price, position.target_kind = level(levels.target, levels.target_pct, side), "rule_target"
+        if levels.trail_pct:
+            position.trail_pct = max(levels.trail_pct, 0.0)
+        if levels.stop or levels.stop_pct:
+            wanted = level(levels.stop, levels.stop_pct, -side)
+            stop = max(side * wanted if wanted else ANY_PRICE, position.widest_stop)
+            if stop > position.stop:
+                position.stop, position.stop_kind = stop, "rule_stop"
+            elif stop < position.stop and (stop == ANY_PRICE or held.on_tick(stop) < held.on_tick(position.stop)):
+                price = None if stop == ANY_PRICE else abs(held.on_tick(stop))
+                answers.append(strategy.emit(StopProposed, cause, key, instrument=key, stop_price=price))
+        if levels.trail_pct > 0.0:
+            _tighten(strategy, held)
+    return answers + _plan_next_move(strategy, cause, position)
+
+
+def on_stop_approved(strategy: Strategy, event: StopApproved) -> Iterable[Event]:
+    """Widen the stop, or remove it."""
+    position = strategy.state.exits.positions[event.instrument]
+    stop = CONTEXT.multiply(event.stop_price, position.side) if event.stop_price else ANY_PRICE
+    position.stop, position.stop_kind, position.was_widened = max(stop, position.widest_stop), "rule_stop", True
+    return _plan_next_move(strategy, event, position)
+
+
 # Time and settings
 
 
@@ -153,7 +190,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
         for position in [each for each in state.positions.values() if each.due <= now]:
             position.pauses = {what: until for what, until in position.pauses.items() if until > now}
             is_open = strategy.view.is_staying_open(position)
-            possible = _moves(strategy, _describe(strategy, event, position)) if is_open else []
+            possible = _moves(strategy, describe(strategy, event, position)) if is_open else []
             if closes := [move for move in possible if isinstance(move, Close) and move.when <= now]:
                 answers += _close(strategy, event, position, closes[-1])
             answers += _plan_next_move(strategy, event, position)
@@ -167,35 +204,25 @@ def on_book_changed(strategy: Strategy, event: BookChanged) -> Iterator[Event]:
         if key in strategy.state.exits.positions:
             yield from _plan_next_move(strategy, event, strategy.state.exits.positions[key])
         elif strategy.view.portfolio.quantity(k):
-            text = f"{key}: `exits` applies from the next position on; the open one keeps its stop and target"
+            text = f"{key}: `exits` and the rule manage the next position; the open one keeps its stop and target"
             yield strategy.emit(AlertRaised, event, key, severity="warning", text=text)
 
 
 # Proposals and orders
 
 
-def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Event]:
-    """Note which fraction an entry stands for."""
-    if event.target != "flat" and not event.request:
-        strategy.state.exits.proposed[strategy.lead_of[event.instrument]] = event.fraction or 1.0
-    return ()
-
-
 def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
-    """Count an add, and note what it will contribute."""
+    """Count an add that is not the rule's."""
     if event.adds_to and (position := strategy.state.exits.positions.get(event.instrument)):
-        position.adds += 1
-        position.pauses.pop("add", None)
-        position.fraction_per_unit = divide(
-            exact(strategy.state.exits.proposed[strategy.lead_of[event.key]]), event.quantity
-        )
+        position.adds += event.id not in strategy.state.ladders.of[strategy.lead_of[event.key]].trades
     return on_progress(strategy, event)
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
     """Add no more to a position once an add was refused for good, for instance by a person."""
     if event.adds and (position := strategy.state.exits.positions.get(event.instrument)):
-        position.may_add &= proposed_again(event.reason) is not When.NEW_SIGNAL
+        is_level = event.limit in ("stop_price", "target_price")  # the next add may have another price
+        position.may_add &= is_level or proposed_again(event.reason) is not When.NEW_SIGNAL
     return ()
 
 
@@ -211,10 +238,9 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
             positions[event.key] = _opened(strategy, event, order)
         position = positions.get(event.key)
         if position and order.role == "entry" and held > ZERO:
-            position.entries = list(dict.fromkeys((*position.entries, event.order)))
+            _note_entry(strategy, position, event, order)
             position.largest = max(position.largest, held)
-            position.fraction += position.fraction_per_unit * event.quantity
-            if order.adds and (opens or position.is_stopped or position.is_leftover):
+            if order.adds and ((opens and not order.price) or position.is_stopped or position.is_leftover):
                 position.is_leftover, position.may_add = True, False
                 position.pauses.pop("leftover", None)
         elif position and order.protects in position.entries:
@@ -222,10 +248,20 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         elif position and order.exit_kind and order.closes_all and strategy.book.strategy.mode != "advisory":
             # A vote may have come while the exit was under way.
             strategy.lock(strategy.lead_of[event.key], position.side)
-    if opens and not positions[event.key].atr:
+    if opens and strategy.exits_in_use and not positions[event.key].atr:
         text = f"{event.key}: the ATR is not measured yet; any exits and adds that count in ATRs wait for it"
         return (strategy.emit(AlertRaised, event, event.key, severity="info", text=text),)
     return ()
+
+
+def _note_entry(strategy: Strategy, position: Managed, fill: OrderFilled, order: Order) -> None:
+    """Count the fill of an entry, and forget the entries that reductions have emptied."""
+    known = {key: each for key in position.entries if (each := strategy.view.orders.known(key)) and not each.is_emptied}
+    if known and all(each.approval != order.approval for each in known.values()):
+        position.increases += 1
+    if not position.increases:
+        position.opening += fill.quantity
+    position.entries = [*(known | {fill.order: order})]
 
 
 def _measured_atr(strategy: Strategy, index: int) -> Decimal:
@@ -239,7 +275,12 @@ def _measured_atr(strategy: Strategy, index: int) -> Decimal:
 
 
 def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> Managed:
-    side, stop = SIGN[entry.side], entry.trigger_of("stop")
+    side, trigger, lead = SIGN[entry.side], entry.trigger_of("stop"), strategy.lead_of[fill.key]
+    stop, trade = (
+        ANY_PRICE if trigger is None else side * max(trigger, ZERO),
+        strategy.state.ladders.of[lead].trades.get(entry.approval),
+    )
+    levels = trade.levels if trade else None
     return Managed(
         index=entry.index,
         side=side,
@@ -247,24 +288,37 @@ def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> Managed:
         first_price=side * entry.first_price,
         added_at=side * entry.first_price,
         atr=_measured_atr(strategy, entry.index),
-        stop=ANY_PRICE if stop is None else side * max(stop, ZERO),
+        stop=stop,
+        widest_stop=stop if trigger is None else min(stop, _stop_without_rule(strategy, lead, side, entry.first_price)),
+        trail_pct=max(levels.trail_pct, 0.0) if levels else 0.0,
         target_price=entry.trigger_of("target"),
-        fraction=exact(strategy.state.exits.proposed[strategy.lead_of[fill.key]]),
+        fraction=0.0 if trade else 1.0,
     )
+
+
+def _stop_without_rule(strategy: Strategy, k: int, side: int, price: Decimal) -> Decimal:
+    """Return the nearer of the stops that the book's settings and the vote give a position, signed."""
+    vote, atrs, stops = strategy.state.votes.get(strategy.view.instruments[k]), strategy.book.strategy.stop_atr, []
+    if atrs:
+        distance = exact(atrs * strategy.view.market.rows.item(k, ATR))
+        stops.append(side * price - to_tick(distance, strategy.book.instruments[k].tick_size))
+    if vote and (voted := on_side(vote.stop_price, float(price), -side)):
+        stops.append(side * exact(voted))
+    return max(stops, default=ANY_PRICE)
 
 
 def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterator[Event]:
     """Pause after the venue has not taken a moved stop or a partial exit."""
     order, position = strategy.view.orders.known(event.order), strategy.state.exits.positions.get(event.key)
-    if order and order.moves_to and not order.canceling and position and "stop" not in position.pauses:
+    if order and order.moves_to and not order.canceling and position and order.role not in position.pauses:
         position.refusals += 1
         pause_s = position.refusals * REFUSED_S
-        position.pauses["stop"] = event.observed_at + pause_s * NS_PER_S
+        position.pauses[order.role] = event.observed_at + pause_s * NS_PER_S
         was_refused = type(event) is OrderRejected and event.reason != NOT_RESTING
         if position.refusals == 1 and order.replaces in strategy.view.orders.working and was_refused:
-            text = f"{event.key}: the stop was not moved to {order.moves_to}; the old one stays until a retry works"
+            text = f"{event.key}: the {order.role} was not moved to {order.moves_to}; the old one stays for now"
             yield strategy.emit(AlertRaised, event, event.key, severity="warning", text=text)
-    elif order and order.role == "exit" and not order.closes_all and position and position.is_reducing:
+    elif order and order.exit_kind == "partial_take_profit" and position and position.is_reducing:
         _put_back(strategy, event, position, order)
     yield from on_progress(strategy, event)
 
@@ -275,10 +329,7 @@ def _put_back(strategy: Strategy, cause: Event, position: Managed, order: Order)
         held = strategy.view.portfolio.quantity(position.index) * position.side
         if held <= order.left or any(each.role == "exit" for each in strategy.view.orders.under_way(position.index)):
             return
-        if order.exit_kind == "scale_out":
-            position.fraction = position.fraction * held / (held - order.left)
-        else:
-            position.untaken = order.left
+        position.untaken = order.left
     position.is_reducing = False
     position.failed_parts += 1
     position.pauses["part"] = cause.observed_at + position.failed_parts * REFUSED_S * NS_PER_S
@@ -303,9 +354,9 @@ def _plan_next_move(strategy: Strategy, cause: Event, position: Managed) -> list
     answers, k = [*_close_leftover(strategy, cause, position)], position.index
     strategy.view.changed.add(k)
     strategy.state.exits.levels[k], times = NO_LEVEL, [*position.pauses.values()]
-    if not answers and strategy.view.is_staying_open(position):
+    if not answers and (strategy.exits_in_use or position.trail_pct) and strategy.view.is_staying_open(position):
         with localcontext(CONTEXT):
-            possible = _moves(strategy, _describe(strategy, cause, position))
+            possible = _moves(strategy, describe(strategy, cause, position))
         can_skip_prices = strategy.exits_plan_ahead and position.atr  # any price may complete the ATR
         level = min((float(move.at) for move in possible), default=inf) if can_skip_prices else -inf
         strategy.state.exits.levels[k] = position.side, level
@@ -333,18 +384,13 @@ def _price(strategy: Strategy, position: Managed) -> float:
     return strategy.view.price(position.index) or abs(float(position.first_price))
 
 
-def _describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPosition:
+def describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPosition:
+    """Return a position as it is now. The arithmetic needs `money.CONTEXT`."""
     k, side = position.index, position.side
-    instrument, held, lead = strategy.book.instruments[k], strategy.view.portfolio.positions[k], strategy.listings[k][0]
+    instrument, held = strategy.book.instruments[k], strategy.view.portfolio.positions[k]
     fees, first = strategy.book.venue.at(instrument.id), float(position.first_price)
     paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))
     break_even = held.cost / abs(held.quantity) / instrument.multiplier * (1 + paid) / (1 - due)
-    wanted = strategy.wanted(lead) if _follows_rule(strategy) and not strategy.view.is_manual(lead) else None
-    followed = wanted if wanted and wanted.position * side > 0.0 else None
     price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at
     instrument, clock = instrument.at(now), strategy.view.clocks[k]
-    return OpenPosition(position, instrument, abs(held.quantity), price, break_even, followed, settings, now, clock)
-
-
-def _follows_rule(strategy: Strategy) -> bool:
-    return bool(strategy.file) and strategy.book.exits.follow_rule
+    return OpenPosition(position, instrument, abs(held.quantity), price, break_even, settings, now, clock)

@@ -81,6 +81,8 @@ def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
     held, side, _ = next_side(strategy, k, view.orders.sides[k])
     if side == held:
         return None
+    if strategy.file and _is_left_to_ladder(strategy, k, held, side):
+        return None
     if not held and strategy.book.strategy.mode != "advisory" and _is_closing(view, k, side):
         strategy.lock(k, side)  # a vote from before the exit's fill is no new signal
         return None
@@ -88,6 +90,22 @@ def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
         constraint = None if side else view.kept_flat_by(k)
         reason = _in_words(constraint) if constraint else strategy.reason(k)
     return strategy.proposal(k, side, reason[:MAX_NOTE_CHARS])
+
+
+def _is_left_to_ladder(strategy: Strategy, k: int, held: int, side: int) -> bool:
+    """Return whether the rule's entry has lapsed, or there is nothing to close but resting orders, which it cancels."""
+    ladder, view = strategy.state.ladders.of[k], strategy.view
+    if ladder.trades and all(each.rests and each.left for each in ladder.trades.values()):
+        return not any(map(view.portfolio.quantity, view.listings[k]))
+    return not held and side == strategy.answers.sides[k] and not ladder.first(side)
+
+
+def may_increase(strategy: Strategy, k: int, side: int) -> bool:
+    """Return whether the vote and the constraints let a rule have more of a side that it wants."""
+    view = strategy.view
+    if view.kept_flat_by(k) or side == strategy.state.signals[k].locked:
+        return False
+    return view.market.rows.item(k, BARS) >= strategy.entry_bars and strategy.target(k, side).nearest(0) == side
 
 
 def _to_size(strategy: Strategy, k: int, reason: str, size: Size) -> TradeProposed | None:
@@ -116,6 +134,9 @@ def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
     for k in view.changed:
         held, side, from_bar = next_side(strategy, k, view.orders.sides[k])
         wake[k, 0] = 0 if is_listening or side != held or _has_turned(strategy, k) else from_bar
+        for rung in strategy.state.ladders.of[k].rungs:
+            if rung.from_bar and view.market.rows.item(k, BARS) < rung.from_bar < wake[k, 0]:
+                wake[k, 0] = rung.from_bar
         if strategy.ema_bars != NEVER:
             wake[k, 1] = strategy.rule_side(k) or 0
     return ()

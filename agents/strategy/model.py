@@ -1,7 +1,7 @@
 """Turns the answers of the book's `@model` into `PositionWanted`. The model runs elsewhere; its file is never loaded.
 
-Only an answer with another side or, with `exits.follow_rule`, another size changes what is wanted, so a replay may
-leave out the others. A live answer expires, so a model that falls silent opens nothing.
+An answer that repeats the last one changes nothing, so a replay may leave it out.
+A live answer expires, so a model that falls silent opens nothing.
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
 from quorum.agents.common.sizing import ends_signal
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.series.graph import Wanted
 from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.ladders import restate
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
@@ -49,8 +51,8 @@ def on_position_predicted(strategy: Strategy, event: PositionPredicted) -> Itera
     if sign(event.position) != last.locked:
         last.locked = 0
     position = 0.0 if last.locked else event.position
-    if strategy.book.exits.follow_rule and sign(position) == state.sides[k]:
-        last.position = position
+    if position != last.position and sign(position) == state.sides[k]:
+        last.position = restate(strategy, k, [(Wanted(position), event.features)])
     return () if sign(position) == state.sides[k] else (_turn(strategy, event, k, position, event.features),)
 
 
@@ -65,7 +67,7 @@ def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterabl
 
 
 def _turn(strategy: Strategy, cause: Event, k: int, position: float, why: str) -> Event:
-    strategy.state.model.answers[k].position = position
+    strategy.state.model.answers[k].position = restate(strategy, k, [(Wanted(position), "")])
     return strategy.turn(cause, k, position, why)
 
 

@@ -17,7 +17,6 @@ from typing import NamedTuple
 from quorum.agents.common.calendar import Clock
 from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
@@ -26,7 +25,6 @@ from quorum.schemas.events.execution import ExitKind
 
 ANY_PRICE = Decimal("-Infinity")
 NO_PRICE = Decimal("Infinity")
-LEAST_FRACTION = Decimal("0.0001")
 UNMEASURED_STEP = Decimal("0.001")
 """Least move of a stop while there is no ATR, as a share of the first price."""
 
@@ -39,8 +37,6 @@ class OpenPosition(NamedTuple):
     quantity: Decimal
     price: Decimal
     break_even: Decimal
-    wanted: Wanted | None
-    """What the rule wants, if it is followed and is on the position's side."""
     settings: ExitSettings
     now: int
     """Time of the event that is being answered, in ns."""
@@ -73,10 +69,6 @@ class OpenPosition(NamedTuple):
         part = floor_to_step(max(min(quantity, self.quantity - rest), ZERO), lot)
         return part if part * price >= least else ZERO
 
-    def in_proportion(self, fraction: Decimal) -> Decimal:
-        """Return the quantity that a fraction of a full entry has in this position, in whole lots."""
-        return to_tick(self.quantity * fraction / max(self.position.fraction, LEAST_FRACTION), self.instrument.lot_size)
-
 
 class Tighten(NamedTuple):
     """Move the stop once the price is `at`."""
@@ -98,7 +90,7 @@ class Reduce(NamedTuple):
 
 
 class Add(NamedTuple):
-    """Add a fraction of a full entry once the price is `at`."""
+    """Add a fraction of the first entry once the price is `at`."""
 
     at: Decimal
     fraction: Decimal
@@ -128,10 +120,10 @@ def trail_by_atr(held: OpenPosition, atrs: float) -> Iterator[Move]:
         yield _trail(held, held.position.stop + held.step() + distance, held.price - distance)
 
 
-def trail_by_percent(held: OpenPosition, percent: float) -> Iterator[Move]:
-    """Let the stop follow the price at a distance in percent."""
+def trail_by_percent(held: OpenPosition, percent: float, step: Decimal | None = None) -> Iterator[Move]:
+    """Let the stop follow the price at a distance in percent. It moves by at least `step`, or the book's."""
     factor = 1 - held.position.side * exact(percent) / 100
-    yield _trail(held, (held.position.stop + held.step()) / factor, held.price * factor)
+    yield _trail(held, (held.position.stop + (step or held.step())) / factor, held.price * factor)
 
 
 def _trail(held: OpenPosition, at: Decimal, stop: Decimal) -> Tighten:
@@ -174,24 +166,3 @@ def add_on_gain(held: OpenPosition, gain: float) -> Iterator[Move]:
     """Add after each further gain."""
     at = held.position.added_at + held.atrs(gain) if held.position.atr else NO_PRICE
     yield Add(at, exact(held.settings.add_pct) / 100, "the price has moved in its favor")
-
-
-def follow_rule(held: OpenPosition, _: object) -> Iterator[Move]:
-    """Move the stop to where the rule wants it. Add when the rule wants more, and close a part when it wants less."""
-    position, before, change = held.position, held.position.fraction, resize(held)
-    if held.wanted and held.wanted.stop:
-        stop = held.on_tick(position.side * exact(held.wanted.stop))
-        if stop >= position.stop + held.step():
-            yield Tighten(ANY_PRICE, "rule_stop", stop)
-    if change > ZERO and "add" not in position.pauses:
-        yield Add(ANY_PRICE, change, f"the rule wants {before + change:.0%} of a full position")
-    elif change < ZERO and (quantity := held.part(held.quantity * -change / before)):
-        after = float(before + change)
-        reason = f"the rule wants {after:.0%} of a full position, down from {before:.0%}"
-        yield Reduce(ANY_PRICE, "scale_out", quantity, reason, {"fraction": exact(after)})
-
-
-def resize(held: OpenPosition) -> Decimal:
-    """Return the fraction of a full entry by which the rule wants the position changed; 0 if that is too little."""
-    change = round(abs(exact(held.wanted.position)) - held.position.fraction, 12) if held.wanted else ZERO
-    return change if abs(change) * 100 >= exact(held.settings.min_resize_pct) else ZERO

@@ -12,100 +12,129 @@ from math import ceil
 from typing import cast
 
 import msgspec
+import numpy as np
 
+from quorum.agents.common.money import divide, multiply
+from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.sizing import ends_signal
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Frame
+from quorum.agents.series.define import Position
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
 from quorum.agents.series.score import in_words
 from quorum.agents.series.warmup import adopt
+from quorum.agents.strategy import ladders
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.ahead import Ahead, Answer
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
 from quorum.schemas.events.decisions import NewsVetted, PositionWanted, TradeRejected
-from quorum.schemas.events.operations import AlertRaised
 
 NOT_SHORTABLE = "it wanted short, but the instrument is not shortable"
-NOT_AMENDED = (
-    "The rule changed the size, stop or target of a position that was already open. An open position keeps those of"
-    " its entry; to trail a stop, return FLAT when the price reaches it. With `exits.follow_rule: true`, the book"
-    " follows its stop and its size."
-)
-TARGET_KEPT = (
-    "The rule changed the target of a position that was already open. The position keeps the target of its entry; to"
-    " leave at another price, set no target and return FLAT there."
-)
+_NEW_WITH_EACH_BAR = "the price has passed the stop", "the price has passed the target"
+"""Rejections for good that do not lock the side, since the rule's next answer may have other levels."""
 
 
 def _ahead(strategy: Strategy) -> Ahead:
     return cast("Ahead", strategy.ahead)  # this module is on only in a book that has one
 
 
-def next_row(strategy: Strategy, frame: Frame, lo: int) -> int:
-    """Return the first row from `lo` on that may need an answer."""
-    return _ahead(strategy).next_row(
-        frame, lo, any_change=strategy.book.exits.follow_rule or not strategy.state.rule.has_warned
-    )
-
-
 def answer(strategy: Strategy, event: Event) -> list[Event]:
     """Return what the rule has decided on this market event. Exits come first, to make room for entries."""
-    state, ahead = strategy.state.rule, _ahead(strategy)
+    ahead = _ahead(strategy)
     if failure := ahead.failure():
         ahead.restart(ahead.graph.initial(), ahead.graph.nothing_forming())
         return [strategy.fail(event, printable(failure))]
-    turns: list[PositionWanted] = []
-    alerts: list[Event] = []
-    for k, (reason, shown) in {k: (reason, shown) for k, reason, shown in ahead.changes()}.items():
-        wanted = ahead.wanted(k)
-        ignored = _ignored(strategy, k, wanted)
-        if wanted.position < 0.0 and not strategy.shortable[k]:
-            state.sides[k] = -1  # no stop or target would ever end it
-            turns.append(_end(strategy, event, k, NOT_SHORTABLE))
-        elif sign(wanted.position) != state.sides[k]:
-            values = in_words(zip(dict(ahead.graph.shown), shown, strict=True))
-            turns.append(_turn(strategy, event, k, wanted, "; ".join(filter(None, (reason, values)))))
-        elif ignored and not state.has_warned and wanted.position * strategy.view.orders.sides[k] > 0:
-            state.has_warned = True
-            alerts.append(strategy.emit(AlertRaised, event, severity="info", text=ignored))
-    return [*sorted(turns, key=lambda turn: turn.position != 0), *alerts]
+    turns = {each.k: turn for each in [*ahead.answers()] if (turn := _follow(strategy, event, each))}
+    return [*sorted(turns.values(), key=lambda turn: turn.position != 0)]
 
 
-def _ignored(strategy: Strategy, k: int, wanted: Wanted) -> str:
-    """Note a changed answer, and return what an open position would ignore of it, or an empty string."""
-    if not strategy.book.exits.follow_rule:
-        return NOT_AMENDED
-    key, targets = strategy.book.instruments[k].id, strategy.state.rule.targets
-    before, targets[key] = targets.get(key, wanted.target), wanted.target + 0.0  # never -0.0; see `snapshot`
-    return TARGET_KEPT if wanted.target != before else ""
+def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted | None:
+    """Make an answer the instrument's ladder, and announce it if it is on another side."""
+    k, wants, state, notes = answer.k, answer.ladder, strategy.state.rule, list[str]()
+    ladder = strategy.state.ladders.of[k]
+    ladders.count_bar(strategy, k)
+    if wants is None:
+        if answer.last == ladder.last and sign(answer.last) == state.sides[k]:
+            return None
+        wants = [(Wanted(answer.last), "")]
+    if not strategy.shortable[k] and any(want.position < 0.0 for want, _ in wants):
+        if all(want.position <= 0.0 for want, _ in wants):
+            return _end(strategy, cause, k, NOT_SHORTABLE, locked=-1)  # no stop or target would ever end it
+        wants, notes = [each for each in wants if each[0].position > 0.0], [NOT_SHORTABLE]
+    ladder.last = answer.last
+    position = ladders.restate(strategy, k, wants)
+    is_turn, minutes = sign(position) != state.sides[k], max([0.0, *[want.minutes for want, _ in wants]])
+    if is_turn or minutes not in (0.0, ladder.minutes):
+        _limit_time(strategy, cause, k, minutes if position else 0.0)
+    if not is_turn:
+        return None
+    values = in_words(zip(dict(_ahead(strategy).graph.shown), answer.shown, strict=True))
+    return strategy.turn(cause, k, position, "; ".join(filter(None, (wants[0][1] if wants else "", *notes, values))))
 
 
-def _turn(strategy: Strategy, cause: Event, k: int, wanted: Wanted, why: str) -> PositionWanted:
+def _limit_time(strategy: Strategy, cause: Event, k: int, minutes: float) -> None:
     state, clock = strategy.state.rule, strategy.view.clocks[k]
-    state.ends_at[k] = clock.after(cause.observed_at, ceil(wanted.minutes * NS_PER_MIN)) if wanted.minutes else NEVER
-    state.due = min(state.ends_at)
-    return strategy.turn(cause, k, wanted.position, why)
+    strategy.state.ladders.of[k].minutes = minutes
+    if minutes or state.ends_at[k] < NEVER:
+        state.ends_at[k] = clock.after(cause.observed_at, ceil(minutes * NS_PER_MIN)) if minutes else NEVER
+        state.due = min(state.ends_at)
+
+
+def show_book(strategy: Strategy, entry: Event) -> Iterable[Event]:
+    """Bring the rule's `position` and `last` up to date with what a journal entry has changed."""
+    ahead = _ahead(strategy)
+    for k in strategy.view.changed:
+        ladder = strategy.state.ladders.of[k]
+        if ahead.graph.position is not None:
+            ahead.show(k, _position(strategy, k))
+        if strategy.state.rule.sides[k] is None:
+            continue
+        last, lapsing = ladders.last_of(strategy, k), [each for each in ladder.rungs if each.bars_left]
+        if last != ladder.last or (lapsing and not all(each.want.bars for each in lapsing)):
+            ladder.last = last
+            ahead.set_last(k, Wanted(last, bars=max((each.bars_left for each in lapsing), default=0)))
+    return ()
+
+
+def _position(strategy: Strategy, k: int) -> Position:
+    """Return the position at any listing. Of one that is older than the rule, only the last fill is known."""
+    view = strategy.view
+    for each in filter(view.portfolio.quantity, view.listings[k]):
+        held, instrument = view.portfolio.positions[each], strategy.book.instruments[each]
+        known = strategy.state.exits.positions.get(instrument.id)
+        opened_at = known.opened_at if known else view.portfolio.filled_at.get(instrument.id, 0)
+        return Position(
+            side=sign(held.quantity),
+            quantity=abs(float(held.quantity)),
+            fraction=known.fraction if known else 1.0,
+            entry=float(divide(held.cost, multiply(held.quantity, instrument.multiplier))),
+            adds=known.increases if known else 0,
+            opened=view.clocks[k].minutes(np.array([opened_at])).item(),
+        )
+    return Position()
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
-    """End a position that its stop or target has closed."""
-    k, side = strategy.lead_of[event.instrument], strategy.view.orders.side_protected_by(event.order)
-    if event.quantity or not side or side != strategy.state.rule.sides[k]:
+    """End a position that its stop, its target or a limit exit has closed."""
+    k, orders = strategy.lead_of[event.instrument], strategy.view.orders
+    if event.quantity or not (order := orders.known(event.order)) or -SIGN[order.side] != strategy.state.rule.sides[k]:
         return ()
-    return (_end(strategy, event, k, strategy.view.orders.closed_by(event.order)),)
+    if order.exit_kind == "limit_exit":
+        return (_end(strategy, event, k, orders.closed_by(event.order), locked=0),)
+    return (_end(strategy, event, k, orders.closed_by(event.order)),) if orders.side_protected_by(event.order) else ()
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
     """End a position whose entry will not be proposed again."""
     k = strategy.lead_of[event.instrument]
-    if not strategy.state.rule.sides[k] or not ends_signal(event):
+    if not (side := strategy.state.rule.sides[k]) or not ends_signal(event):
         return ()
-    return (_end(strategy, event, k, f"its entry was rejected: {event.reason}"),)
+    locked = None if event.reason in _NEW_WITH_EACH_BAR else side
+    return (_end(strategy, event, k, f"its entry was rejected: {event.reason}", locked),)
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
@@ -116,12 +145,15 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     return [_end(strategy, event, k, "its time is up") for k in ended]
 
 
-def _end(strategy: Strategy, cause: Event, k: int, why: str) -> PositionWanted:
+def _end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
+    """Make the rule want nothing. Unless `locked` is given, its side is locked if it does not re-enter."""
     ahead = _ahead(strategy)
-    values, forming = ahead.rewind()
-    values[k, ahead.graph.offsets[-2] :] = wanted = Wanted(position=0.0, locked=strategy.state.rule.sides[k] or 0.0)
-    ahead.restart(values, forming)
-    return _turn(strategy, cause, k, wanted, why)
+    if locked is None:
+        locked = 0 if ahead.graph.reenters else strategy.state.rule.sides[k] or 0
+    ahead.set_last(k, Wanted(0.0, locked=locked))
+    strategy.state.ladders.of[k].last = ladders.restate(strategy, k, [(Wanted(0.0), "")])
+    _limit_time(strategy, cause, k, 0.0)
+    return strategy.turn(cause, k, 0.0, why)
 
 
 def on_news_vetted(strategy: Strategy, event: NewsVetted) -> Iterable[Event]:

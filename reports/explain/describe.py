@@ -200,6 +200,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.PositionWanted: _wanted,
     decisions.TradeProposed: _proposal,
     decisions.TradeApproved: _approval,
+    decisions.StopProposed: lambda e: f"The rule wanted a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
+    decisions.StopApproved: lambda e: f"Risk allowed a wider stop for {e.instrument}: {e.stop_price or 'none'}.",
     decisions.ScheduleEnded: lambda e: f"The entry in {e.instrument} ended with a quantity of {e.filled:f}: {e.reason}",
     decisions.TradeRejected: _rejection,
     decisions.ConfirmationRequested: _confirmation,

@@ -152,8 +152,11 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
             yield _shown_by("venue", working.order, then)
     if held.quantity:
         side = "long" if held.quantity > 0 else "short"
-        exits = timeline.book_at(state.seq).exits
-        adds = "adds only as `exits` says" if exits.add_every_atr or exits.follow_rule else "does not add to a position"
+        book = timeline.book_at(state.seq)
+        adds = (
+            "does not add to a position" if isinstance(book.strategy.rule, str) else "adds only if its rule wants more"
+        )
+        adds = "adds only as `exits` says" if book.exits.add_every_atr else adds
         sentence = f"The book is already {side} {abs(held.quantity):f}, and it {adds}."
         if _is_manual(timeline, timeline.get(held.position_event)):
             sentence += " This is a manual trade, so the strategy waits until it is closed."
@@ -283,6 +286,7 @@ NEEDS = {
     "the trading day is ending": "a signal earlier in the day",
     "outside the price collar": "a price nearer to a fresh market price",
     "too close to liquidation": "less leverage",
+    "the stop is too wide": "a nearer stop or a smaller position",
     "too little reward for the risk": "a farther target or a nearer stop",
     "similar trades lost": "more wins among similar trades",
     "losing pattern": "a situation that this lesson does not cover",

@@ -11,7 +11,6 @@ from typing import Any
 import msgspec
 
 from quorum import formats
-from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
 from quorum.reports.measures.answers import Coverage, in_words
@@ -105,7 +104,7 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
     if watch.expired:
         yield (
             f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
-            " the rule wanted; see venue.max_volume_pct, risk.max_price_age_s and strategy.limit_expiry_s."
+            " the rule wanted; see venue.max_volume_pct and risk.max_price_age_s."
         )
     if watch.expired_in_part and book.venue.max_volume_pct is not None:
         yield (
@@ -130,8 +129,8 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
             " counts against it until its exit has filled, and of simultaneous entries the earlier in `instruments` is"
             " served first."
         )
-    if watch.was_not_amended:
-        yield NOT_AMENDED
+    for reason, count in watch.not_amended.items():
+        yield f"Increases and wider stops that risk refused ({reason}): {count:,}."
     if (model := model_of(book)) and model.files:
         yield (
             f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"

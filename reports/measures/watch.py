@@ -17,7 +17,7 @@ import msgspec
 from quorum.agents.common.money import total
 from quorum.agents.common.sizing import When, proposed_again
 from quorum.agents.market.actions import NOT_APPLIED
-from quorum.agents.strategy.rule import NOT_AMENDED, NOT_SHORTABLE
+from quorum.agents.strategy.rule import NOT_SHORTABLE
 from quorum.formats import moment
 from quorum.reports.handlers import handlers_of
 from quorum.reports.measures.trades import iso
@@ -150,8 +150,8 @@ class TradingWatch:
         """Start without positions, refusals or halts."""
         self.refused: Counter[tuple[str, str]] = Counter()
         """Entries refused since the last approved one, by reason and limit (empty if none is named)."""
-        self.was_not_amended = False
-        """Whether the rule changed the terms of an open position, which has no effect."""
+        self.not_amended = Counter[str]()
+        """Changes to open positions that were refused, by limit or else by reason."""
         self.expired = self.expired_in_part = 0
         """Numbers of entries that expired, and of those among them that had begun to fill."""
         self.missed = self.crowded_out = 0
@@ -232,7 +232,6 @@ class TradingWatch:
         self.not_shorted += NOT_SHORTABLE in event.reason
 
     def on_alert_raised(self, event: AlertRaised) -> None:
-        self.was_not_amended |= event.text == NOT_AMENDED
         if NOT_APPLIED in event.text and event.key in event.text:
             self.holdings[event.key].unapplied_at.append(event.observed_at)
 
@@ -244,6 +243,8 @@ class TradingWatch:
             self.capped += any(clamp.limit == "max_position_pct" for clamp in event.clamps)
 
     def on_trade_rejected(self, event: TradeRejected) -> None:
+        if event.adds:
+            self.not_amended[event.limit or event.reason] += 1
         if proposed_again(event.reason) is When.NOT_REFUSED:
             return
         if not self.refused:

@@ -114,8 +114,6 @@ def task_of(
         raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
     data, path = changed_settings(book, "none", None, changes)
     policy: dict[str, object] = {"strategy.rule": POLICY, "strategy.mode": "advisory"}
-    if continuous:
-        policy["exits.follow_rule"] = True
     built = build_book(with_values({name: data[name] for name in data if name not in _OF_VOTES}, policy), path)
     market = Market(built, sources_of(built, path, archive, start, end, None, None))
     if episode_steps is not None and not 1 <= episode_steps <= market.steps:

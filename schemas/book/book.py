@@ -211,11 +211,17 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     """Distance of the stop-loss from the entry, in ATRs. A vote may set a closer one."""
     target_atr: AverageRanges | None = None
     """Distance of the take-profit from the entry, in ATRs. A vote may set a closer one."""
-    limit_expiry_s: Seconds = 3600
-    """How long a rule's limit entry rests, in seconds. It rests at least as long as a market entry may take to fill."""
+    limit_expiry_s: Seconds | None = None
+    """Time after which an entry with a limit or a trigger lapses, in seconds, unless the rule sets `bars`. With null, a
+    rule's entry stands, and a manual one rests for five bars, but at least an hour."""
     flat_before_close_min: Annotated[int, within(1, 720)] | None = None
     """How long before the end of each trading day positions are closed, in minutes. It applies to instruments with a
     `calendar`. What the strategy still wants is entered again at the next open."""
+
+    @property
+    def code(self) -> Code | None:
+        """The strategy file, or None if the rule is built in."""
+        return None if isinstance(self.rule, str) else self.rule
 
 
 class VenueSettings(Fees, frozen=True, kw_only=True):

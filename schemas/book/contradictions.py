@@ -11,6 +11,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.instrument import Instrument, implied_by
 from quorum.schemas.book.lessons import known_conditions
+from quorum.schemas.book.model import model_of
 from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.currencies import currency_of, is_same_money
@@ -100,7 +101,8 @@ def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     exits, strategy = book.exits, book.strategy
     gains = [level.at_atr for level in exits.take_profits]
-    if any(EXITS[setting].needs_stop for setting in exits.in_use) and not strategy.stop_atr:
+    may_have_stop = strategy.stop_atr or not (isinstance(strategy.rule, str) or model_of(book))
+    if any(EXITS[setting].needs_stop for setting in exits.in_use) and not may_have_stop:
         yield "exits", "a managed position needs a stop from its first fill on; set strategy.stop_atr"
     if exits.trail_after_atr and not (exits.trail_atr or exits.trail_pct):
         yield "exits.trail_after_atr", "no stop trails; set trail_atr or trail_pct"
@@ -110,10 +112,6 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "exits.take_profits", "they must add up to less than 100 %; close the rest with strategy.target_atr"
     if gains and strategy.target_atr and gains[-1] >= strategy.target_atr:
         yield "exits.take_profits", "strategy.target_atr closes the position first; raise it or set it to null"
-    if exits.follow_rule and isinstance(strategy.rule, str):
-        yield "exits.follow_rule", f"the rule {strategy.rule} sets no stop and no size; name a strategy file"
-    if exits.follow_rule and exits.add_every_atr:
-        yield "exits.add_every_atr", "with follow_rule, the rule decides the size; remove one of the two"
 
 
 def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:

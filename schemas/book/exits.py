@@ -16,7 +16,7 @@ class ExitRow(NamedTuple):
     function: str
     """`file.function` in `agents/strategy/`. It takes the open position and the setting's value, and yields moves."""
     needs_stop: bool = False
-    """Whether a book that uses it must set `strategy.stop_atr`."""
+    """Whether a book that uses it must set `strategy.stop_atr`, unless its own rule can set a stop."""
     plans_ahead: bool = False
     """Whether it yields each move in advance, with the price or time at which it is due, whatever the price and time
     are now. It is then not called at the prices in between, which makes a replay far faster."""
@@ -49,7 +49,7 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     ] = None
     """Gain at which the stop moves to the average entry price plus fees, in ATRs."""
     min_step_atr: AverageRanges = 0.25
-    """Smallest move of a trailing stop or a rule's stop, in ATRs."""
+    """Smallest move of a trailing stop, in ATRs."""
     max_hold_min: Annotated[Minutes | None, ExitRow("moves.time_limit", plans_ahead=True)] = None
     """Time after which a position is closed, in minutes. A roll into the next future starts it again."""
     take_profits: Annotated[
@@ -61,13 +61,11 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     )
     """Add to a position each time it has gained this much, in ATRs."""
     add_pct: Annotated[float, within(0.001, 100)] = 50.0
-    """Size of each addition by `add_every_atr`, in percent of a full entry."""
+    """Size of each addition by `add_every_atr`, in percent of the first entry."""
     max_adds: Annotated[int, within(0, 50)] = 3
-    """Maximum number of additions to a position, including those by the rule. Each has its own stop order."""
-    follow_rule: Annotated[bool, ExitRow("moves.follow_rule", plans_ahead=True)] = False
-    """Apply the changes that the book's own rule makes to the stop and the size of an open position."""
-    min_resize_pct: Part = 10.0
-    """Smallest change of the rule's size that is traded, in percent of a full entry."""
+    """Maximum number of additions to a position by `add_every_atr`. Each has its own stop order."""
+    min_resize_pct: Annotated[float, within(0, 99)] = 0.0
+    """Smallest change of a rule's or a model's fraction that is traded at the market, in percent of a full position."""
 
     @property
     def in_use(self) -> dict[str, object]:
@@ -77,4 +75,4 @@ class ExitSettings(Section, frozen=True, kw_only=True):
 
 
 EXITS = rows_of(ExitSettings, ExitRow)
-"""Every exit, by its setting. A book that uses none does not manage its positions."""
+"""Every exit, by its setting."""

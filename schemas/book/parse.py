@@ -60,7 +60,6 @@ def recommended(bar_s: int) -> dict[str, object]:
         "consensus.min_confidence": 0.2,
         "consensus.disagreement_alert_min": 60,
         "strategy.bias_ttl_min": 4 * every_min,
-        "strategy.limit_expiry_s": max(3600, 5 * bar_s),  # on daily bars, longer than a long weekend
         "risk.max_exposure_pct": 50.0,
         "risk.max_orders_per_day": 100,
         "risk.max_price_age_s": max(USUAL_PRICE_AGE_S, 120 * bar_min),

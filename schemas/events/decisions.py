@@ -180,7 +180,7 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     stop_distance: Level | None = None
     target_distance: Level | None = None
     limit_price: Level | None = None
-    """Worst price at which to enter, if the rule set one."""
+    """Worst price at which to enter or, for a `limit_exit`, to leave."""
     fraction: Share | None = None
     """Part of the full size that the rule wants; null for all of it."""
     request: Label = ""
@@ -190,9 +190,33 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     exit_kind: ExitKind | None = None
     """Set if the book's `exits` call for the trade. A partial exit closes only `max_quantity`."""
     adds: bool = False
-    """Whether the trade adds to the open position."""
+    """Whether the trade adds to the open position, or to the entries that are to open it."""
     weight: float | None = None
     """Share of equity that a portfolio trades towards. `max_quantity` is then the size, whatever `risk.order_pct`."""
+    trigger_price: Level | None = None
+    """Price from which a stop entry trades."""
+    stop_pct: Level | None = None
+    """Distance of the stop in percent of the first fill. `stop_distance` is then what that is expected to be, and the
+    same holds for the target."""
+    target_pct: Level | None = None
+    either_side: bool = False
+    """Whether it may stand beside a stop entry on the other side. The first of the two that fills cancels the other."""
+
+
+class StopProposed(Event, frozen=True, kw_only=True):
+    """The rule wants a wider stop for an open position. Risk answers with `StopApproved` or `TradeRejected`."""
+
+    instrument: Name
+    stop_price: DecimalLevel | None
+    """Null if it wants none."""
+
+
+class StopApproved(Event, frozen=True, kw_only=True):
+    """Risk allows the wider stop. `cause` is its proposal."""
+
+    instrument: Name
+    stop_price: DecimalLevel | None
+    """Null if the position is to have none."""
 
 
 class Clamp(Record, frozen=True, kw_only=True):
@@ -272,6 +296,10 @@ class TradeApproved(Event, frozen=True, kw_only=True):
     """Worst price that the price collars allow. An entry at the market is sent with this limit."""
     closes_at: TimeOrZero = 0
     """When the venue closes, if it has trading hours. Every order of the entry expires before."""
+    trigger_price: DecimalLevel | None = None
+    """See `TradeProposed`, also for the next two."""
+    stop_pct: DecimalLevel | None = None
+    target_pct: DecimalLevel | None = None
 
 
 class ScheduleEnded(Event, frozen=True, kw_only=True):
@@ -300,7 +328,7 @@ class TradeRejected(Event, frozen=True, kw_only=True):
     checks: Annotated[tuple[Checked, ...], FEW] = ()
     """Every pre-trade check that failed, if `risk.log_checks` is on."""
     adds: bool = False
-    """Whether the trade would have added to a position, which stays open."""
+    """Whether the trade would have added to a position or widened its stop. The position stays as it is."""
 
 
 class BreakerTripped(Event, frozen=True, kw_only=True):

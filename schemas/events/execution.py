@@ -38,9 +38,10 @@ ExitKind = Literal[
     "early_exit",
     "partial_take_profit",
     "scale_out",
+    "limit_exit",
     "rebalance",
 ]
-PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out", "rebalance")
+PARTIAL_EXITS: tuple[ExitKind, ...] = ("partial_take_profit", "scale_out", "limit_exit", "rebalance")
 Overnight = Literal["borrowing", "swap", "interest"]
 PAYMENTS = ("funding", "dividend", *get_args(Overnight))
 """Reasons of a `PositionChanged` that follows a `FundingPaid`."""

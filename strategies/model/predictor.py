@@ -80,9 +80,8 @@ class BatchPredictor:
         self.features = FeatureRows(book, code, may_compile=True)
         self.fitted = Fitted(code, self.features, _original)
         self._author, self._spots = Author(book, code), spots
-        self._sides = np.full(len(book.instruments), np.nan)
-        """The last answers' signs or, if the book follows their sizes, the answers themselves."""
-        self._follows_size = book.exits.follow_rule
+        self._last = np.full(len(book.instruments), np.nan)
+        """The last answer for each instrument."""
 
     def answers(self, frame: Frame) -> list[Prediction]:
         """Return the answers that change what is wanted, or only a failure: no answer of a faulty batch is traded."""
@@ -104,11 +103,11 @@ class BatchPredictor:
 
     def _turns(self, frame: Frame, rows: Floats, positions: Floats) -> list[Prediction]:
         is_turn = np.zeros(len(rows), np.bool_)
-        for k, before in enumerate(self._sides):
+        for k, before in enumerate(self._last):
             own = np.flatnonzero(rows[:, b.INSTRUMENT] == k)
             own = own[np.diff(rows[own, b.ROW], append=np.inf) != 0]  # of bars that close together, the last counts
-            sides = np.append(before, positions[own] if self._follows_size else np.sign(positions[own]))
-            is_turn[own], self._sides[k] = sides[1:] != sides[:-1], sides[-1]
+            answers = np.append(before, positions[own])
+            is_turn[own], self._last[k] = answers[1:] != answers[:-1], answers[-1]
         rows, positions = rows[is_turn], positions[is_turn]
         times = frame.observed_at[rows[:, b.ROW].astype(np.int64)] + LATENCY_NS
         return [
@@ -118,11 +117,11 @@ class BatchPredictor:
 
     def snapshot(self) -> bytes:
         """Encode the state."""
-        return pack(_Saved(self.features.values, self.features.forming, self._sides))
+        return pack(_Saved(self.features.values, self.features.forming, self._last))
 
     def restore(self, data: bytes) -> None:
         """Restore a snapshot."""
-        self.features.values, self.features.forming, self._sides = msgspec.structs.astuple(unpack(data, _Saved))
+        self.features.values, self.features.forming, self._last = msgspec.structs.astuple(unpack(data, _Saved))
 
 
 def _original(file: Weights) -> Path:

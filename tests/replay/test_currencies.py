@@ -131,7 +131,6 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
         "venue": {"fee_per_share": 0.005, "min_fee": 1},
         "features": {"atr": 1},
         "strategy": {"stop_atr": 50},
-        "exits": {"follow_rule": True},
     }
     summary = summary_of(write_book(tmp_path, [], wants, currency="EUR", **terms))
     last = logged(tmp_path, "portfolio", PositionChanged)[-1]

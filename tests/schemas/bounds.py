@@ -51,7 +51,9 @@ NUMBERS = {
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
         TradeProposed.stop_distance TradeProposed.target_distance TradeApproved.stop_distance
-        TradeApproved.target_distance TradeApproved.collar_price""",
+        TradeApproved.target_distance TradeApproved.collar_price TradeProposed.trigger_price
+        TradeApproved.trigger_price TradeProposed.stop_pct TradeProposed.target_pct TradeApproved.stop_pct
+        TradeApproved.target_pct StopProposed.stop_price StopApproved.stop_price""",
     "size": """
         PlacementStarted.quantity ActionApplied.lot_size
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity

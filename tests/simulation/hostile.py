@@ -481,7 +481,7 @@ def with_exits(scenario: Scenario) -> Scenario:
     exits = random_exits(Random(f"{seed}/exits"), book.features.bar_s // 60)
     strategy = replace(book.strategy, stop_atr=book.strategy.stop_atr or 3.0)
     if seed % 7 in (3, 4):
-        exits, strategy = replace(exits, follow_rule=True, add_every_atr=None), replace(strategy, rule=RESIZING)
+        exits, strategy = replace(exits, min_resize_pct=10.0, add_every_atr=None), replace(strategy, rule=RESIZING)
     return scenario._replace(book=replace(book, exits=exits, strategy=strategy))
 
 

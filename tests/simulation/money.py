@@ -61,7 +61,7 @@ def with_costs(scenario: Scenario) -> Scenario:
 
 def with_odd_prices(scenario: Scenario) -> Scenario:
     """Return a scenario whose first instrument dives below zero for a while, and has a coarser tick until March."""
-    if scenario.book.exits.follow_rule:  # its stop would follow the price below zero, which ends a replay
+    if scenario.book.strategy.code:  # its stop would follow the price below zero, which ends a replay
         return scenario
     random, book, rows = Random(f"{scenario.seed}/prices"), scenario.book, rows_of(scenario)
     own, first = [n for n, row in enumerate(rows) if row.instrument == 0], book.instruments[0]

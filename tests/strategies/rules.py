@@ -12,8 +12,8 @@ from tests.agents.builders import BTC, make_book
 HEAD = """\
 import math
 from typing import NamedTuple
-from quorum import FLAT, LONG, SHORT, Want, formula, indicator, rule
-from quorum.indicators import across, close, ema, rsi, sentiment, sma, texts, volume, window
+from quorum import FLAT, LONG, REMOVE, SHORT, Want, formula, indicator, rule
+from quorum.indicators import across, close, ema, position, rsi, sentiment, sma, texts, volume, window
 """
 STATE = "class State(NamedTuple):\n    a: float = 0.0\n    b: float = 0.0\n"
 

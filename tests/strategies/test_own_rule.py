@@ -11,7 +11,6 @@ from quorum.agents.common.changes import Held, change_refusal, differences
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.agents.series.evaluate import Runtime
-from quorum.agents.strategy.rule import NOT_AMENDED
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError
@@ -28,7 +27,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.agents.answers import filled, vote
-from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, kill, pause, resume, tweet
+from tests.agents.builders import BTC, ETH, bar, clock, confirm, kill, pause, resume, tweet
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import fill_all, orders_in, targets
 from tests.replay.market import engine_of
@@ -59,7 +58,7 @@ def test_the_rule_waits_for_its_indicators_and_takes_the_settings_of_the_book() 
 def test_terms_reach_the_orders_and_a_limit_is_never_rounded_against_the_book() -> None:
     orders = orders_in(scene_of("return Want(LONG, stop=90, target=120, limit=99.509)").market([100]))
     assert (orders["entry"].order_type, orders["entry"].limit_price) == ("limit", Decimal("99.5"))
-    assert orders["entry"].expires_at == at(61)
+    assert orders["entry"].expires_at == 0
     assert (orders["stop"].trigger_price, orders["target"].trigger_price) == (Decimal(90), Decimal(120))
 
 
@@ -141,12 +140,6 @@ def test_the_time_limit_closes_a_position_without_waiting_for_a_bar() -> None:
     fill_all(scene, scene.market([100]))
     assert targets(scene.send(bar(2, 100), clock(3.4))) == []
     assert targets(scene.send(clock(3.5), bar(4, 100))) == ["flat"]
-
-
-def test_new_terms_for_an_open_position_are_reported_once() -> None:
-    scene = scene_of("return bar.close / 200")
-    fill_all(scene, scene.market([100]))
-    assert [getattr(each, "text", each) for each in scene.market([101, 102], start=2)] == [NOT_AMENDED]
 
 
 @pytest.mark.parametrize(

@@ -18,23 +18,16 @@ def on_order_requested(risk: Risk, event: OrderRequested) -> Iterable[Event]:
     """Expect the order's trigger, else its limit, else the last price."""
     state, known = risk.state.slippage, risk.view.orders.known
     state.expected = {order: price for order, price in state.expected.items() if known(order)}
-    state.first_fills = {order: price for order, price in state.first_fills.items() if known(order)}
-    if event.trigger_distance and not event.trigger_price:
-        side = SIGN[event.side] if event.role == "stop" else -SIGN[event.side]
-        state.expected[event.id] = event.protects, side * float(event.trigger_distance)
-    else:
-        last = risk.view.market.prices.item(risk.index_of[event.instrument])
-        state.expected[event.id] = "", float(event.trigger_price or event.limit_price or last)
+    last = 0.0 if event.counts_from_fill else risk.view.market.prices.item(risk.index_of[event.instrument])
+    state.expected[event.id] = float(event.trigger_price or event.limit_price or last)
     return ()
 
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
     """Check a fill. A better price than expected trips nothing."""
-    state, price = risk.state.slippage, float(event.price)
-    state.first_fills.setdefault(event.order, price)
-    entry, expected = state.expected.get(event.order, ("", 0.0))
-    if entry:
-        expected = state.first_fills[entry] + expected if entry in state.first_fills else 0.0
+    known, price, expected = risk.view.orders.known, float(event.price), risk.state.slippage.expected.get(event.order)
+    if expected == 0.0 and (order := known(event.order)) and (entry := known(order.protects)):
+        expected = 0.0 if order.is_replaced else float(entry.trigger_of(order.role) or 0.0)
     worse_bps = 10_000.0 * SIGN[event.side] * (price - expected) / abs(expected) if expected else 0.0
     return breach(risk, event, "slippage", worse_bps)
 

@@ -10,8 +10,6 @@ from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
-from quorum.agents.strategy.exits import NO_MORE_ADDS
-from quorum.agents.strategy.rule import TARGET_KEPT
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings
@@ -36,8 +34,8 @@ RULE = rule_file("return Want(bar.volume / 100, stop=bar.low - 9)")
 
 class Position(Scene):
     def __init__(self, exits: dict[str, Any], action: str = "BUY", fills: str | None = None, **risk: Any) -> None:
-        strategy = {"stop_atr": 5, "rule": RULE if exits.get("follow_rule") else "none"}
-        risk |= {"order_quantity": "200" if exits.get("follow_rule") else "100"}
+        strategy = {"stop_atr": 5, "rule": RULE if not exits else "none"}
+        risk |= {"order_quantity": "200" if not exits else "100"}
         super().__init__(make_book(strategy=strategy, exits=exits, risk=risk), REPLAY)
         self.minute = 4
         self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, volume=50.0) for minute in range(1, 5)))
@@ -239,7 +237,7 @@ def test_a_halted_book_manages_its_position_but_adds_nothing(halt: Event) -> Non
 @pytest.mark.parametrize(
     ("percents", "low", "orders"),
     [
-        ([59.9, 40.1], 99.49, []),
+        ([50], 99.01, ["rule stop 90.01"]),
         ([60, 60], 99, ["stop 90", "entry 20"]),
         ([40, 40], 99, ["scale out 20"]),
         ([100, 25], 99, ["stop 90", "entry 100", "scale out 150"]),
@@ -248,34 +246,26 @@ def test_a_halted_book_manages_its_position_but_adds_nothing(halt: Event) -> Non
     ],
 )
 def test_the_book_follows_its_rule(percents: list[float], low: float, orders: list[str]) -> None:
-    position = Position({"follow_rule": True})
+    position = Position({})
     assert [o for each in percents for o in position.trade_at(100, low=float(low), volume=float(each))] == orders
 
 
+def test_a_book_may_leave_out_small_resizes() -> None:
+    position = Position({})
+    position.change(ExitSettings(min_resize_pct=10))
+    assert [position.trade_at(100, low=99.0, volume=each) for each in (59.9, 40.1, 40.0)] == [[], [], ["scale out 20"]]
+
+
 def test_a_rule_that_wants_almost_nothing_keeps_the_smallest_position() -> None:
-    position = Position({"follow_rule": True})
+    position = Position({})
     position.trade_at(100, low=99.0, volume=1e-6)
     assert 0 < position.desk.portfolio.state.quantity(0) < 1
 
 
 def test_a_declined_add_leaves_the_rules_position_open() -> None:
-    position = Position({"follow_rule": True}, confirm_above_notional=12_000)
+    position = Position({}, confirm_above_notional=12_000)
     asked = only(ConfirmationRequested, position.at(100, low=99.0, volume=100.0))
     assert sent(position.command(TradeDeclined, confirmation=asked.id)) == []
-
-
-def test_a_rule_is_told_once_that_its_new_target_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(globals(), "RULE", rule_file("return Want(0.5, stop=bar.low - 9, target=bar.high + 9)"))
-    position = Position({"follow_rule": True})
-    assert not all_of(AlertRaised, position.at(100, low=98.0, high=101.0))
-    position.change(position.desk.book.exits)
-    assert only(AlertRaised, position.at(100, low=98.0, high=102.0)).text == TARGET_KEPT
-    assert not all_of(AlertRaised, position.at(100, low=98.0, high=103.0))
-
-
-def test_a_rule_is_told_when_it_has_no_adds_left() -> None:
-    answers = Position({"follow_rule": True, "max_adds": 0}).at(100, low=99.0, volume=100.0)
-    assert only(AlertRaised, answers).text == NO_MORE_ADDS
 
 
 # Settings
@@ -309,8 +299,6 @@ def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
         ({"take_profits": PARTS["take_profits"][::-1]}, {}, "rising"),
         ({"take_profits": [{"at_atr": n, "close_pct": 50} for n in (1, 2)]}, {}, "less than 100"),
         (PARTS, {"target_atr": 2}, "closes the position first"),
-        ({"follow_rule": True}, {}, "name a strategy file"),
-        (ADD | {"follow_rule": True}, {"rule": RULE}, "the rule decides the size"),
     ],
 )
 def test_contradictions_are_refused(exits: dict[str, Any], strategy: dict[str, Any], advice: str) -> None:

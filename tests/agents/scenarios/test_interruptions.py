@@ -103,6 +103,6 @@ def test_the_rest_of_a_failed_take_profit_is_taken_after_a_pause(prices: list[in
 
 
 def test_a_failed_scale_out_is_made_after_a_pause() -> None:
-    position = Position({"follow_rule": True})
+    position = Position({})
     refuse(position, position.at(99, volume=20.0))
     assert [position.trade_at(99, volume=20.0) for _ in range(3)] == [[], ["scale out 60"], []]

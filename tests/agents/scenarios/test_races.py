@@ -98,7 +98,7 @@ def test_a_late_add_is_a_trade_of_its_own() -> None:
 
 
 def test_a_rules_add_waits_for_the_price_of_its_own_instrument() -> None:
-    scene, _ = long_at_100(RULE, exits={"follow_rule": True})
+    scene, _ = long_at_100(RULE)
     add = orders_in(scene.send(bar(5, 100.0, low=99.0, volume=100.0)))["entry"]
     assert not all_of(TradeProposed, scene.send(canceled(add, 5), bar(6, 100.0, volume=70.0, key=ETH)))
     assert "entry 50" in sent(scene.send(bar(6, 100.0, low=99.0, volume=100.0)))

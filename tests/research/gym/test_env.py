@@ -79,7 +79,7 @@ def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -
     changes = {"end": NOON} | changes
     steps = play(make(name, decision_ms=50 * (source == MODEL), **changes), trend if name == DISCRETE else sized_trend)
     if name == CONTINUOUS:
-        changes |= {"params": {"small": 0.5}, "exits.follow_rule": True}
+        changes |= {"params": {"small": 0.5}}
     run = quorum.replay(BOOK, rule=folder / "rule.py", out=folder / "run", report=False, **changes)
     equity, info = Finished.read(folder / "run").summary.end_equity, steps[-1][4]
     assert len(run.trades) >= 3

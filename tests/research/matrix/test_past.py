@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from quorum.agents.desk import Desk
+from quorum.agents.series.graph import Wanted
 from quorum.replay.past import Past
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.archive.sources import open_archive
@@ -40,7 +41,7 @@ def test_indicators_continue_from_the_rows_before_the_start(tmp_path: Path, code
     for start in (DAY, START):
         desk, predictor = Desk(book, REPLAY), predictor_of(book)
         assert Past(root, book, start).warm(desk, predictor) == (start == START)
-        assert desk.strategy.ahead is None or np.isnan(desk.strategy.ahead.wanted(0).position)
+        assert desk.strategy.ahead is None or np.isnan(desk.strategy.ahead.rewind()[0][0, -len(Wanted._fields)])
         [frame] = open_archive(root, book, start).frames()
         list(desk.apply_frame(frame, 1))
         own = (

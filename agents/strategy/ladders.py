@@ -1,0 +1,417 @@
+"""Gets a rule what it has returned: another size, other levels, and orders that rest.
+
+Each Want is a rung: a fraction of a full position to hold, now or once a price is reached. `gap` opens a side with its
+smallest rung. `follow` proposes the others, each for the difference from the rung before it.
+
+- A rung is used once. One that waits for a price is used again if the rule returns it again.
+- An order that no longer matches its rung is canceled, and nothing is proposed until it has ended. So the old and the
+  new order never both fill.
+- A market order is never canceled for a newer answer. What is still missing after it is traded then.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from decimal import Decimal, localcontext
+from math import ceil
+from operator import attrgetter
+
+from msgspec.structs import replace
+
+from quorum.agents.common.money import CONTEXT, ZERO, exact, plain, subtract, to_step, to_tick
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.position import sign
+from quorum.agents.common.records import BARS
+from quorum.agents.common.sizing import RETRY_S, SIDE_OF, When, expected_fill, proposed_again
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.series.graph import Wanted
+from quorum.agents.series.loading import printable
+from quorum.agents.state.strategy import Ladder, Managed, Rung, RungTrade
+from quorum.agents.strategy import exits
+from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.gap import Size, close_gap, may_increase
+from quorum.schemas.base import Event
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+
+SAME = 1e-9
+"""Fractions that differ by less are the same."""
+_ORDER = attrgetter("want.position", "want.limit", "want.trigger")
+_FRACTION = attrgetter("fraction")
+
+
+def _position(strategy: Strategy, k: int) -> Managed | None:
+    """Return the position that the book holds at any listing, unless it is leaving it."""
+    view, positions = strategy.view, strategy.state.exits.positions
+    for each in view.listings[k]:
+        if (position := positions.get(view.instruments[each])) and view.is_staying_open(position):
+            return position
+    return None
+
+
+def _bars(strategy: Strategy, k: int) -> int:
+    return int(strategy.view.market.rows.item(k, BARS))
+
+
+# Answers
+
+
+def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> float:
+    """Make these Wants, each with its reason, the rungs of an instrument. Return the position that stands for them."""
+    ladder, held = strategy.state.ladders.of[k], _position(strategy, k)
+    strategy.view.changed.update(strategy.listings[k])
+    sides = [sign(want.position) for want, _ in wants if want.position or not want.limit]
+    side = held.side if held and (held.side in sides or not sides) else sides[0] if sides else 0
+    held = held if held and held.side == side else None
+    if side != strategy.answers.sides[k]:
+        ladder.rungs, ladder.levels, ladder.new_levels = [], None, None
+    if not side:
+        return 0.0
+    rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
+    rungs, fraction = [each for each in rungs if each.side == side or not held], held.fraction if held else 0.0
+    is_repeated = [*map(_ORDER, rungs)] == [*map(_ORDER, ladder.rungs)]
+    _orient(rungs, fraction, strategy.view.price(k))
+    before, ladder.rungs = {_ORDER(each): each for each in ladder.rungs}, rungs
+    for rung in rungs:
+        if (old := before.get(_ORDER(rung))) and (is_repeated or old.increases == rung.increases):
+            _continue(rung, old)
+            rung.is_done = is_repeated and old.is_done and not rung.rests
+        if rung.rests:
+            rung.bars_left = _lifetime(strategy, rung)
+        if rung.want.has_levels and -side not in sides:
+            is_reached = not rung.fraction or abs(rung.fraction - fraction) < SAME or not (rung.rests or rung.is_done)
+            if is_reached or (not held and rung is ladder.first(side)):
+                _set_levels(ladder, rung.want)
+    return next((each.want.position for each in rungs if each.fraction), side * min(fraction or 1.0, 1.0))
+
+
+def _orient(rungs: list[Rung], held: float, price: float) -> None:
+    """Decide which limit orders are exits.
+
+    They are those that want less than the book holds once any market order is done, and those that want less than an
+    earlier rung at a better price than the market's.
+    """
+    now, most = next((each.fraction for each in rungs if not each.rests), held), 0.0
+    for rung in rungs:
+        if rung.want.limit and not rung.want.trigger:
+            takes_profit = rung.fraction < most and rung.side * (rung.want.limit - price) > 0.0
+            rung.increases = rung.fraction > max(now - SAME, 0.0) and not takes_profit
+        most = max(most, rung.fraction)
+
+
+def _continue(rung: Rung, old: Rung) -> None:
+    """Let a rung take over from the same one in the last answer. A resting entry with new levels is placed anew."""
+    rung.increases = old.increases
+    if not (rung.rests and rung.increases) or rung.want.over(old.want) == old.want.over(rung.want):
+        rung.trade, rung.from_bar, rung.failures = old.trade, old.from_bar, old.failures
+
+
+def _lifetime(strategy: Strategy, rung: Rung) -> int:
+    """Return after how many of the rule's bars a resting order lapses; 0 if it stands."""
+    expiry_s, ahead = strategy.book.strategy.limit_expiry_s, strategy.ahead
+    if rung.want.bars or not (expiry_s and ahead and rung.increases):
+        return int(rung.want.bars)
+    return ceil(expiry_s / ahead.graph.timeframes[ahead.graph.nodes[-1].timeframe])
+
+
+def _set_levels(ladder: Ladder, want: Wanted) -> None:
+    ladder.levels, ladder.new_levels = (
+        want.over(each) if each else want for each in (ladder.levels, ladder.new_levels)
+    )
+
+
+def count_bar(strategy: Strategy, k: int) -> None:
+    """Drop the rungs that lapse with the bar that the rule has just seen."""
+    ladder = strategy.state.ladders.of[k]
+    for rung in [each for each in ladder.rungs if each.bars_left]:
+        strategy.view.changed.update(strategy.listings[k])
+        rung.bars_left -= 1
+        if not (rung.bars_left or rung.is_done):
+            ladder.rungs.remove(rung)
+
+
+def last_of(strategy: Strategy, k: int) -> float:
+    """Return the rule's `last` at its next bar.
+
+    That is its first rung that outlasts the bar. Without one, or once a ladder has opened, it is what the book holds.
+    """
+    side, rungs, held = strategy.state.rule.sides[k] or 0, strategy.state.ladders.of[k].rungs, _position(strategy, k)
+    fraction = min(held.fraction, 1.0) if held and held.side == side else 0.0
+    for rung in () if fraction and len(rungs) > 1 else rungs:
+        if rung.fraction and (rung.bars_left != 1 or rung.is_done) and (rung.increases or fraction):
+            return rung.want.position
+    return side * fraction + 0.0
+
+
+# From rungs to proposals
+
+
+def follow(strategy: Strategy, entry: Event) -> list[Event]:
+    """Make the next proposal in each instrument that a journal entry has changed. Reductions come first."""
+    answers: list[Event] = []
+    for k in sorted(strategy.view.changed, key=strategy.view.instruments.__getitem__):
+        ladder = strategy.state.ladders.of[k]
+        if (ladder.rungs or ladder.trades) and strategy.listings[k][0] == k:
+            answers += _follow(strategy, entry, k, ladder)
+    return sorted(answers, key=lambda each: type(each) is TradeProposed and each.target != "flat")
+
+
+def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterable[Event]:
+    held = _position(strategy, k)
+    if ladder.trades and _settle(strategy, k, ladder, held) and (reopened := close_gap(strategy, k, cause)):
+        return reopened
+    side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
+    if held and held.side == side and (levels := ladder.new_levels):
+        ladder.new_levels = None
+        if answers := exits.set_levels(strategy, cause, held, levels):
+            return answers
+    changes = {id(rung): (rung, change) for rung, change in _changes(strategy, k, ladder, held)} if side else {}
+    for rung in ladder.rungs:
+        change = changes[id(rung)][1] if id(rung) in changes else 0.0
+        if rung.trade and rung.rests and abs(ladder.trades[rung.trade].change - change) > SAME:
+            rung.trade = ""
+    if len(strategy.listings[k]) > 1:
+        strategy.view.changed.update(strategy.listings[k])
+    for rung, change in changes.values():
+        waits = rung.trade or rung.from_bar > _bars(strategy, k) or _must_wait(strategy, k, ladder, change)
+        if not waits and (answers := _propose(strategy, cause, k, rung, change, held)):
+            return answers
+    return ()
+
+
+def _changes(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -> Iterator[tuple[Rung, float]]:
+    """Yield the rungs that should have an order, each with the fraction that it adds; negative for a reduction."""
+    rungs = sorted(
+        [each for each in ladder.rungs if not each.is_done and (not held or each.side == held.side)], key=_FRACTION
+    )
+    now, fraction = next((each for each in rungs if not each.rests), None), held.fraction if held else 0.0
+    if now and held and not now.trade and all(each.rests for each in ladder.trades.values()):
+        least = max(SAME, strategy.book.exits.min_resize_pct / 100 - SAME)
+        now.is_done = abs(now.fraction - fraction) < least
+    if now and not now.is_done and now.fraction < fraction - SAME:
+        yield now, now.fraction - fraction
+        return
+    level = fraction
+    for rung in reversed(rungs):
+        if not rung.increases and rung.fraction < level - SAME:
+            yield rung, rung.fraction - level
+            level = rung.fraction
+    levels = {1: fraction, -1: fraction}
+    for rung in rungs if not held or held.may_add else ():
+        change = rung.fraction - levels[rung.side]
+        is_sent = rung.trade and not rung.rests
+        if rung.increases and not rung.is_done and change > SAME and (is_sent or may_increase(strategy, k, rung.side)):
+            yield rung, change
+            levels[rung.side] = rung.fraction
+
+
+def _must_wait(strategy: Strategy, k: int, ladder: Ladder, change: float) -> bool:
+    """Return whether it is not known yet what an earlier trade will do. A reduction does not wait for a person."""
+    for key, trade in ladder.trades.items():
+        is_wanted = ladder.rung_of(key) is not None
+        if (is_wanted and change > 0.0) if trade.left is None else not is_wanted:
+            return True
+    view = strategy.view
+    if change > 0.0 and any(each.index in view.listings[k] for each in view.orders.schedules.values()):
+        return True
+    orders = (order for each in view.listings[k] for order in view.orders.under_way(each))
+    return any(order.canceling or order.approval not in ladder.trades for order in orders)
+
+
+def _propose(strategy: Strategy, cause: Event, k: int, rung: Rung, change: float, held: Managed | None) -> list[Event]:
+    ladder, price = strategy.state.ladders.of[k], rung.want.trigger or rung.want.limit
+    reason = f"{strategy.file} wants {rung.fraction:.0%} of a full position{f' at {price:g}' if price else ''}"
+    reason = f"{reason}: {rung.reason}" if rung.reason else reason
+    with localcontext(CONTEXT):
+        if held and change < 0.0:
+            answers = [*_reduction(strategy, cause, rung, change, held, reason)]
+        else:
+            draft = _increase(strategy, k, rung, change, held, reason)
+            answers = [strategy.derive(draft, cause)] if draft else []
+    for proposal in answers:
+        rung.trade, ladder.trades[proposal.id] = proposal.id, RungTrade(rung.side, change, rung.rests)
+    return answers
+
+
+def _reduction(
+    strategy: Strategy, cause: Event, rung: Rung, change: float, position: Managed, reason: str
+) -> Iterable[Event]:
+    """Propose to close a part of the position. One that is too small to trade is left to the next reduction."""
+    held = exits.describe(strategy, cause, position)
+
+    def down_to(fraction: float) -> Decimal:
+        quantity = to_step(held.quantity * exact(1.0 - fraction / position.fraction), held.instrument.lot_size)
+        return held.part(quantity) if fraction else held.quantity
+
+    quantity = down_to(rung.fraction) - down_to(rung.fraction - change)
+    if quantity <= ZERO or (rung.fraction and not held.part(quantity)):
+        rung.is_done = True
+        return ()
+    terms = {"exit_kind": "limit_exit" if rung.rests else "scale_out", "limit_price": rung.want.limit or None}
+    size = Size(position.side, held.quantity - quantity, {**terms, "max_quantity": plain(quantity)})
+    return close_gap(strategy, position.index, cause, reason, size)
+
+
+def _increase(
+    strategy: Strategy, k: int, rung: Rung, change: float, held: Managed | None, reason: str
+) -> TradeProposed | None:
+    """Draft an add to a position or to its first entry, or the first entry beside one on the other side."""
+    view, ladder, side = strategy.view, strategy.state.ladders.of[k], rung.side
+    is_two_sided, first = ladder.first(-side) is not None, ladder.first(side)
+    opening = ladder.trades.get(first.trade) if first else None
+    if held:
+        stop = abs(float(held.stop)) if held.stop.is_finite() else 0.0
+        shared, fraction = Wanted(0.0, stop, max(float(held.target_price or ZERO), 0.0)), held.fraction
+    elif any(map(view.portfolio.quantity, view.listings[k])):
+        return None
+    elif first and opening:
+        shared, fraction = opening.levels or Wanted(0.0), first.fraction
+    else:
+        return replace(strategy.proposal(k, side, reason), either_side=True) if is_two_sided and rung is first else None
+    at = next((each for each in view.listings[k] if view.open_on(each, side)), k)
+    draft = strategy.proposal(k, side, reason, rung.want._replace(position=side * min(change, 1.0)))
+    key, fill, own = (
+        view.instruments[at],
+        expected_fill(draft, draft.price, side),
+        rung.want if rung.rests else Wanted(),
+    )
+    has_stop, has_target = own.stop > 0.0 or own.stop_pct, own.target > 0.0 or own.target_pct
+    is_nearer = own.stop > 0.0 and side * (own.stop - shared.stop) > 0.0
+    if shared.stop and not (is_nearer or (has_stop and side * (fill - shared.stop) <= 0.0)):
+        draft = replace(draft, stop_price=shared.stop, stop_distance=None, stop_pct=None)
+    if own.target <= 0.0 and not (has_target and shared.target and side * (shared.target - fill) <= 0.0):
+        draft = replace(draft, target_price=shared.target or None, target_distance=None, target_pct=None)
+    if view.risk.limits.sizing == "risk_per_trade" and fraction:  # a near stop would make it huge
+        quantity = abs(view.portfolio.quantity(at)) or (opening and opening.left) or ZERO
+        most = to_tick(quantity * exact(change / fraction), strategy.book.instruments[at].lot_size)
+        draft = replace(draft, max_quantity=plain(most))
+    return replace(
+        draft, key=key, instrument=key, price=view.price(at) or draft.price, adds=True, either_side=is_two_sided
+    )
+
+
+# What becomes of a proposal
+
+
+def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Event]:
+    """Note the entry that opens a side."""
+    side, k = SIDE_OF[event.target], strategy.lead_of[event.instrument]
+    ladder = strategy.state.ladders.of[k]
+    if event.adds or event.request or not (side and strategy.answers.sides[k] and (rung := ladder.first(side))):
+        return ()
+    trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
+    rung.trade, rung.is_done, ladder.new_levels = event.id, False, None
+    if ladder.levels or len(ladder.rungs) > 1:
+        fill, terms = expected_fill(event, event.price, side), rung.want.over(ladder.levels or rung.want)
+        stop = fill - side * event.stop_distance if event.stop_distance else event.stop_price or 0.0
+        target = fill + side * event.target_distance if event.target_distance else event.target_price or 0.0
+        trade.levels = Wanted(0.0, max(stop, 0.0), max(target, 0.0), trail_pct=terms.trail_pct)
+    return ()
+
+
+def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
+    """Note a trade's quantity. The exit of a reversal has the same proposal as its entry."""
+    ladder = strategy.state.ladders.of[strategy.lead_of[event.instrument]]
+    trade = ladder.trades.get(event.proposal)
+    if trade and event.reduce_only == (trade.change < 0.0):
+        trade.left, ladder.trades[event.id] = event.quantity, ladder.trades.pop(event.proposal)
+        if rung := ladder.rung_of(event.proposal):
+            rung.trade = event.id
+    return on_progress(strategy, event)
+
+
+def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
+    """Hold back a rung for as long as the reason for its rejection may last."""
+    k = strategy.lead_of[event.instrument]
+    ladder, when = strategy.state.ladders.of[k], proposed_again(event.reason)
+    if ladder.trades.pop(event.proposal, None) and (rung := ladder.rung_of(event.proposal)):
+        bars = max(1, RETRY_S // strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else 1
+        rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else _bars(strategy, k) + bars
+    return on_progress(strategy, event)
+
+
+def on_room_made(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """End those waits, now that a halt is over or the limits have changed. Each is tried with the next bar."""
+    for k, ladder in enumerate(strategy.state.ladders.of):
+        strategy.view.changed.add(k)
+        for rung in ladder.rungs:
+            rung.from_bar = min(rung.from_bar, _bars(strategy, k) + 1) if rung.from_bar < NEVER else NEVER
+    return ()
+
+
+def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
+    """Count a fill towards the position's fraction. Of two stop entries, the one that fills decides the side."""
+    k, order = strategy.lead_of[event.key], strategy.view.orders.known(event.order)
+    ladder, held = strategy.state.ladders.of[k], strategy.state.exits.positions.get(event.key)
+    if not order or order.protects or not (trade := ladder.trades.get(order.approval)) or not trade.left:
+        return ()
+    part = trade.change * min(float(event.quantity) / float(trade.left), 1.0)
+    trade.change, trade.left, trade.has_filled = (
+        trade.change - part,
+        max(subtract(trade.left, event.quantity), ZERO),
+        True,
+    )
+    if not held or held.side != trade.side:
+        return ()
+    held.fraction, rung = max(held.fraction + part, 0.0), ladder.rung_of(order.approval)
+    if order.adds and order.price:  # it was placed with the levels of its time
+        held.stop_kind = held.stop_kind or ("rule_stop" if held.stop.is_finite() else None)
+        held.target_kind = held.target_kind or ("rule_target" if held.target_price else None)
+    if rung and rung.want.has_levels and not trade.levels:
+        _set_levels(ladder, rung.want)
+    if order.price and ladder.first(-trade.side) and (first := ladder.first(trade.side)):
+        ladder.rungs = [each for each in ladder.rungs if each.side == trade.side]
+        if strategy.answers.sides[k] == -SIGN[order.side]:
+            return (strategy.turn(event, k, first.want.position, "that stop entry has filled first"),)
+    return ()
+
+
+def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterable[Event]:
+    """Note whether a resting order has ended through no fault of its own."""
+    order = strategy.view.orders.known(event.order)
+    if order and order.price:
+        trade = strategy.state.ladders.of[strategy.listings[order.index][0]].trades.get(order.approval)
+        if trade:
+            trade.was_recalled = order.canceling or type(event) is OrderExpired
+    return on_progress(strategy, event)
+
+
+def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
+    """Start the ladder from its first rung again once its position is closed, in case the rule still wants it."""
+    k = strategy.lead_of[event.instrument]
+    if not event.quantity and (side := strategy.view.portfolio.side_before):
+        for rung in strategy.state.ladders.of[k].rungs:
+            rung.is_done &= rung.side != side
+    return on_progress(strategy, event)
+
+
+def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """Have `follow` look at an instrument whose orders or position have changed."""
+    if event.key in strategy.index_of:
+        strategy.view.changed.update(strategy.listings[strategy.index_of[event.key]])
+    return ()
+
+
+def _settle(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -> bool:
+    """Forget the trades whose orders have ended. Return whether the book has recalled one, which may open a gap.
+
+    An entry that the venue has cut short counts as complete, like one that a limit has cut.
+    """
+    view, has_recalled = strategy.view, False
+    working = {order.approval for each in view.listings[k] for order in view.orders.under_way(each)}
+    for key in [key for key, each in ladder.trades.items() if each.left is not None and key not in working]:
+        trade, rung = ladder.trades.pop(key), ladder.rung_of(key)
+        is_complete = not trade.left or (trade.has_filled and trade.change > 0.0 and not trade.was_recalled)
+        has_recalled |= trade.was_recalled
+        if rung:
+            rung.trade = ""
+        if is_complete and held and held.side == trade.side:
+            held.fraction = max(held.fraction + trade.change, 0.0)
+            if rung:
+                rung.is_done = True
+                held.fraction = rung.fraction if abs(rung.fraction - held.fraction) < SAME else held.fraction
+        elif rung and not trade.was_recalled:
+            rung.failures += 1
+            rung.from_bar = _bars(strategy, k) + rung.failures
+    return has_recalled

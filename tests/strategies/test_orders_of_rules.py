@@ -1,0 +1,215 @@
+"""A rule sees its position and gets what it returns, at the simulated exchange. Expected fills are worked out by hand.
+
+A full position is 100 units, and nothing costs anything. A rule's `n` is the number of its bar, from 1.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from textwrap import dedent
+from typing import Any
+
+import pytest
+
+from quorum.agents.frame import Frame
+from quorum.agents.series.evaluate import Runtime
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.codec import decode
+from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeRejected
+from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
+from quorum.schemas.events.operations import AlertRaised
+from quorum.storage.log import MemoryLog
+from quorum.strategies.load import load
+from tests.agents.builders import BTC, at, bar, kill, pause, resume
+from tests.agents.scene import all_of, only
+from tests.replay.market import engine_of
+from tests.strategies.rules import rule_book, rule_file
+
+FREE = {"slippage_bps": 0, "taker_bps": 0, "maker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": 0}
+GRID = """
+    step = round(held.fraction * 4)
+    return [Want(i / 4, limit=100 - 5 * i) for i in range(5) if i != step]
+"""
+
+
+def replay(
+    body: str, closes: Sequence[float], inputs: Sequence[Event] = (), decorator: str = "@rule", **sections: Any
+) -> list[Event]:
+    """Return the log of bars that move straight from close to close. It must not depend on frames or restarts."""
+    code = rule_file(f"n = (bar.time - {at(0) // NS_PER_S}) / 60 + 1\n{dedent(body)}", "held=position", "", decorator)
+    book = rule_book(code, venue=FREE, **{"risk": {"order_quantity": "100", "max_position_pct": 50}} | sections)
+    pairs = enumerate(zip([closes[0], *closes], closes, strict=False), 1)
+    frame = Frame.of_events([bar(n, b, max(a, b), min(a, b), open=a) for n, (a, b) in pairs], (BTC,))
+    whole, pieces = MemoryLog(), MemoryLog()
+    list(engine_of(book, whole, runtime=Runtime(load)).run([frame], inputs))
+    engine = engine_of(book, pieces, runtime=Runtime(load))
+    for _ in engine.run([frame.cut(i, i + 1) for i in range(len(frame))], inputs):
+        engine.desk.restore(engine.desk.snapshot())
+    assert pieces.lines == whole.lines
+    events = sorted((decode(line) for lines in whole.lines.values() for line in lines), key=lambda each: each.seq)
+    assert not all_of(BreakerTripped, events)
+    alerts = [each for each in all_of(AlertRaised, events) if each.severity != "info"]
+    assert inputs or not (alerts or all_of(OrderRejected, events))
+    return events
+
+
+def fills(events: Sequence[Event]) -> str:
+    """Return each fill as `bar:quantity@price`."""
+    return " ".join(
+        f"{-((at(0) - each.observed_at) // NS_PER_MIN)}:{'-' * (each.side == 'sell')}{each.quantity}@{each.price}"
+        for each in all_of(OrderFilled, events)
+    )
+
+
+def once(answer: str, *later: str) -> str:
+    """Return a rule that has these answers on its first bars, and then returns `last`."""
+    return "return " + "".join(f"{each} if n == {n} else " for n, each in enumerate((answer, *later), 1)) + "last"
+
+
+CASES = {
+    "another fraction resizes": (
+        once("0.5", "1.0", "0.25", "FLAT"),
+        [100] * 5,
+        "2:50@100 3:50@100 4:-75@100 5:-25@100",
+    ),
+    "the same one does not": ("return Want(0.5)", [100, 120, 90, 100], "2:50@100"),
+    "a short grows": (once("-0.5", "-0.55"), [100] * 3, "2:-50@100 3:-5@100"),
+    "a stop from the fill": (once("Want(LONG, limit=90, stop_pct=10)"), [100, 89, 80], "2:100@90 3:-100@81"),
+    "a target from the fill": (once("Want(SHORT, target_pct=4)"), [100, 99, 95], "2:-100@100 3:100@96"),
+    "a trailing stop": (once("Want(LONG, trail_pct=10)"), [100, 110, 120, 115, 100], "2:100@100 5:-100@108"),
+    "which begins at the fill": (once("Want(LONG, trail_pct=10)"), [100, 80], "2:100@100 2:-100@90"),
+    "a target moves": (
+        once("Want(LONG, target=110)", "Want(LONG, target=103)"),
+        [100, 101, 104],
+        "2:100@100 3:-100@103",
+    ),
+    "also away": (once("Want(LONG, target=103)", "Want(LONG, target=110)"), [100, 101, 104], "2:100@100"),
+    "a level stays": (once("Want(LONG, stop=95)", "Want(LONG, target=110)"), [100, 100, 90], "2:100@100 3:-100@95"),
+    "is removed": (once("Want(LONG, stop=95)", "Want(LONG, stop=REMOVE)"), [100, 100, 90], "2:100@100"),
+    "is widened": (once("Want(LONG, stop=95)", "Want(LONG, stop=92)"), [100, 100, 90], "2:100@100 3:-100@92"),
+    "is set late": (once("LONG", "Want(LONG, stop_pct=2)"), [100, 105, 90], "2:100@100 3:-100@98"),
+    "and covers adds": (once("Want(0.5, stop=95)", "1.0"), [100, 100, 90], "2:50@100 3:50@100 3:-50@95 3:-50@95"),
+    "re-entry": ("return Want(LONG, target_pct=1)", [100, 200, 203], "2:100@100 2:-100@101 3:100@200 3:-100@202"),
+    "a stop entry": (once("Want(LONG, trigger=105)"), [100, 104, 107], "3:100@105"),
+    "that moves": (once("Want(LONG, trigger=105)", "Want(LONG, trigger=106)"), [100, 104, 107], "3:100@106"),
+    "or is withdrawn": (once("Want(LONG, trigger=105)", "FLAT"), [100, 104, 107], ""),
+    "for the other side": (once("Want(LONG, trigger=105)", "SHORT"), [100, 104, 107], "3:-100@104"),
+    "either way": (once("[Want(LONG, trigger=105), Want(SHORT, trigger=95)]"), [100, 94, 110, 110], "2:-100@95"),
+    "a limit stands": (once("Want(LONG, limit=98)"), [100] * 130 + [97], "131:100@98"),
+    "fills on its last bar": (once("Want(LONG, limit=98, bars=2)"), [100, 100, 97, 97, 97], "3:100@98"),
+    "and then lapses": (once("Want(LONG, limit=98, bars=2)"), [100, 100, 100, 97, 97], ""),
+    "is renewed without a gap": ("return last or Want(LONG, limit=95 + n, bars=1)", [100, 100, 96], "3:100@97"),
+    "a limit exit": (once("LONG", "Want(FLAT, limit=105)"), [100, 100, 101, 106, 106], "2:100@100 4:-100@105"),
+    "lapses too": (once("LONG", "Want(FLAT, limit=105, bars=1)"), [100, 100, 101, 106], "2:100@100"),
+    "or gives way": (once("LONG", "Want(FLAT, limit=105)", "FLAT"), [100, 100, 101, 106], "2:100@100 4:-100@101"),
+    "safety orders": (
+        "return [0.25, Want(0.5, limit=96, target_pct=2), Want(1, limit=90, target_pct=2)] if n < 5 else FLAT",
+        [100, 95, 89, 90, 90],
+        "2:25@100 2:25@96 3:50@90",
+    ),
+    "move the target": (
+        once("[Want(0.5, target_pct=2), Want(1, limit=90, target_pct=2)]"),
+        [100, 89, 99],
+        "2:50@100 2:50@90 3:-50@96.9 3:-50@96.9",
+    ),
+    "and end with it": (once("[Want(0.5, target=101), Want(1, limit=90)]"), [100, 102, 80], "2:50@100 2:-50@101"),
+    "scaling out": (
+        once("[Want(LONG, limit=98, stop=90), Want(0.5, limit=110, stop=98), Want(FLAT, limit=120)]"),
+        [100, 97, 111, 95, 125],
+        "2:100@98 3:-50@110 4:-50@98",
+    ),
+    "a grid": (GRID, [100, 89, 96, 84, 101], "2:25@95 2:25@90 3:-25@95 4:25@90 4:25@85 5:-25@90 5:-25@95 5:-25@100"),
+}
+
+
+@pytest.mark.parametrize(("body", "closes", "expected"), CASES.values(), ids=CASES)
+def test_the_book_holds_what_the_rule_returns(body: str, closes: list[float], expected: str) -> None:
+    assert fills(replay(body, closes)) == expected
+
+
+def test_a_rule_sees_its_position_as_of_the_close() -> None:
+    facts = "held.side, held.quantity, held.fraction, held.entry, held.adds, held.minutes, held.profit_pct, held.peak"
+    events = replay(once("-0.5", "-1.0", "last", f"Want(FLAT, reason=f'{{[{facts}]}}')"), [110, 90, 80, 95])
+    assert all_of(PositionWanted, events)[-1].reason.endswith("[-1.0, 100.0, 1.0, 100.0, 1.0, 3.0, 5.0, 80.0]")
+
+
+def test_a_high_from_before_the_fill_is_no_peak() -> None:
+    events = replay(once("Want(LONG, limit=90)", "Want(FLAT, reason=f'{held.peak}')"), [100, 89])
+    assert all_of(PositionWanted, events)[-1].reason.endswith(": 90.0")
+
+
+def test_a_rule_may_decline_to_enter_again() -> None:
+    events = replay("return Want(LONG, target_pct=1)", [100, 102, 104], decorator="@rule(reenter=False)")
+    assert fills(events) == "2:100@100 2:-100@101"
+
+
+@pytest.mark.parametrize(("closes", "expected"), [([100, 100, 97], "3:100@98"), ([100, 100, 100, 97], "")])
+def test_the_book_can_give_all_entries_a_lifetime(closes: list[float], expected: str) -> None:
+    assert fills(replay(once("Want(LONG, limit=98)"), closes, strategy={"limit_expiry_s": 120})) == expected
+
+
+def test_the_books_trailing_stop_takes_over_from_the_rules() -> None:
+    events = replay(
+        once("Want(LONG, stop=95)", "last", "Want(LONG, stop=96)"), [100, 120, 120, 100], exits={"trail_pct": 5}
+    )
+    assert fills(events) == "2:100@100 4:-100@114"
+
+
+@pytest.mark.parametrize(
+    ("risk", "inputs", "why"),
+    [
+        ({}, [pause(5.5)], "paused"),
+        ({"min_reward_to_risk": 2}, [], "min_reward_to_risk"),
+        ({"sizing": "risk_per_trade", "risk_per_trade_pct": 0.1}, [], "risk_per_trade_pct"),
+    ],
+)
+@pytest.mark.parametrize("wider", ["92", "REMOVE"])
+def test_a_wider_stop_must_pass_risk(risk: dict[str, Any], inputs: list[Event], why: str, wider: str) -> None:
+    body = once("0", "0", "0", "Want(LONG, stop=95, target=110)", "last", f"Want(LONG, stop={wider})")
+    events = replay(body, [101, 100, 101, 100, 100, 100, 90], inputs, risk=risk)
+    refusal = only(TradeRejected, events)
+    assert (refusal.limit or refusal.reason, all_of(OrderFilled, events)[-1].price) == (why, 95)
+
+
+def test_a_ladder_stays_within_the_limits_at_the_prices_of_its_rungs() -> None:
+    body = once("[Want(0.5, trigger=110), Want(1, trigger=125)]")
+    events = replay(body, [100, 130], risk={"order_quantity": "100", "max_position_pct": 10})
+    assert fills(events) == "2:50@110 2:30@125"
+
+
+def test_a_pause_cancels_the_entries_of_a_ladder_and_leaves_its_exits() -> None:
+    body = once("0.5", "[Want(1, limit=90), Want(0.25, limit=110)]")
+    events = replay(body, [100, 100, 100, 85, 111, 100, 89], [pause(2.5), resume(5.5)])
+    assert fills(events) == "2:50@100 5:-25@110 7:75@90"
+
+
+def test_the_kill_switch_leaves_nothing_of_a_ladder() -> None:
+    body = once("0.5", "[Want(1, limit=90), Want(0.25, limit=110)]")
+    assert fills(replay(body, [100, 100, 100, 100, 85, 120], [kill(2.5)])) == "2:50@100 4:-50@100"
+
+
+def test_endless_resizing_does_not_pile_up_stops() -> None:
+    events = replay("return Want(0.5 if n % 2 else 1.0, stop=90)", [100] * 40)
+    stops = [each for each in all_of(OrderRequested, events) if each.role == "stop"]
+    assert (len(stops), len(all_of(CancelRequested, events))) == (21, 18)
+
+
+@pytest.mark.parametrize(
+    ("answer", "words"),
+    [
+        ("Want(LONG, bars=2)", "as its bars"),
+        ("Want(LONG, stop=90, stop_pct=5)", "as its stop_pct"),
+        ("Want(SHORT, target_pct=100)", "as its target_pct"),
+        ("Want(LONG, trail_pct=math.nan)", "as its trail_pct"),
+        ("Want(FLAT, trigger=90)", "set a `stop`"),
+        ("[0.5, 1]", "two positions"),
+        ("[FLAT, Want(1, limit=90)]", "FLAT beside"),
+        ("[Want(LONG, limit=90), Want(SHORT, limit=110)]", "both sides"),
+        ("[Want(0.25, limit=95), Want(0.25, limit=90)]", "one position twice"),
+        ("[Want(i / 99, limit=99 - i) for i in range(60)]", "60 orders"),
+    ],
+)
+def test_an_answer_that_makes_no_sense_is_named(answer: str, words: str) -> None:
+    with pytest.raises(StoppedError, match=words):
+        replay(once(answer), [100, 100])

@@ -81,6 +81,7 @@ nav:
       - risk.md
       - orders.md
       - calendars.md
+      - series.md
       - indicators.md
       - voters.md
       - simulated-exchange.md

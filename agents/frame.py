@@ -6,7 +6,7 @@ this for every agent.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
 from typing import Literal, NamedTuple, cast
@@ -25,6 +25,7 @@ BAR, TRADE, QUOTE = 0, 1, 2
 WIDTH = 6
 """Number of values in a row. Bar: open, high, low, close, volume, interval_ns. Trade: price, size, side (1 buy, -1
 sell, 0 unknown), 0, 0, 0. Quote: bid, ask, bid_size, ask_size, 0, 0."""
+EVERY_INSTRUMENT = -1
 MAX_NUMBER = 2**63 - 1
 MAX_NUMBER_DIGITS = 19
 _SIDES: tuple[Literal["unknown", "buy", "sell"], ...] = ("unknown", "buy", "sell")
@@ -58,6 +59,16 @@ class Columns(NamedTuple):
     values: Floats
 
 
+class Published(NamedTuple):
+    """The `SeriesPublished` of one name as columns, in the order in which they became known."""
+
+    observed_at: Ints
+    occurred_at: Ints
+    instrument: Ints
+    """An index, or EVERY_INSTRUMENT."""
+    value: Floats
+
+
 class Frame:
     """Columns of equal length `n`; row i is one market event.
 
@@ -66,6 +77,7 @@ class Frame:
     (trade id, update id, or a bar's opening time in ns). The event's id is derived from it.
     values: float64[n, 6], see WIDTH.
     ids: for each row, the id if its producer assigned one, else empty; `()` if all ids are derived.
+    series: an archive's series by name, shared by its frames. Only `Graph.with_series` reads them, up to each bar.
     columns: the arrays above, in the order that the kernels expect. The scan relies on all being C-contiguous.
     """
 
@@ -78,6 +90,7 @@ class Frame:
         "number",
         "observed_at",
         "occurred_at",
+        "series",
         "values",
     )
 
@@ -91,6 +104,7 @@ class Frame:
         observed_at: Ints,
         values: Floats,
         ids: tuple[str, ...] = (),
+        series: Mapping[str, Published] | None = None,
     ) -> None:
         """Take valid columns in journal order. A column is copied only if it has another type or layout."""
         self.instruments = instruments
@@ -100,7 +114,7 @@ class Frame:
         self.occurred_at = occurred_at = np.ascontiguousarray(occurred_at, np.int64)
         self.observed_at = observed_at = np.ascontiguousarray(observed_at, np.int64)
         self.values = values = np.ascontiguousarray(values, np.float64)
-        self.ids = ids
+        self.ids, self.series = ids, series or {}
         self.columns = Columns(kind, instrument, number, occurred_at, observed_at, values)
 
     def __len__(self) -> int:
@@ -115,13 +129,13 @@ class Frame:
         kind, instrument, number, occurred_at, observed_at, values = (np.concatenate(column) for column in columns)
         has_ids = any(part.ids for part in parts)
         ids = tuple(chain.from_iterable(part.ids or ("",) * len(part) for part in parts)) if has_ids else ()
-        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids)
+        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids, parts[-1].series)
 
     def cut(self, lo: int, hi: int) -> Frame:
         """Return rows [lo, hi) as a frame."""
         kind, instrument, number, occurred_at, observed_at = (column[lo:hi] for column in self.columns[:-1])
         values, ids = self.values[lo:hi], self.ids[lo:hi]
-        return Frame(self.instruments, kind, instrument, number, occurred_at, observed_at, values, ids)
+        return Frame(self.instruments, kind, instrument, number, occurred_at, observed_at, values, ids, self.series)
 
     def id(self, row: int) -> str:
         """Return the id of the event in row `row`."""

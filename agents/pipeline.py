@@ -31,7 +31,20 @@ from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Handler
 from quorum.agents.strategy import actions as strategy_actions
-from quorum.agents.strategy import daytrading, exits, gap, ladders, manual, model, rolls, rule, votes, waits, weights
+from quorum.agents.strategy import (
+    daytrading,
+    exits,
+    gap,
+    ladders,
+    manual,
+    model,
+    rolls,
+    rule,
+    series,
+    votes,
+    waits,
+    weights,
+)
 from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
 from quorum.agents.voting import actions as voting_actions
 from quorum.schemas.book.book import Book
@@ -50,6 +63,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "NewsDiscarded": (questions.on_news_discarded,),
     "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
     "HistoryGiven": (Market.on_history_given, rule.on_history_given, model.on_started),
+    "SeriesPublished": (series.on_published,), "FundingSettled": (series.on_published,),
     "VerdictRequested": (rounds.on_verdict_requested, screen.on_verdict_requested, consensus.on_verdict_requested),
     "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion),
     "VerdictFailed": (screen.on_answer, consensus.on_answer),
@@ -110,7 +124,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "BookChanged": (Rollout.on_book_changed, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
         closes.on_time, daytrading.on_time, exits.on_book_changed, market_actions.on_book_changed,
-        ladders.on_room_made),
+        ladders.on_room_made, series.on_book_changed),
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.agents.series.evaluate import Runtime
+from quorum.agents.series.loading import require_series
 from quorum.collector import gc_paused
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -74,10 +75,18 @@ class Backtest(Engine):
         """Replay the data. Raises StoppedError if an agent fails."""
         frames, inputs, _ = self._data
         try:
-            yield from self.run(frames, inputs)
+            yield from self.run(self._with_series(frames), inputs)
         finally:
             if isinstance(inputs, Generator):  # prices may end before the texts do
                 inputs.close()
+
+    def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
+        """Yield the frames. Raises ArchiveError unless they come with the series that the rule or the model reads."""
+        reader = self.desk.strategy.ahead or getattr(self._predictor, "features", None)
+        for n, frame in enumerate(frames):
+            if n == 0 and reader and reader.graph.series:
+                require_series(reader.graph, frame)
+            yield frame
 
     def complete(self) -> None:
         """Replay all the data, with garbage collection paused."""

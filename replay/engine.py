@@ -1,8 +1,8 @@
 """The replay host: merges market data, texts, verdicts, fills and time into one journal and runs the desk on it.
 
 The engine moves events and tracks positions; it makes no decisions. Events are ordered by `observed_at`, then by topic:
-control, fills, verdicts, ticks, bars, tweets, news, funding, actions. The clock comes last, so a deadline passes only
-after everything observed by then has been processed. How the data is split into frames does not affect the log.
+control, fills, verdicts, series, ticks, bars, tweets, news, funding, actions. The clock comes last, so a deadline
+passes only after everything observed by then. How the data is split into frames does not affect the log.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from quorum.storage.archive.records import RANKS
 from quorum.storage.log import Log
 
 ARCHIVED = frozenset(
-    kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding", "actions")
+    kind for kind, topic in TOPIC_OF.items() if topic in ("control", "tweets", "news", "funding", "actions", "series")
 )
 """Types of archived inputs other than market data. They are read one at a time."""
 RANK_OF = {kind: RANKS[topic] for kind, topic in TOPIC_OF.items() if topic in RANKS}

@@ -45,6 +45,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.storage.archive.series import may_read_series
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.rundir import Prices
 from quorum.storage.trials import trial_of
@@ -99,7 +100,7 @@ def sweep(
     if any(archive_settings(book) != archive_settings(books[0]) for book in books):
         raise BookError("a sweep cannot vary instrument ids or text keys, because all runs share the same market data")
     tasks = list(zip(map(encode, books), settings, strict=True))
-    with closing(replay_each(_outcome, tasks, sources, books[0], workers)) as outcomes:
+    with closing(replay_each(_outcome, tasks, sources, max(books, key=may_read_series), workers)) as outcomes:
         for setting, outcome in zip(settings, outcomes, strict=True):
             yield outcome or Outcome(setting=setting, failure=DIED)
 

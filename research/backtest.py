@@ -34,8 +34,11 @@ class CaveatWarning(UserWarning):
 
 
 def replay(
-    book: BookLike,
+    book: BookLike | None = None,
     *,
+    bars: object = None,
+    signal: object = None,
+    series: Mapping[str, object] | None = None,
     rule: Location | None = None,
     params: Mapping[str, float] | None = None,
     archive: Location | None = None,
@@ -51,7 +54,10 @@ def replay(
     """Backtest a book and return the run: `quorum.replay("btc.yaml", cash=50_000, risk={"order_pct": 5})`.
 
     Args:
-        book: Path of a BOOK.yaml, or a dict with the same settings.
+        book: Path of a BOOK.yaml, or a dict with the same settings. Default: one that is fitted to `bars`.
+        bars: A frame of pandas, polars or Arrow to replay in place of an archive. It is saved in runs/data-DIGEST.
+        signal: The position to hold after each row of `bars`, from -1 to 1: a column, or its name.
+        series: Numbers for the rule's `series`, by name: each like `signal`, or a frame with its own times.
         rule: A Python file, relative to the working directory, or a rule of the library. Default: the book's.
         params: Values for the rule's parameters, which a book has under `strategy.with`.
         archive: Market data and texts: folder, file or s3://BUCKET/PREFIX. Default: the book's.
@@ -70,6 +76,14 @@ def replay(
     """
     if log not in ("full", "decisions"):
         raise BookError(f'log cannot be {log!r}; use "full" or "decisions", because the tables are read from the log')
+    if bars is not None or signal is not None or series:
+        if bars is None or archive is not None:
+            raise BookError("pass bars=FRAME and no archive, or add series to an archive with `quorum import series`")
+        from quorum.research.frames import SIGNAL_RULE, Frames  # noqa: PLC0415 - loads the importers
+
+        frames, rule = Frames(bars, series or {}, signal), rule or (None if signal is None else SIGNAL_RULE)
+        book, archive = frames.stored(book, lambda given: build_book(*changed_settings(given, rule, params, changes)))
+        _warn(frames.losses)
     data, path = changed_settings(book, rule, params, changes)
     built = build_book(data, path)
     sources = sources_of(built, path, archive, start, end, verdicts, cassette)

@@ -9,6 +9,7 @@ import numpy as np
 import pyarrow as pa
 from msgspec.structs import replace
 
+from quorum.agents.series.loading import require_series
 from quorum.connectors.files.code import read_source
 from quorum.replay.past import Past
 from quorum.research.backtest import sources_of
@@ -46,8 +47,10 @@ def features(
     sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code, may_compile=True)
     for frame in Past(sources.archive, built, sources.start_ns).frames(made.graph):
         made.advance(frame)
-    frames = open_archive(sources.archive, built, sources.start_ns, sources.end_ns).unsplit_frames()
-    rows = [complete(made.advance(frame)) for frame in frames]
+    rows = []
+    for frame in open_archive(sources.archive, built, sources.start_ns, sources.end_ns).unsplit_frames():
+        require_series(made.graph, frame)
+        rows.append(complete(made.advance(frame)))
     if not any(map(len, rows)):
         raise ArchiveError(f"{sources.archive}: has too few bars for all features to get a value; use a longer period")
     bar, named = made.columns(np.concatenate(rows))

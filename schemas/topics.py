@@ -149,6 +149,16 @@ TOPICS: tuple[Topic, ...] = (
         is_input=True,
     ),
     Topic(
+        name="series",
+        events=(market.SeriesPublished,),
+        written_by=("prices",),
+        read_by=("sequencer", "prices"),
+        key="instrument",
+        partitions=1,
+        retention_days=30,
+        is_input=True,
+    ),
+    Topic(
         name="tweets",
         events=(texts.TweetPosted,),
         written_by=("texts",),

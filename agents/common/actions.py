@@ -101,4 +101,4 @@ def per_shares(frame: Frame, shares: Floats) -> Frame:
         rows = np.flatnonzero((frame.kind == kind) & (shares != 1.0))
         values[rows, prices] *= shares[rows, None]
         values[rows, sizes] /= shares[rows, None]
-    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids)
+    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series)

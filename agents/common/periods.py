@@ -86,7 +86,7 @@ def current_start(periods: Periods, k: int, now: int, length_s: int) -> int:
 
 
 @inlined
-def start_of(at: Any, length_s: int) -> Any:
+def start_of(at: Any, length_s: int) -> Any:  # noqa: ANN401
     """Round a time, or an array of times, down to a period of fixed length. Weeks begin on Monday."""
     return at - (at - (0 if length_s % WEEK_S else FIRST_MONDAY_S)) % length_s
 

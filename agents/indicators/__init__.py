@@ -34,7 +34,7 @@ from quorum.agents.indicators.smart_money import (
 from quorum.agents.indicators.statistics import beta, correlation, market_mean, other, rank, slope, stddev, zscore
 from quorum.agents.indicators.trend import adx, aroon, ichimoku, minus_di, plus_di, sar, supertrend
 from quorum.agents.indicators.volatility import atr, bollinger, donchian, keltner, true_range
-from quorum.agents.series.define import across, close, position, window
+from quorum.agents.series.define import across, close, position, series, window
 from quorum.agents.series.score import confluence
 
 __all__ = [
@@ -86,6 +86,7 @@ __all__ = [
     "rsi",
     "sar",
     "sentiment",
+    "series",
     "session",
     "sign",
     "slope",

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from math import isfinite
 from typing import Any, Literal, NamedTuple, NoReturn, overload
 
 from quorum.agents.common.periods import MONTH_S, WEEK_S
@@ -38,7 +39,7 @@ class Bar(NamedTuple):
     instrument: int
     """Place of the instrument in the book, from 0."""
     month: int = 0
-    """Month of the bar's first trading day, from 1. After the close, that is the next day; without a calendar, UTC's."""
+    """Month of the bar's first trading day, from 1. After the close, the next one; without a calendar, UTC's."""
     day: int = 0
     """Its day of the month, from 1."""
     minutes_since_open: float = 0.0
@@ -157,7 +158,8 @@ class Series:
     """A value on every bar of every instrument."""
 
     definition: (
-        Definition | Literal["column", "position", "window", "field", "every", "of", "across", "single", "score"]
+        Definition
+        | Literal["column", "position", "window", "field", "every", "of", "across", "single", "score", "published"]
     )
     arguments: tuple[Any, ...]
 
@@ -282,6 +284,14 @@ def window(period: int = 20, of: Any = close) -> Series:
 def across(of: Any = close) -> Series:
     """The values of a series for all instruments, in the book's order; NaN for those that have none yet."""
     return Series("across", (of,))
+
+
+@formula
+def series(name: str, default: float | None = None) -> Series:
+    """A number from outside, as it was known when the bar closed; `default` until the first one is published."""
+    if not isinstance(name, str) or not name.isprintable() or not (default is None or isfinite(default)):
+        raise TypeError('series takes a name and, if wanted, a number: series("funding", default=0.0)')
+    return Series("published", (name, default))
 
 
 def seconds_of(timeframe: str) -> int:

@@ -6,7 +6,7 @@ All that a graph remembers is a fixed number of floats per instrument, so its st
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from hashlib import blake2b
 from itertools import accumulate
@@ -17,12 +17,14 @@ import numpy as np
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.periods import MONTH_S, Periods, periods_of
-from quorum.agents.frame import Columns, Floats
+from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.agents.series import bars
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
+from quorum.agents.series.published import NOTHING_PUBLISHED, first_unread, publish, values_at
 from quorum.agents.series.score import score_and_shares
-from quorum.schemas.base import base_of
+from quorum.schemas.base import MARKET, base_of
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.zones import DAY_S
 
 OWN, ALL = -1, -2
@@ -123,6 +125,8 @@ class Graph:
     """The calendar of each instrument; empty if none has one."""
     reenters: bool = True
     """See `define.rule`."""
+    series: tuple[tuple[str, float | None], ...] = ()
+    """Name and default of each published series that it reads. Closed bars have a further column for each."""
 
     @cached_property
     def periods(self) -> list[Periods]:
@@ -159,7 +163,7 @@ class Graph:
     @cached_property
     def reads_texts(self) -> bool:
         """Whether a node reads the tone of vetted texts."""
-        return any(node.kind == "column" and node.arguments[0] >= bars.SENTIMENT for node in self.nodes)
+        return any(node.kind == "column" and node.arguments[0] in (bars.SENTIMENT, bars.TEXTS) for node in self.nodes)
 
     @cached_property
     def memory(self) -> int | None:
@@ -181,12 +185,30 @@ class Graph:
 
     def nothing_forming(self) -> Floats:
         """Return what `closed_bars` remembers before the first market event."""
-        return np.zeros((1 + len(self.timeframes), self.instruments, bars.FORMING_WIDTH))
+        return np.zeros((1 + len(self.timeframes) + len(self.series), self.instruments, bars.FORMING_WIDTH))
 
-    def closed_bars(self, frame: Columns, lo: int, hi: int, forming: Floats) -> Floats:
+    def known(self, forming: Floats) -> dict[str, Floats]:
+        """Return the part of `forming` that has the latest values of each published series."""
+        return dict(zip(dict(self.series), forming[1 + len(self.timeframes) :], strict=True))
+
+    def publish(self, event: SeriesPublished | FundingSettled, index_of: Mapping[str, int], forming: Floats) -> None:
+        """Add a number to `forming`, if the graph reads it."""
+        k = EVERY_INSTRUMENT if event.key == MARKET else index_of.get(event.key)
+        if k is not None and (known := self.known(forming).get(event.name)) is not None:
+            publish.plain(known, k, event.occurred_at, event.rate if isinstance(event, FundingSettled) else event.value)
+
+    def with_series(self, closed: Floats, times: Ints, series: Mapping[str, Published], forming: Floats) -> Floats:
+        """Return closed bars with the published series as they were known at these times, and update `forming`."""
+        columns, k = [], closed[:, bars.INSTRUMENT].astype(np.int64)
+        for (name, default), known in zip(self.series, self.known(forming).values(), strict=True):
+            rows, before = series.get(name, NOTHING_PUBLISHED), nan if default is None else float(default)
+            columns.append(values_at(times, k, known, rows, first_unread(known, rows), before))
+        return np.column_stack([closed, *columns])
+
+    def closed_bars(self, frame: Frame, lo: int, hi: int, forming: Floats) -> Floats:
         """Return the bars of all timeframes that rows [lo, hi) close, in order, and update `forming`."""
         bar_s, *longer = self.timeframes
-        closed = bars.from_events(frame, lo, hi, forming[0], bar_s, self.periods[0])
+        closed = bars.from_events(frame.columns, lo, hi, forming[0], bar_s, self.periods[0])
         if self.in_step and len(closed):
             closed = bars.aligned(closed, forming[1], bar_s)
         if longer and len(closed):
@@ -196,6 +218,10 @@ class Graph:
             ]
             closed = np.concatenate([closed, *more])
             closed = closed[np.argsort(closed[:, bars.STEP], kind="stable")]
+        if self.series:
+            return self.with_series(
+                closed, frame.observed_at[closed[:, bars.ROW].astype(np.int64)], frame.series, forming
+            )
         return closed
 
 
@@ -295,6 +321,7 @@ class _Builder:
         self._instruments, self._timeframes = instruments, [bar_s]
         self._nodes: list[Node] = []
         self._keys: list[str] = []
+        self._series: dict[str, float | None] = {}
         self._shares: dict[int, dict[str, int]] = {}
         """The nodes of each confluence score's signals, by the score's node."""
 
@@ -315,7 +342,7 @@ class _Builder:
             raise ValueError(
                 f"its state has {size:,} numbers, and {MAX_STATE:,} can be saved; use shorter windows on longer bars"
             )
-        return graph
+        return replace(graph, series=tuple(self._series.items()))
 
     def timeframe(self, every_s: int) -> int:
         bar_s = self._timeframes[0]
@@ -376,6 +403,8 @@ class _Builder:
                 found = self.add(Node("column", detail, timeframe, (COLUMNS[detail],)))
             case "position":  # on the book's own bars, so that a longer one's high from before the fill is no peak
                 found = self._defined(valued, (inner, self._timeframes[0] / 60), 0)
+            case "published":
+                found = self._published(inner, detail, timeframe)
             case "window":
                 arguments = self.number(name, inner, timeframe), detail
                 found = self.add(Node("window", "window", timeframe, arguments, (nan,) * detail))
@@ -394,6 +423,12 @@ class _Builder:
                 found = self._input(name, score, timeframe)
                 self._shares[found.node] = {key: self._input(key, each, timeframe).node for key, each in shares.items()}
         return found
+
+    def _published(self, name: str, default: float | None, timeframe: int) -> Input:
+        if self._series.setdefault(name, default) != default:
+            raise ValueError(f"the series {name} has two defaults; use the same one everywhere")
+        node = Node("column", name, timeframe, (bars.WIDTH + list(self._series).index(name),))
+        return self.add(node, (default, self._timeframes[timeframe]))
 
     def _defined(self, definition: Definition, values: tuple[Any, ...], timeframe: int) -> Input:
         if definition.role == "formula":

@@ -6,14 +6,18 @@ import re
 from collections.abc import Mapping
 from dataclasses import replace
 
+import numpy as np
+
 from quorum.agents.common.calendar import calendars
+from quorum.agents.frame import EVERY_INSTRUMENT, Frame
+from quorum.agents.series.bars import WIDTH
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition
 from quorum.agents.series.evaluate import described
-from quorum.agents.series.graph import Graph, portfolio_graph, rule_graph
+from quorum.agents.series.graph import ALL, OWN, Graph, portfolio_graph, rule_graph
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.fields import as_name
 
 
@@ -38,6 +42,29 @@ def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
     except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
         raise BookError(f"{code.file}: {described(error)}") from None
     return replace(graph, calendars=calendars(book), reenters=rule.reenters)
+
+
+def require_series(graph: Graph, frame: Frame) -> None:
+    """Raise ArchiveError if an archive's frame lacks a series, or has none for an instrument that would wait for it."""
+    needed = np.zeros((len(graph.nodes), graph.instruments), np.bool_)
+    needed[-1] = True
+    for n, node in reversed(list(enumerate(graph.nodes))):
+        for each in graph.awaited(node) if node.kind != "member" else ():
+            if each.instrument == OWN:
+                needed[each.node] |= needed[n]
+            elif each.instrument != ALL:
+                needed[each.node, each.instrument] = True
+        if node.kind != "column" or node.arguments[0] < WIDTH:
+            continue
+        lacks = f"the archive has no series {node.name!r} for"
+        if (rows := frame.series.get(node.name)) is None:
+            others = f", only {printable(', '.join(sorted(frame.series)))}" if frame.series else ""
+            raise ArchiveError(f"{lacks} these instruments and this time{others}; add it with `quorum import series`")
+        if dict(graph.series)[node.name] is None and EVERY_INSTRUMENT not in rows.instrument:
+            for k in np.setdiff1d(np.flatnonzero(needed[n]), rows.instrument):
+                raise ArchiveError(
+                    f"{lacks} {frame.instruments[k]}; import it, or write series({node.name!r}, default=0)"
+                )
 
 
 def printable(text: str) -> str:

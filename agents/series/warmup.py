@@ -13,10 +13,12 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.periods import current_start, start_of
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats, Frame, Ints
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
 from quorum.agents.series.graph import Graph, Input, Node
+from quorum.agents.series.published import ABOUT
 
 TRIAL_BARS = 64
 """Number of invented bars that an estimate tries at once."""
@@ -89,7 +91,8 @@ def _invented(graph: Graph, closes: Floats, now_s: int, first: int) -> Floats:
     step, timeframe, k = np.indices((TRIAL_BARS, len(graph.timeframes), graph.instruments)).reshape(3, -1)
     step, every_s = step + first, np.array(graph.timeframes)[timeframe]
     close = np.where(closes > 0.0, closes, 100.0)[k] * (0.98 + 0.002 * np.abs((step + 7 * k) % 40 - 20))
-    bars = np.zeros((len(step), b.WIDTH))
+    bars = np.zeros((len(step), b.WIDTH + len(graph.series)))
+    bars[:, b.WIDTH :] = close[:, None]
     bars[:, : b.VOLUME], bars[:, b.VOLUME] = close[:, None] * (0.9995, 1.001, 0.999, 1.0), 1.0 + step % 3
     bars[:, b.TIME] = (now_s // every_s + step) * every_s
     bars[:, b.STEP], bars[:, b.TIMEFRAME], bars[:, b.INSTRUMENT] = step, timeframe, k
@@ -104,10 +107,13 @@ def without_rule(graph: Graph) -> Graph:
 def advance(graph: Graph, evaluate: Evaluate, frames: Iterable[Frame]) -> tuple[Floats, Floats]:
     """Return a graph's values and forming bars after this market data. Raises ValueError if an indicator fails."""
     values, forming = graph.initial(), graph.nothing_forming()
+    frame = None
     for frame in frames:
-        bars = graph.closed_bars(frame.columns, 0, len(frame), forming)
+        bars = graph.closed_bars(frame, 0, len(frame), forming)
         if len(bars) and (failure := evaluate(bars, values).failure):
             raise ValueError(failure)
+    if frame and graph.series:  # numbers may have been published after the last bar
+        graph.with_series(np.zeros((1, b.WIDTH)), np.array([NEVER]), frame.series, forming)
     return values, forming
 
 
@@ -136,6 +142,9 @@ def adopt(graph: Graph, instruments: Sequence[str], series: bytes, state: tuple[
             values[gains, columns] = past[gains, columns]
     done_until = np.minimum(past_forming[0, gains, b.DONE_UNTIL], now_s)  # a feed may repeat the newest bars
     forming[0, gains, b.DONE_UNTIL] = np.maximum(forming[0, gains, b.DONE_UNTIL], done_until)
+    for known, earlier in zip(graph.known(forming).values(), graph.known(past_forming).values(), strict=True):
+        is_newer = earlier[:, ABOUT] > known[:, ABOUT]
+        known[is_newer, : ABOUT + 1] = earlier[is_newer, : ABOUT + 1]
     for stage, every_s in enumerate(graph.timeframes[1:], 2):
         starts = [current_start(graph.periods[stage - 1], k, now_s, every_s) for k in range(graph.instruments)]
         is_current = gains & (past_forming[stage, :, b.TIME] == starts)  # the rule must not see a bar of the past

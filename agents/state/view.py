@@ -24,14 +24,12 @@ from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
 from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.verdicts import TextPart
 from quorum.schemas.fields import LATEST_NS
 
-MARKET = "market"
-"""Key of texts about the whole market. Any other key that is not the instrument's may be another company's."""
 _UNIT = Context(prec=20, rounding=CONTEXT.rounding)
 """Leaves 14 digits for a quantity, so that its notional divided by the unit is that quantity again."""
 _FLAT_RANK = {source: rank for rank, source in enumerate(get_args(Source))}

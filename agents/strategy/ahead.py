@@ -56,6 +56,12 @@ class Ahead:
         self._lo = self._at = self._hi = 0
         self._keep(np.empty((0, b.WIDTH)), _NOTHING)
 
+    def start_afresh(self) -> None:
+        """Forget all but the published series, whose next number may be months away."""
+        forming = self.rewind()[1]
+        forming[: 1 + len(self.graph.timeframes)] = 0.0
+        self.restart(self.graph.initial(), forming)
+
     def rewind(self) -> tuple[Floats, Floats]:
         """Drop the work ahead, and return the arguments of `restart` as of the desk's row."""
         state = self._after
@@ -120,7 +126,7 @@ class Ahead:
                 shares = np.array([self._shares.get(k, 1.0) for k in range(self.graph.instruments)])
                 self._unsplit = frame, per_shares(frame, shares[frame.instrument])
             frame = self._unsplit[1]
-        return self.graph.closed_bars(frame.columns, lo, hi, forming)
+        return self.graph.closed_bars(frame, lo, hi, forming)
 
     def _run(self, frame: Frame, lo: int) -> None:
         if self._hi - self._lo == self._span and self._at == self._hi:

@@ -46,7 +46,7 @@ def answer(strategy: Strategy, event: Event) -> list[Event]:
     """Return what the rule has decided on this market event. Exits come first, to make room for entries."""
     ahead = _ahead(strategy)
     if failure := ahead.failure():
-        ahead.restart(ahead.graph.initial(), ahead.graph.nothing_forming())
+        ahead.start_afresh()
         return [strategy.fail(event, printable(failure))]
     turns = {each.k: turn for each in [*ahead.answers()] if (turn := _follow(strategy, event, each))}
     return [*sorted(turns.values(), key=lambda turn: turn.position != 0)]

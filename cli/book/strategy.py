@@ -133,8 +133,6 @@ def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Eve
     """Return an archive's first market events as one frame, and the texts of that time."""
     from itertools import takewhile
 
-    import numpy as np
-
     from quorum.agents.frame import Frame
     from quorum.storage.archive.sources import open_archive
 
@@ -143,8 +141,7 @@ def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Eve
         frames.append(frame)
         if sum(map(len, frames)) >= events:
             break
-    columns: Any = (np.concatenate(parts)[:events] for parts in zip(*(each.columns for each in frames), strict=True))
-    market = Frame(frames[0].instruments, *columns)
+    market = Frame.joined(frames, source.instruments).cut(0, events)
     return market, list(takewhile(lambda text: text.observed_at <= market.observed_at[-1], source.texts()))
 
 

@@ -42,7 +42,7 @@ With names of your own, and with what a file does not tell:
 Texts; use --check to see the report without writing anything:
   quorum import tweets.jsonl.gz --key BTC --source some_account --check
 """
-KINDS = ("bars", "ticks", "funding", "actions", "tweets", "news")
+KINDS = ("bars", "ticks", "funding", "actions", "series", "tweets", "news")
 Paths = Annotated[
     list[Path], typer.Argument(help=f"Files or folders. A first word may say what they contain: {', '.join(KINDS)}.")
 ]

@@ -12,7 +12,7 @@ import numpy as np
 import numpy.typing as npt
 
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, MAX_CLOCK_SKEW_NS
-from quorum.schemas.fields import FUNDING_RATE, POSITIVE_INT, PRICE, SIZE, SIZE_OR_ZERO, Range
+from quorum.schemas.fields import ANY_FLOAT, FUNDING_RATE, POSITIVE_INT, PRICE, SIZE, SIZE_OR_ZERO, Range
 
 Columns = Mapping[str, npt.NDArray[Any]]
 Mask = npt.NDArray[np.bool_]
@@ -76,6 +76,7 @@ CHECKS: dict[str, tuple[Check, ...]] = {
     "news": _TIMES,
     "actions": _TIMES,
     "funding": (*_TIMES, _bounded("rate", FUNDING_RATE)),
+    "series": (*_TIMES, _bounded("value", ANY_FLOAT)),
     "trades": (
         *_TIMES,
         _bounded("price", PRICE),

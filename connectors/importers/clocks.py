@@ -63,8 +63,10 @@ def with_times(picked: Picked, batch: Batch) -> Picked:
     clock, names = picked.pop(CLOCK, None), [name for name in ("ts", "observed_at") if name in picked]
     for name in names:
         picked[name] = as_iso(picked[name], clock if name == "ts" else None, batch)
-    if batch.kind != "bars" and _are_dates(picked[names[-1]]):
-        picked[names[-1]] = pc.add(times(picked[names[-1]], ""), NS_PER_DAY).cast(pa.timestamp("ns"))
+    known = picked[names[-1]]
+    if batch.kind != "bars" and (_are_dates(known) or (batch.kind == "series" and are_midnights(known))):
+        zone = "UTC" if _has_zone(known, batch) else None
+        picked[names[-1]] = pc.add(times(known, ""), NS_PER_DAY).cast(pa.timestamp("ns", zone))
         batch.note("dates without a time: each row counts as known when its day has ended")
     return picked
 
@@ -88,6 +90,14 @@ def _are_dates(column: pa.ChunkedArray) -> bool:
     if not is_text(column.type):
         return bool(pa.types.is_date(column.type))
     return mostly(column, r"^\d{4}-\d\d-\d\d$") and not pc.any(pc.match_substring(column, ":")).as_py()
+
+
+def are_midnights(column: pa.ChunkedArray) -> bool:
+    """Return whether all times are midnight on their own clock, which is how data frames write dates."""
+    if is_text(column.type) and mostly(column, r"[ T]00:00:00[+-]"):
+        return True
+    local = pc.local_timestamp(column) if getattr(column.type, "tz", None) else column
+    return not (times(local, "").drop_null().to_numpy() % NS_PER_DAY).any()
 
 
 def _has_zone(column: pa.ChunkedArray, batch: Batch) -> bool:

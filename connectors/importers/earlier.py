@@ -175,5 +175,5 @@ def name_of(report: Report) -> str:
     """Return a source's name, which depends on its content and not on its path, so that a file imported twice counts
     once.
     """
-    keys = report.keys if report.kind in ("bars", "trades", "quotes", "funding", "actions") else []
+    keys = report.keys if report.kind in ("bars", "trades", "quotes", "funding", "actions", "series") else []
     return "|".join((report.source, report.source_sha256, *keys))

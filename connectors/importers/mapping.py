@@ -22,6 +22,8 @@ from quorum.schemas.errors import ArchiveError
 
 CLOCK = "time_of_day"
 """Column that completes a `ts` which has only the date."""
+OTHER = "other "
+"""What the name of each further column of a table of series begins with."""
 REQUIRED = {
     "bars": OHLC,
     "quotes": ("bid", "ask"),
@@ -30,6 +32,7 @@ REQUIRED = {
     "news": ("title",),
     "tweets": ("text",),
     "actions": ("action",),
+    "series": (),
 }
 """Columns besides a time that make a kind of row. A table is of the first kind that fits."""
 _STAND_INS = ("adjusted", "bid", "ask")
@@ -50,13 +53,15 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
     told = (named_by_values(table) if is_unnamed else {}) | mapping
     table = table if _is_complete("bars", _named("bars", table, told)) else _stacked(table)
     found = {kind: _named(kind, table, told) for kind in REQUIRED if wanted in ("auto", TOPIC_FOLDERS[kind])}
+    if wanted == "auto":
+        del found["series"]  # any table would fit
     kind = max(found, key=lambda each: (_is_complete(each, found[each]), len(found[each].keys() & REQUIRED[each])))
     batch.report.kind, named = kind, found[kind]
     if not _is_complete(kind, named):
         missing = [field for field in REQUIRED[kind] if field not in named]
         raise ArchiveError(
             f"{kind} need {', '.join(missing)}, but the columns are {_list(table)}; name each as in"
-            f" --map {missing[0]}=COLUMN"
+            f" --map {missing[0]}=COLUMN{', or use `quorum import series`' if wanted == 'auto' else ''}"
         )
     if unknown := mapping.keys() - {*SYNONYMS[kind], CLOCK, "symbol"}:
         raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
@@ -67,6 +72,8 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
     if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
         batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
     picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
+    if kind == "series":
+        return picked | {OTHER + name: table[name] for name in table.column_names if name not in (ROW, *named.values())}
     if "symbol" in picked and "series" in names:  # in India, a company's bonds have the symbol of its shares
         series = next(strings(table[name]) for name in table.column_names if plain(name) == "series")
         suffix = pc.replace_substring_regex(series, r"^\s*(?:EQ|B[EZ]|S[MT])\s*$|^\s*", "")

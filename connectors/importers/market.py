@@ -27,7 +27,7 @@ _PRICES = ("price", "bid", "ask", *OHLC, *_SIDES, *(f"adjusted_{price}" for pric
 _SIZES = {"bars": ("volume",), "quotes": ("bid_size", "ask_size")}
 """Columns that are 0 where a file lacks them."""
 _VALUES = {*_PRICES, *ACTIONS, "rate", "size", "volume", "bid_size", "ask_size"}
-_BLANK = r"^\s*(-*|null|None|NaN|nan|N/?A|#N/A|n/a)\s*$"
+_BLANK = r"^\s*(-*|\.|null|None|NaN|nan|N/?A|#N/A|n/a)\s*$"
 NOISE = 1e-9
 """Relative error of prices that were computed, as by an adjustment."""
 
@@ -63,7 +63,8 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
     return batch
 
 
-def _is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
+def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
+    """Return which cells stand for no value."""
     if not is_text(column.type):
         return pc.is_null(column, nan_is_null=True)
     return pc.match_substring_regex(column, _BLANK).fill_null(fill_value=True)
@@ -80,7 +81,7 @@ def _with_prices(picked: Picked, batch: Batch) -> Picked:
     prices, is_quotes = [picked[name] for name in _PRICES if name in picked], batch.kind == "quotes"
     if not prices or not (any if is_quotes else all)(map(_may_be_blank, prices)):
         return picked
-    blank = reduce(pc.or_ if is_quotes else pc.and_, map(_is_blank, prices))
+    blank = reduce(pc.or_ if is_quotes else pc.and_, map(is_blank, prices))
     if not 0 < (pc.sum(blank).as_py() or 0) < len(blank):
         return picked
     batch.report.drop(BLANK, pc.sum(blank).as_py(), f"row {picked[ROW].filter(blank)[0]}")
@@ -105,7 +106,7 @@ def _values(picked: Picked, batch: Batch) -> Picked:
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))
         elif pc.any(pc.is_null(columns[name], nan_is_null=True)).as_py():
-            columns[name] = pc.if_else(_is_blank(picked[name]), 0.0, columns[name])
+            columns[name] = pc.if_else(is_blank(picked[name]), 0.0, columns[name])
             batch.note(f"a blank {name} is stored as 0")
         if not pc.max(columns[name]).as_py() and name != "ask_size":
             batch.note(

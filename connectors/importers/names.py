@@ -85,6 +85,13 @@ _NAMES = {
         "capital_gain": _BARS["capital_gain"],
         "split": _BARS["split"],
     },
+    "series": {
+        "ts": f"ts {_TIME} observation_date period",
+        "observed_at": f"{_RECEIVED} known_at published_at released_at release_date realtime_start",
+        "symbol": _KEY,
+        "name": "name series_id",
+        "value": "value",
+    },
     "news": {
         "ts": f"ts published_at published {_TIME}",
         "observed_at": _RECEIVED,

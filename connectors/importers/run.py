@@ -23,6 +23,7 @@ from quorum.connectors.importers.mapping import pick
 from quorum.connectors.importers.market import market_batch
 from quorum.connectors.importers.raw import LEGACY_ENCODINGS, NO_ROWS, UNREADABLE, Progress, members, read_table
 from quorum.connectors.importers.report import Report, printable
+from quorum.connectors.importers.series import series_batch
 from quorum.connectors.importers.settings import Settings, check_options
 from quorum.connectors.importers.symbols import ENDINGS, of_symbol, one_row_per_key
 from quorum.connectors.importers.texts import text_batch
@@ -168,6 +169,8 @@ def _batches(path: Path, member: str, data: bytes, batch: Batch) -> Iterator[Bat
     picked = pick_lean(path, member, table, batch) if is_lean(path, table) else pick(table, batch)
     if batch.kind == "actions":
         yield filled(batch, listed_actions(picked, batch))
+    elif batch.kind == "series":
+        yield series_batch(picked, batch)
     elif batch.kind not in TEXT_KINDS:
         report.format += f" from {batch.vendor.name}" if batch.vendor.name else ""
         yield market_batch(picked, batch)

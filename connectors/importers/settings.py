@@ -14,7 +14,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
 MAX_INTERVAL_NS = 366 * NS_PER_DAY
-Kind = Literal["auto", "bars", "ticks", "funding", "actions", "tweets", "news"]
+Kind = Literal["auto", "bars", "ticks", "funding", "actions", "series", "tweets", "news"]
 _INTERVAL = re.compile(r"(\d+)(s|m|h|d)")
 _SECONDS_NS = {"s": NS_PER_S, "m": NS_PER_MIN, "h": 60 * NS_PER_MIN, "d": NS_PER_DAY}
 _OPTIONAL = {

@@ -17,7 +17,7 @@ from quorum.connectors.lake.rebuild import SIDES, Rebuilt, of_events, of_quotes,
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, SeriesPublished, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
 _INT64_MAX = 2**63 - 1
@@ -126,6 +126,7 @@ _FLAT: dict[str, type[Event]] = {
     "news": NewsPublished,
     "funding": FundingSettled,
     "actions": ActionTaken,
+    "series": SeriesPublished,
 }
 """Kinds whose columns are the fields of their event."""
 _MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] = {

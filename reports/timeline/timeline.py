@@ -42,7 +42,7 @@ BULKY = (
 """Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
 _FLOW = ("books", "portfolio", "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "alerts")
 _STAGE = {kind: _FLOW.index(topic) + 1 if topic in DERIVED_TOPICS else 0 for kind, topic in TOPIC_OF.items()}
-_BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "actions", "news", "tweets")
+_BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "actions", "series", "news", "tweets")
 """Ids are unique within a topic only. A tweet that claims the id of an order must not be taken for it."""
 seq_of = attrgetter("seq")
 

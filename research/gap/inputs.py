@@ -33,7 +33,7 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, HistoryGiven
 from quorum.schemas.events.execution import FundingPaid
-from quorum.schemas.events.market import FundingSettled
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.predictions import PositionPredicted, Prediction
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import InstructionPart, PromptPart, VerdictFailed, VerdictRequested
@@ -41,7 +41,7 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
 from quorum.strategies.model.predictor import LATENCY_NS
 
-Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken
+Published = TweetPosted | NewsPublished | FundingSettled | ActionTaken | SeriesPublished
 
 
 class Inputs:
@@ -62,7 +62,7 @@ class Inputs:
                     f"{archive}: has no market data for the session's period; run `quorum data download`"
                 )
             self._on_time, self.compared = on_time(session.market.frame, self._reference.frame)
-            self._published = [*source.texts(), *source.funding(), *source.corporate_actions()]
+            self._published = [*source.texts(), *source.funding(), *source.series(), *source.corporate_actions()]
         self._times = {(type(each), each.id): each.observed_at for each in self._published}
         self._changed_at_seq = [*session.books, NEVER][1]
 

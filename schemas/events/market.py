@@ -1,4 +1,4 @@
-"""Market data: trades, quotes, closed bars, funding rates. Prices and sizes are float64, in quote and base units."""
+"""Market data: trades, quotes, closed bars, funding, series. Prices and sizes are in quote and base units."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.currencies import may_be_negative
-from quorum.schemas.fields import PRICE, FundingRate, MarketPrice, PositiveInt, Size, SizeOrZero
+from quorum.schemas.fields import PRICE, FundingRate, MarketPrice, Name, PositiveInt, Size, SizeOrZero
+
+FUNDING = "funding"
 
 
 def _below_zero(event: Event, field: str, price: float) -> tuple[str, str] | None:
@@ -77,6 +79,22 @@ class FundingSettled(Event, frozen=True, kw_only=True):
 
     rate: FundingRate
     """Share of the notional that longs paid to shorts for this period: 0.0001 is 0.01 %. Negative if shorts paid."""
+
+    @property
+    def name(self) -> str:
+        """The series as which a strategy reads the rates."""
+        return FUNDING
+
+
+class SeriesPublished(Event, frozen=True, kw_only=True):
+    """A number about the time `occurred_at` became known. Its key is an instrument, or `market` for all of them.
+
+    A revision has the same `occurred_at`, a later `observed_at` and an id of its own.
+    """
+
+    name: Name
+    """A strategy reads the number as `series(name)`."""
+    value: float
 
 
 MARKET_EVENTS: tuple[type[Event], ...] = (BarClosed, TradeTicked, QuoteTicked)

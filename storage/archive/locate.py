@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from functools import cached_property, partial
@@ -59,14 +59,14 @@ class Root:
         return _single_file(self.place)
 
 
-def find_files(root: Place | Root, start_ns: int, end_ns: int) -> list[SourceFile]:
+def find_files(root: Place | Root, start_ns: int, end_ns: int, only: Collection[str] = ()) -> list[SourceFile]:
     """List the files of an archive that may contain rows from `start_ns` to before `end_ns`, by time, then name.
 
-    In a bucket, only the folders that may contain such rows are listed. Raises ArchiveError if `root` is not an
-    archive, and StoreError if the bucket cannot be read.
+    In a bucket, only the folders that may contain such rows are listed, and `only` these topics, if it names any.
+    Raises ArchiveError if `root` is not an archive, and StoreError if the bucket cannot be read.
     """
     root = root_of(root)
-    found = root.single_file or _of_store(root, (start_ns, end_ns))
+    found = root.single_file or _of_store(root, (start_ns, end_ns), only)
     found = [file if (file.lo, file.hi) != ALWAYS else _measured(file) for file in found]
     found = [file for file in found if file.lo < end_ns and file.hi > start_ns]
     return sorted(found, key=lambda file: (file.lo, file.name))
@@ -114,7 +114,7 @@ def _single_file(root: Place) -> list[SourceFile]:
     raise ArchiveError(f"{where}: no such object; use the address of a file or the prefix of an archive")
 
 
-def _of_store(root: Root, period: Times) -> list[SourceFile]:
+def _of_store(root: Root, period: Times, only: Collection[str]) -> list[SourceFile]:
     """List the files of all topics in an archive. Topics of a bucket are listed in parallel."""
     (store, files), names = root.opened, root.folders
     base = f"{LAKE}/" if LAKE in names else ""
@@ -123,6 +123,7 @@ def _of_store(root: Root, period: Times) -> list[SourceFile]:
     available = [topic for topic in topics if topic in held]
     if not available:
         raise ArchiveError(f"{store.where}: not an archive: it has none of the folders {', '.join(topics)}")
+    available = [topic for topic in available if topic in only or not only]
     found = partial(_of_topic, store, files, base, period)
     if isinstance(files, Path):
         return [file for topic in available for file in found(topic)]

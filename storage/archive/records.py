@@ -20,22 +20,14 @@ from quorum.schemas.checks import check
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.market import FundingSettled
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.storage.archive.ahead import prefetch
 from quorum.storage.archive.files import EVERYTHING, SourceFile, tables
 from quorum.storage.archive.merge import NEIGHBOURHOOD_ROWS
 
 RANKS = {
-    "control": 0,
-    "fills": 1,
-    "verdicts": 2,
-    "ticks": 3,
-    "bars": 4,
-    "tweets": 5,
-    "news": 6,
-    "funding": 7,
-    "actions": 8,
+    topic: n for n, topic in enumerate("control fills verdicts series ticks bars tweets news funding actions".split())
 }
 """Order of topics for events with the same time."""
 _TYPES: dict[str, type[Event]] = {
@@ -43,6 +35,7 @@ _TYPES: dict[str, type[Event]] = {
     "news": NewsPublished,
     "funding": FundingSettled,
     "actions": ActionTaken,
+    "series": SeriesPublished,
 }
 Ranked = tuple[int, int, str, str, Event]
 

@@ -18,11 +18,11 @@ import pyarrow as pa
 
 from quorum import jit
 from quorum.agents.common.actions import splits_among, without_splits
-from quorum.agents.frame import Frame
+from quorum.agents.frame import Frame, Published
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
 from quorum.connectors.importers.report import Report
-from quorum.schemas.base import Event
+from quorum.schemas.base import MARKET, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
@@ -38,6 +38,7 @@ from quorum.storage.archive.records import RANKS, read_events
 from quorum.storage.archive.refused import counted, read_refused, without
 from quorum.storage.archive.rowgroups import RowFilter, in_batches
 from quorum.storage.archive.rows import Rows
+from quorum.storage.archive.series import SERIES, may_read_series, read_series
 from quorum.storage.archive.sessions import SessionCloses
 
 GROUP_BYTES = 1 << 20
@@ -118,6 +119,15 @@ class Archive:
         has_actions = not self._root.single_file and "actions" in self._root.folders
         known = find_files(self._root, *ALWAYS) if has_actions else files
         self.files = (*(f for f in files if f.kind != "actions"), *(f for f in known if f.kind == "actions"))
+        self._series_files: list[SourceFile] = []
+        """Those from before the start too, because a value holds until the next one."""
+        if may_read_series(book):
+            self._series_files = [
+                file for file in find_files(self._root, ALWAYS[0], end_ns, SERIES) if file.kind in SERIES
+            ]
+            self.files += tuple(
+                file for file in self._series_files if file.hi <= self._closes.stored_span(start_ns, end_ns)[0]
+            )
         self.actions = Actions(book, known, lambda: self._reports, (start_ns, end_ns), named_at or start_ns)
         self._row_filter = RowFilter(frozenset(self.actions.keys), *self._closes.stored_span(start_ns, end_ns))
         self._reader = RowReader(self.actions.keys, self._row_filter, self._record_digest)
@@ -142,7 +152,16 @@ class Archive:
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed
                 for lo in range(passed, len(rows), batch_rows):
-                    yield Frame(self.instruments, *rows.at(slice(lo, lo + batch_rows)).columns)
+                    yield Frame(self.instruments, *rows.at(slice(lo, lo + batch_rows)).columns, series=self._series)
+
+    @cached_property
+    def _series(self) -> dict[str, Published]:
+        refused = read_refused(self._root, ALWAYS[0], self._end_ns) if self._series_files else []
+        return read_series(without(self._series_files, refused), self.instruments, self._end_ns)
+
+    def series(self) -> Iterator[Event]:
+        """Return the numbers that were published in the time span as events. A replay gets them with its frames."""
+        return self._events(("series",), frozenset((MARKET, *self.instruments)))
 
     def _ahead_of(self, now: int) -> float:
         """Return the time after `now`, as a multiple of the time before it."""

@@ -54,14 +54,14 @@ class FeatureRows:
     def advance(self, frame: Frame) -> Floats:
         """Return a row for each bar that a frame closes. Raises BookError and starts afresh if an indicator fails."""
         graph = self.graph
-        bars = graph.closed_bars(frame.columns, 0, len(frame), self.forming)
+        bars = graph.closed_bars(frame, 0, len(frame), self.forming)
         if not len(bars):
             return np.empty((0, b.WIDTH + len(self.names)))
         results = self._evaluate(bars, self.values)
         if results.failure:
             self.values = graph.initial()
             raise BookError(results.failure)
-        return np.hstack([bars[results.table[:, BAR].astype(np.int64)], results.table[:, SHOWN:]])
+        return np.hstack([bars[results.table[:, BAR].astype(np.int64), : b.WIDTH], results.table[:, SHOWN:]])
 
     def columns(self, rows: Floats) -> tuple[Bar, dict[str, Floats]]:
         """Return a bar whose fields are columns, and the features by name. They are copies, which may be changed."""

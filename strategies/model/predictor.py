@@ -15,7 +15,7 @@ from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.calendar import clocks
 from quorum.agents.common.snapshot import pack, unpack
-from quorum.agents.frame import Floats, Frame
+from quorum.agents.frame import Floats, Frame, index_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy
@@ -26,7 +26,7 @@ from quorum.schemas.book.model import model_sha256
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import HistoryGiven
-from quorum.schemas.events.market import MARKET_EVENTS
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, SeriesPublished
 from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.fields import as_name
 from quorum.strategies.model.define import for_topic
@@ -147,21 +147,26 @@ class LivePredictor:
 
     def read(self, entries: Iterable[Event]) -> None:
         """Advance the features by entries of a journal partition. An unanswered bar gives way to a newer one."""
-        for is_history, run in groupby(self._own(entries), lambda entry: type(entry) is HistoryGiven):
+        for are_prices, run in groupby(self._own(entries), lambda entry: type(entry) in MARKET_EVENTS):
             events: list[Any] = list(run)
-            if not is_history:
+            if are_prices:
                 self._advance(without_splits(Frame.of_events(events, self._instruments), self._splits.values()))
-            for history in events if is_history else ():
-                self._adopt(history)
+            for event in () if are_prices else events:
+                if type(event) is HistoryGiven:
+                    self._adopt(event)
+                else:
+                    self.features.graph.publish(event, index_of(self._instruments), self.features.forming)
 
     def _own(self, entries: Iterable[Event]) -> Iterator[Event]:
-        """Yield the book's market data and history, each entry once."""
+        """Yield the book's market data, series and history, each entry once."""
         for entry in entries:
             if entry.book == self._book and entry.seq > self._seq:
                 self._seq = entry.seq
                 for split in splits_among((entry,)):
                     self._splits.setdefault((entry.key, entry.occurred_at // NS_PER_DAY), split)
-                if type(entry) is HistoryGiven or (type(entry) in MARKET_EVENTS and entry.key in self._instruments):
+                if type(entry) in (HistoryGiven, SeriesPublished, FundingSettled) or (
+                    type(entry) in MARKET_EVENTS and entry.key in self._instruments
+                ):
                     yield entry
 
     def _adopt(self, history: HistoryGiven) -> None:

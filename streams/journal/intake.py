@@ -14,6 +14,7 @@ import msgspec
 from quorum.agents.common.changes import sharing_refusal
 from quorum.agents.desk import Desk
 from quorum.connectors.files.trust import is_trusted
+from quorum.schemas import base
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.book.model import model_of
@@ -37,7 +38,7 @@ STALE_NS = 900 * NS_PER_S
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding", "actions"})
-PUBLIC = MARKET | {"tweets", "news"}
+PUBLIC = MARKET | {"series", "tweets", "news"}
 """Topics whose records go to every book that reads their key. Records of all other topics name one book."""
 _LOWEST_PRICE: dict[type[Event], str] = {
     BarClosed: "low",
@@ -117,6 +118,7 @@ class Intake:
         self._names, self._retired = {*begun, *(book.name for book in books)}, retired
         self._on_paper = {book.name for book in books if not book.accounts}
         self._positive = {x.id for book in books for x in book.instruments if x.kind != "future" or book.accounts}
+        self._all = [book.name for book in books]
         self._all_texts = [book.name for book in books if not book.text.keys]
         for book in books:
             for instrument in book.instruments:
@@ -143,7 +145,9 @@ class Intake:
         return self._by_instrument.keys()
 
     def readers(self, topic: str, key: str) -> Sequence[str]:
-        """Return the books that read market data or texts with this key."""
+        """Return the books that read market data, series or texts with this key."""
+        if topic == "series":
+            return self._all if key == base.MARKET else self._by_instrument.get(key, _NO_BOOKS)
         return self._by_instrument.get(key, _NO_BOOKS) if topic in MARKET else self._by_text.get(key, self._all_texts)
 
     def knows(self, name: str) -> bool:

@@ -9,6 +9,7 @@ from contextlib import ExitStack
 
 from msgspec import structs
 
+from quorum.agents.desk import Desk
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
 from quorum.replay.past import Past
@@ -18,6 +19,7 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.rundir import new_run
+from quorum.strategies.runtime import REPLAY
 from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
@@ -44,6 +46,8 @@ def rehearse(
     """
     if code := model_of(book):
         raise BookError(f"{code.file}: a @model cannot be rehearsed; omit --engine, or run `quorum live`")
+    if (ahead := Desk(book, REPLAY).strategy.ahead) and ahead.graph.series:
+        raise BookError("a rule that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out) as out, ExitStack() as stack:

@@ -174,7 +174,7 @@ def test_the_books_indicators_equal_those_of_a_rule_bit_for_bit(kinds: tuple[int
     frame, desk = market.frame(), Desk(replace(market.book(models=0), features=BOOK.features))
     series = {"fast": ta.ema(FAST), "slow": ta.ema(SLOW), "rsi": ta.rsi(RSI), "atr": ta.atr(ATR)}
     graph = table_graph(series, frame.instruments, 60)
-    built = graph.closed_bars(frame.columns, 0, len(frame), graph.nothing_forming())
+    built = graph.closed_bars(frame, 0, len(frame), graph.nothing_forming())
     of_rule, of_book = Interpreter(graph)(built, graph.initial()).table[:, SHOWN:].tolist(), {}
     for i in range(len(frame)):
         desk.apply_row(frame, i, i + 1)

@@ -32,7 +32,7 @@ from quorum.schemas.events.control import (
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lessons import LessonApproved, LessonDismissed, ReviewRequested
-from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, SeriesPublished, TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.rollout import DemotionRequested, PromotionRequested
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -58,6 +58,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (BarClosed, BAR),
     (TweetPosted, {"key": "BTC", "author": "a", "text": "up"}),
     (FundingSettled, {"rate": 0.0001}),
+    (SeriesPublished, {"name": "rate", "value": 0.01}),
     (ActionTaken, {"action": "dividend", "per_share": 0.01}),
     (NewsPublished, {"key": "ETH", "source": "s", "title": "down"}),
     (VerdictGiven, ASKED | {"action": "BUY", "confidence": 0.9}),
@@ -95,7 +96,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),
 )
 """One event of each input type. None matches a request or order of the book, which must tolerate that."""
-WITHOUT_BOOK = ("ticks", "bars", "funding", "actions", "tweets", "news")
+WITHOUT_BOOK = ("ticks", "bars", "funding", "actions", "series", "tweets", "news")
 
 
 def good(kind: type[Event], fields: dict[str, Any], name: str, *, age_s: float = 0.0) -> Event:

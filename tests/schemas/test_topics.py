@@ -86,6 +86,7 @@ def test_only_topics_with_events_from_outside_are_inputs() -> None:
         "bars",
         "funding",
         "actions",
+        "series",
         "tweets",
         "news",
         "verdicts",

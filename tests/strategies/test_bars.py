@@ -22,8 +22,8 @@ from tests.agents.builders import BTC, ETH, T0, bar, make_book, quote, trade
 def closed(events: Sequence[Event], *timeframes: int, in_step: bool = False) -> list[tuple[float, ...]]:
     """Return the longest bars: open, high, low, close, volume, opening minute, instrument, index of the event."""
     graph = Graph((Node("table", "table", 0, (Input(0, ALL),) * in_step),), (), timeframes, 2, ())
-    columns, forming = Frame.of_events(events, (BTC, ETH)).columns, np.zeros((1 + len(timeframes), 2, b.FORMING_WIDTH))
-    bars = graph.closed_bars(columns, 0, len(events), forming)
+    frame, forming = Frame.of_events(events, (BTC, ETH)), np.zeros((1 + len(timeframes), 2, b.FORMING_WIDTH))
+    bars = graph.closed_bars(frame, 0, len(events), forming)
     bars[:, b.TIME] = (bars[:, b.TIME] - T0 // NS_PER_S) / 60
     return [tuple(each[: b.STEP]) for each in bars.tolist() if each[b.TIMEFRAME] == len(timeframes) - 1]
 

@@ -44,7 +44,7 @@ def example(name: str) -> Any:
     return getattr(series, field[1]) if field else series
 
 
-EXAMPLES = {name: example(name) for name in DEFINED if name not in ("across", "window")}
+EXAMPLES = {name: example(name) for name in DEFINED if name not in ("across", "series", "window")}
 
 
 def in_step(*charts: Floats) -> Floats:

@@ -13,7 +13,7 @@ from quorum.connectors.lake.records import KafkaRecord
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookPaused, ClockTicked
-from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, SeriesPublished, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.wire import headers_of, key_of
 from tests.schemas.strategies import events
@@ -98,7 +98,7 @@ def _commands(draw: st.DrawFn) -> Event:
 
 
 _EVENTS = {"ticks": st.one_of(_trades(), _quotes()), "bars": _bars(), "control": _commands()}
-_EVENTS |= {"tweets": _texts(), "news": _texts(), "funding": events(FundingSettled)}
+_EVENTS |= {"tweets": _texts(), "news": _texts(), "funding": events(FundingSettled), "series": events(SeriesPublished)}
 _any_event = st.one_of(*_EVENTS.values())
 _foreign_keys = (st.none(), st.just(b""), st.binary(max_size=5))
 _foreign_headers = st.lists(st.tuples(st.text(max_size=5), st.one_of(st.none(), st.binary(max_size=5))), max_size=3)

@@ -34,7 +34,7 @@ from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segm
 from tests.connectors.lake.odd import START_NS, records
 from tests.tiers import sized
 
-TOPICS = ("ticks", "bars", "funding", "tweets", "news", "control", "journal")
+TOPICS = ("ticks", "bars", "funding", "series", "tweets", "news", "control", "journal")
 fresh = settings(
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow],
     max_examples=sized(25, nightly=40),

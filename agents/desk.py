@@ -37,6 +37,7 @@ from quorum.agents.state.agent import Agent, Handler
 from quorum.agents.state.view import View
 from quorum.agents.strategy import exits, gap, rule, weights
 from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.ahead import Ahead
 from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -216,6 +217,8 @@ class Desk:
 
     def _look_ahead(self) -> None:
         due, breakers = min(map(_DUE, self._timed)), self.risk.state.breakers
+        if (ahead := self.strategy.ahead) and ahead.due < due:
+            due = ahead.due + self.view.has_ticked(ahead.due)  # a replay's first tick comes before its first bars
         self.dispatch_due = min(due, breakers.due) if breakers.day_at == NEVER else due
         self.due = min(due, breakers.due, self.portfolio.state.due)
 
@@ -247,7 +250,7 @@ class Desk:
         timers = mark_at, self.portfolio.every, day_at
         strategy, managed = self.strategy, self.strategy.state.exits
         ahead = None if strategy.state.rule.has_failed else strategy.ahead
-        answered = ahead.next_row(frame, lo) if ahead else hi
+        answered = min(ahead.next_row(frame, lo), ahead.last_in_time(lo)) if ahead else hi
         if managed.positions:
             answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
         if self._has_windows:
@@ -259,13 +262,19 @@ class Desk:
         if self.voting.measured:
             self.voting.excursions.queue(frame, lo, stop)
         if ahead:
-            ahead.advance(stop)
+            self._advance(ahead, stop)
         if self._has_windows:
             rolling.pass_rows(self.risk, frame, lo, stop)
         self.notes = self._noted(noted) if noted else self._no_notes
         if noted and self.notes.times[-1] >= day_at:
             board.begin_day(self.risk, self.notes.times[-1])
         return stop
+
+    def _advance(self, ahead: Ahead, row: int) -> None:
+        due = ahead.due
+        ahead.advance(row)
+        if ahead.due != due:
+            self._look_ahead()
 
     def _noted(self, count: int) -> Notes:
         """Return the first `count` notes."""
@@ -304,7 +313,7 @@ class Desk:
         by_rule = False
         if strategy.ahead and not strategy.state.rule.has_failed:
             by_rule = strategy.ahead.next_row(frame, row) == row
-            strategy.ahead.advance(row + 1)
+            self._advance(strategy.ahead, row + 1)
         trips = self._has_windows and rolling.advance(self.risk, frame, row, row + 1)
         if not (bits or by_rule or trips or self._has_market_handlers or self._reaches(frame, row)):
             return []

@@ -20,10 +20,11 @@ from quorum.agents.memory import lessons, trades
 from quorum.agents.orders import actions as order_actions
 from quorum.agents.orders import lifecycle, schedules, stops
 from quorum.agents.orders import recheck as cancels
+from quorum.agents.orders import universe as order_universe
 from quorum.agents.orders.agent import Orders
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import actions as risk_actions
-from quorum.agents.risk import closes, constraints, custom, decisions, expiry, recheck, scaling, widening
+from quorum.agents.risk import closes, constraints, custom, decisions, expiry, recheck, scaling, universe, widening
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, faults, losses, rolling, windows
 from quorum.agents.risk.breakers.table import IF_SET, breakers_first
@@ -45,6 +46,7 @@ from quorum.agents.strategy import (
     waits,
     weights,
 )
+from quorum.agents.strategy import universe as strategy_universe
 from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
 from quorum.agents.voting import actions as voting_actions
 from quorum.schemas.book.book import Book
@@ -123,17 +125,18 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         ladders.on_room_made),
     "BookChanged": (Rollout.on_book_changed, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
-        closes.on_time, daytrading.on_time, exits.on_book_changed, market_actions.on_book_changed,
-        ladders.on_room_made, series.on_book_changed),
+        closes.on_time, daytrading.on_time, exits.on_book_changed, market_actions.on_book_changed, universe.on_time,
+        strategy_universe.on_time, rule.on_joined, ladders.on_room_made, series.on_book_changed),
     "PromotionRequested": (Rollout.on_promotion_requested,), "DemotionRequested": (Rollout.on_demotion_requested,),
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
-    "ClockTicked": (rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked, faults.on_clock_ticked,
-        recheck.on_clock_ticked, cancels.on_clock_ticked, constraints.on_clock_ticked, waits.on_clock_ticked,
-        screen.on_clock_ticked, consensus.on_clock_ticked, rule.on_clock_ticked, model.on_clock_ticked, votes.on_time,
-        lessons.on_clock_ticked, custom.on_clock_ticked, decisions.on_clock_ticked, schedules.on_clock_ticked,
-        Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time, closes.on_time, daytrading.on_time,
-        exits.on_clock_ticked, outcomes.on_clock_ticked, weights.on_clock_ticked),
+    "ClockTicked": (rule.on_overdue, universe.on_time, order_universe.on_clock_ticked, strategy_universe.on_time,
+        rule.on_joined, rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked,
+        faults.on_clock_ticked, recheck.on_clock_ticked, cancels.on_clock_ticked, constraints.on_clock_ticked,
+        waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked, rule.on_clock_ticked,
+        model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
+        decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
+        closes.on_time, daytrading.on_time, exits.on_clock_ticked, outcomes.on_clock_ticked, weights.on_clock_ticked),
 })
 LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake)
 """Each runs until it answers nothing, once all else has followed from a journal entry that changed an instrument."""
@@ -148,6 +151,7 @@ ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (ladders,): lambda book: book.strategy.code, (exits, stops): lambda book: book.exits.in_use or book.strategy.code,
     (waits, recheck, cancels): lambda book: len(book.instruments) > 1 or book.strategy.code,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
+    (universe, order_universe, strategy_universe): lambda book: book.has_members,
     (closes, daytrading): lambda book: book.strategy.flat_before_close_min,
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
     (weights,): lambda book: book.has_portfolio,

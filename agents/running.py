@@ -156,11 +156,10 @@ def bars_needed_by(desk: Desk, now: int) -> int:
     ahead = desk.strategy.ahead
     if ahead is None:
         return 0 if model_of(desk.book) else desk.market.bars_needed()  # a desk knows no model's features
-    return (
-        0
-        if desk.strategy.state.rule.has_failed
-        else int(bars_until_warm(ahead.graph, *ahead.rewind(), now // NS_PER_S).max())
-    )
+    if desk.strategy.state.rule.has_failed:
+        return 0
+    members = list(map(desk.view.is_member, desk.view.index_of.values()))
+    return int(bars_until_warm(ahead.graph, *ahead.rewind(), now // NS_PER_S)[members].max(initial=0))
 
 
 def held_by(desk: Desk) -> dict[str, Held]:

@@ -146,6 +146,8 @@ class Engine:
         """
         desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
+        if frame.series:  # after a restore, a clock tick may need them before the first row
+            desk.scan(frame, 0, 0)
         while lo < n and (not self.stop or lo == met):
             due, rank = self._next_due(desk.dispatch_due)
             until = due if rank < MARKET_RANK or due == NEVER else due + 1

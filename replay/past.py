@@ -15,6 +15,7 @@ from quorum.agents.common.indicators import REGIME_BARS, learn
 from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
+from quorum.agents.series.bars import DUE
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, without_rule
 from quorum.agents.state.market import bars_needed
@@ -72,11 +73,13 @@ class Past:
         needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
         is_enough = bool(market.state.rows[:, BARS].min() >= needed)
         if ahead := desk.strategy.ahead:
-            graph = ahead.graph
+            graph, evaluate = ahead.graph, Compiled(without_rule(ahead.graph))
             try:
-                values, forming = advance(graph, Compiled(without_rule(graph)), self.frames(graph))
+                values, forming = advance(graph, evaluate, self.frames(graph))
             except ValueError as error:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
+            if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past
+                evaluate(graph.overdue_bars(self._end, {}, forming), values)
             ahead.restart(values, forming)
             is_enough &= is_warm(graph, values)
         if isinstance(predictor, BatchPredictor):

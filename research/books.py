@@ -12,6 +12,7 @@ import numpy as np
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import read_settings
+from quorum.storage.book.universe import with_archive
 
 Location = str | PathLike[str]
 BookLike = Location | Mapping[str, Any]
@@ -20,7 +21,7 @@ IN_PYTHON = Path("book")
 
 
 def changed_settings(
-    book: object, rule: object, params: object, changes: Mapping[str, object]
+    book: object, rule: object, params: object, changes: Mapping[str, object], archive: Location | None = None
 ) -> tuple[dict[str, Any], Path]:
     """Return a book's settings with the changes applied, and the path of its file. Raises BookError.
 
@@ -42,7 +43,7 @@ def changed_settings(
         data = _merged(data, {"strategy": {"with": plain(params)}})
     sections = {name: value for name, value in changes.items() if "." not in name}
     paths = {name: value for name, value in changes.items() if "." in name}
-    return with_values(_merged(data, plain(sections)), plain(paths)), path
+    return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), archive), path
 
 
 def _with_rule(strategy: object, rule: object, folder: Path) -> object:

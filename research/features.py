@@ -37,7 +37,7 @@ def features(
     The columns are the fields of `bar`, and then the model's features. Rows are in order of time, so instruments
     alternate. The arguments are those of `quorum.replay`. Raises QuorumError if the book or the archive cannot be used.
     """
-    data, path = changed_settings(book, rule, params, changes)
+    data, path = changed_settings(book, rule, params, changes, archive)
     match data:
         case {"strategy": {"rule": str(name)} as strategy} if name.endswith(".py") and path.name != BOOK:
             code = replace(read_source(path.parent / name), files=())

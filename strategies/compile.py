@@ -199,7 +199,8 @@ class _Writer:
         body = [*(f"if isnan({self._cell(each)}): return 0" for each in awaited), *self._body(Input(n), node)]
         head = [f"at{j} = plan[p, {j + 2}]" for j in range(len(self._places))]
         text = "\n    ".join([*head, *body, f"return {int(node.kind in ('rule', 'table'))}"])
-        self._rows.append([self._steps.setdefault(text, len(self._steps)), node.timeframe, *self._places.values()])
+        step = self._steps.setdefault(text, len(self._steps))
+        self._rows += [[step, timeframe, *self._places.values()] for timeframe in node.timeframes]
 
     def _place(self, kind: str, n: int, place: int) -> str:
         """Put a place into the plan, and return its variable. That depends on `kind` and `n`, so not on a setting."""
@@ -226,6 +227,8 @@ class _Writer:
         match node.kind:
             case "column":
                 yield f"{self._cell(own)} = bars[i, {self._place('column', n, node.arguments[0])}]"
+            case "member":
+                yield f"{self._cell(own)} = float('nan') if bars[i, {b.ABSENT}] else {self._cell(node.arguments[0])}"
             case "window":
                 yield f"for j in range({self._start(n)} + 1, {self._end(n)}): state[k, j - 1] = state[k, j]"
                 yield f"state[k, {self._end(n)} - 1] = {self._cell(node.arguments[0])}"
@@ -235,6 +238,7 @@ class _Writer:
                 yield f"if not may_follow({self._cell(own)}, value{'' if node.is_number else '[0]'}): return -1"
                 yield from self._store(own, "value")
             case "rule":
+                yield f"if bars[i, {b.ABSENT}]: return 0"
                 yield from self._rule(own, node)
             case "table":
                 yield from self._row("0.0", ["float('nan')", *["0.0"] * (len(Wanted._fields) - 1)])

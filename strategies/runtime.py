@@ -20,6 +20,9 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError
 from quorum.strategies.library import library
 
+MAX_LIVE_STATE = 68_000
+"""Most floats in `HistoryGiven.series`, at nine bytes each and beside the ids of the instruments."""
+
 
 class UntrustedError(BookError):
     """A log contains code that nobody has allowed to run on this machine."""
@@ -73,12 +76,21 @@ def check_code(book: Book) -> None:
     Desk(book, Runtime(_load))
 
 
-def check_model_code(book: Book) -> None:
-    """Run the file of the book's model, if it has one. Raises BookError unless it loads and fits the book."""
+def check_live_code(book: Book) -> None:
+    """Run the file of the book's rule or model. Raises BookError unless it loads, fits the book, and can run live."""
     if code := model_of(book):
         from quorum.strategies.model.features import FeatureRows
 
-        FeatureRows(book, code, may_compile=False)
+        graph = FeatureRows(book, code, may_compile=False).graph
+    elif ahead := Desk(book, Runtime(_load)).strategy.ahead:
+        graph = ahead.graph
+    else:
+        return
+    if (size := graph.initial().size + graph.nothing_forming().size) > MAX_LIVE_STATE:
+        raise BookError(
+            f"{book.name} cannot run live: its indicators remember {size:,} numbers, and the message that warms them up"
+            f" has room for {MAX_LIVE_STATE:,}; use fewer instruments, or shorter windows on longer bars"
+        )
 
 
 def for_audit(files: Collection[Code]) -> Runtime:

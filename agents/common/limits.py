@@ -44,7 +44,7 @@ def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats) -> bool:
     """Return whether every instrument held, other than the `k`-th, has a price observed at `now`.
 
     Until then, equity mixes new prices with old ones, and a loss may not be real. Bars of one time come in the
-    book's order, so the search starts at the end.
+    order of their ids, which is mostly the book's, so the search starts at the end.
     """
     for j in range(len(exposures) - 1, -1, -1):  # noqa: SIM110 # a kernel has no generators
         if j != k and exposures[j] != 0.0 and seen[j, 0] != now:

@@ -122,6 +122,15 @@ def date_of(sessions: Ints, at: int, length_s: int) -> int:
 
 
 @inlined
+def close_of(sessions: Ints, start: int, length_s: int) -> int:
+    """Return the close of the period that begins within `length_s` from `start`; 0 if there is none."""
+    if len(sessions) == 0:
+        return start + length_s
+    row = _first_after(sessions, START, start - 1)
+    return int(sessions[row, BY_TIME + 2]) if sessions[row, START] < start + length_s else 0
+
+
+@inlined
 def _first_after(sessions: Ints, column: int, at: int) -> int:
     lo, hi = 0, len(sessions) - 1
     while lo < hi:

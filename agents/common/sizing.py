@@ -61,6 +61,7 @@ Reason = Literal[
     "risk rule failed",
     "not shortable",
     "not the current contract",
+    "not in the universe",
     "the price has passed the stop",
     "the price has passed the target",
     "similar trades lost",
@@ -78,6 +79,7 @@ Reason = Literal[
 WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
 WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
 DAY_IS_ENDING: Reason = "the trading day is ending"
+NO_MEMBER: Reason = "not in the universe"
 NO_LONGER_FITS = "newer prices have left too little room"
 """Why an approved entry is canceled and proposed again."""
 BAR_WAIT_NS = NS_PER_S
@@ -246,6 +248,7 @@ RECONSIDERED: dict[Reason, When] = {
     "risk rule": When.NEXT_BAR,
     "risk rule failed": When.EVENT,
     "not the current contract": When.LATER,
+    "not in the universe": When.NEXT_BAR,
     "not shortable": When.NEW_SIGNAL,
     "the price has passed the stop": When.NEW_SIGNAL,
     "the price has passed the target": When.NEW_SIGNAL,

@@ -99,7 +99,7 @@ class State(msgspec.Struct, kw_only=True, dict=True):
         for name in self.by_instrument:
             value = getattr(self, name)
             arranged = reindex.rows if isinstance(value, np.ndarray) else reindex.items
-            setattr(self, name, arranged(value, getattr(fresh, name)))
+            setattr(self, name, arranged(value, getattr(fresh, name).copy()))
         for name, part in self.parts().items():
             part.move(getattr(fresh, name), reindex)
 

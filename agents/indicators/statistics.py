@@ -90,11 +90,17 @@ def market_mean(of: Any) -> Any:
 
 @indicator
 def _market_mean(bar: Bar, last: float, values: Sequence[float]) -> float:
-    summed, count = 0.0, 0
+    # The same bits in any order: each value is split along two grids, on which sums are exact (Demmel & Nguyen 2013).
+    coarse, high, low, count = 0.0, 0.0, 0.0, 0
     for value in values:
         if not isnan(value):
-            summed, count = summed + value, count + 1
-    return summed / count
+            coarse, count = max(coarse, 65_536.0 * abs(value)), count + 1
+    fine = coarse / 68_719_476_736.0
+    for value in values:
+        if not isnan(value):
+            part = (coarse + value) - coarse
+            high, low = high + part, low + ((fine + (value - part)) - fine)
+    return (high + low) / count
 
 
 @formula
@@ -107,4 +113,5 @@ def other(of: Any = close) -> Any:
 def _other(bar: Bar, last: float, values: Sequence[float]) -> float:
     if len(values) % 2:
         raise ValueError("`other` needs pairs; give the book an even number of instruments")
-    return values[bar.instrument ^ 1]
+    value = values[bar.instrument ^ 1]
+    return last if isnan(value) else value

@@ -11,6 +11,7 @@ from msgspec.structs import asdict
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.limits import losses
+from quorum.agents.common.members import members_of
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import Limits
 from quorum.agents.common.sizing import limits_with, permitted
@@ -32,6 +33,7 @@ from quorum.agents.state.risk import (
     RollingState,
     SlippageState,
     Source,
+    UniverseState,
 )
 from quorum.agents.state.view import View
 from quorum.schemas.book.book import Book
@@ -73,13 +75,14 @@ class Risk(Agent[RiskState]):
             silence=Timed(),
             slippage=SlippageState(expected={}),
             custom=CustomState(halted={}),
+            universe=UniverseState(outside=np.zeros(n, np.bool_)),
         )
         super().__init__(view, state)
         self._table = (*first_checks, *CHECKS)
         limit = book.breakers.limit
         self.loss_limits = Limits(*(limit(name) or inf for name in ("drawdown", "daily_loss", "flash_move")))
         self.losses = Specialized(losses)
-        self.search = Search(book)
+        self.search, self.members = Search(book), members_of(book)
         self.functions = checks_in(runtime.load(book.risk.code)) if book.risk.code else []
         """The risk checks and breakers of the book's risk file."""
         if book.risk.code and not 1 <= len(self.functions) <= MAX_CHECKS:
@@ -103,6 +106,9 @@ class Risk(Agent[RiskState]):
         self.lift_all("confirmation")
         self.lift_all("recheck")
         self.lift_all("close")  # `closes` imposes those that the new settings call for
+        for each in self.state.set_by("universe"):
+            if each.instrument not in self.index_of or not self.book.has_members:
+                self.lift("universe", each.instrument)
         self.time_refusals()
 
     def change_limits(self, changes: dict[str, float]) -> None:
@@ -126,6 +132,9 @@ class Risk(Agent[RiskState]):
 
     def impose(self, constraint: Constraint) -> None:
         """Put a constraint in force, in place of one of the same name."""
+        if replaced := self.state.constraint(constraint.name, constraint.instrument):
+            self.state.sources[replaced.source] -= 1
+        self.state.sources[constraint.source] += 1
         self.state.constraints.setdefault(constraint.instrument, {})[constraint.name] = constraint
         if constraint.source == "breaker":
             self.state.tripped.add(constraint.instrument)
@@ -135,6 +144,7 @@ class Risk(Agent[RiskState]):
         """End a constraint, if it is in force."""
         named = self.state.constraints.get(instrument)
         if named and name in named:
+            self.state.sources[named[name].source] -= 1
             self._note_change(named.pop(name))
             if not named:
                 del self.state.constraints[instrument]

@@ -41,6 +41,7 @@ from quorum.agents.common.rates import MAX_RATE_AGE_NS
 from quorum.agents.common.records import BARS, DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
 from quorum.agents.common.sizing import (
     DAY_IS_ENDING,
+    NO_MEMBER,
     SCALINGS,
     SIDE_OF,
     WAITING_FOR_EXITS,
@@ -313,6 +314,11 @@ def contract(entry: Entry) -> Reading | None:
     """Fail for a future that is about to expire, or whose predecessor still trades."""
     is_current = not entry.instrument.expiry or entry.view.book.is_current(entry.instrument, entry.now)
     return None if is_current else Reading(passed=False, limit_value=entry.instrument.expiry)
+
+
+def membership(entry: Entry) -> Reading | None:
+    """Fail for an instrument that has not joined the universe, or has left it."""
+    return None if entry.instrument.is_member(entry.now) else FAILED
 
 
 def short_sale(entry: Entry) -> Reading | None:
@@ -845,6 +851,7 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("breaker", "max_drawdown_pct", drawdown, _logged),
     Rejects("restricted", "restricted", restricted),
     Rejects("not the current contract", "expiry", contract, _margined),
+    Rejects(NO_MEMBER, "member", membership, lambda book: book.has_members),
     Rejects("not shortable", "", short_sale, lambda book: not all(each.shortable for each in book.instruments)),
     Rejects("the venue is closed", "hours", hours),
     Rejects(

@@ -282,7 +282,7 @@ def window(period: int = 20, of: Any = close) -> Series:
 
 @formula
 def across(of: Any = close) -> Series:
-    """The values of a series for all instruments, in the book's order; NaN for those that have none yet."""
+    """A series for all instruments, in the book's order; NaN for those that have none or are no members."""
     return Series("across", (of,))
 
 

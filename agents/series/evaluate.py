@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import pairwise, repeat
-from math import copysign, inf, isfinite, isnan
+from math import copysign, inf, isfinite, isnan, nan
 from operator import itemgetter
 from typing import Any, NamedTuple
 
@@ -87,10 +87,12 @@ class Interpreter:
         self._steps: list[list[tuple[int, Step]]] = [[] for _ in range(len(graph.timeframes) * count)]
         """Nodes and their steps, by timeframe * count + instrument."""
         self._is_ready: list[bool] = []
-        """Whether a node's inputs have values, in the order of the values. A series never loses its value."""
+        """Whether a node's inputs have values, in the order of the values. Only a former member loses one."""
         for n, node in enumerate(graph.nodes):
             for k in range(count if node.kind not in ("memory", "portfolio") else 0):
-                self._steps[node.timeframe * count + k].append((n * count + k, self._step(node, n * count + k, k)))
+                step = n * count + k, self._step(node, n * count + k, k)
+                for timeframe in node.timeframes:
+                    self._steps[timeframe * count + k].append(step)
 
     def __call__(self, bars: Floats, state: Floats) -> Results:
         """Evaluate the bars in order, up to the first on which a function fails."""
@@ -177,6 +179,13 @@ class Interpreter:
             value = record[place]
             values[slot] = value if isfinite(value) else _checked(node, last, value)
 
+        def member(i: int, _: Bar) -> None:
+            last, value = read(values)
+            values[slot] = nan if self._bars.item(i, b.ABSENT) else value
+            if isnan(values[slot]) and not isnan(last):
+                for later in range(slot, len(self._is_ready), self._graph.instruments):
+                    self._is_ready[later] = False
+
         def window(_: int, __: Bar) -> None:
             last, value, _ = read(values)
             values[slot] = (*last[1:], value)
@@ -186,7 +195,7 @@ class Interpreter:
             values[slot] = value if type(value) is plain and isfinite(value) else _checked(node, values[slot], value)
 
         plain = float if node.is_number else None
-        steps: dict[str, Step] = {"column": column, "field": field, "window": window, "indicator": indicator}
+        steps: dict[str, Step] = {each.__name__: each for each in (column, field, member, window, indicator)}
         return steps.get(node.kind) or self._root_step(node, slot, k, read)
 
     def _root_step(self, node: Node, slot: int, k: int, read: Callable[[list[Any]], Any]) -> Step:
@@ -197,6 +206,8 @@ class Interpreter:
             self._rows.append((i, 0, *Wanted(), *show(values)[1:]))
 
         def rule(i: int, bar: Bar) -> None:
+            if self._bars.item(i, b.ABSENT):
+                return
             last, *arguments = read(values)
             position = 0.0 if isnan(last[0]) else last[0]
             answer = function(bar, position, *arguments)

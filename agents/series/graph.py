@@ -6,7 +6,7 @@ All that a graph remembers is a fixed number of floats per instrument, so its st
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from hashlib import blake2b
 from itertools import accumulate
@@ -16,9 +16,10 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.members import is_outside
 from quorum.agents.common.periods import MONTH_S, Periods, periods_of
 from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
-from quorum.agents.series import bars
+from quorum.agents.series import bars, steps
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
 from quorum.agents.series.published import NOTHING_PUBLISHED, first_unread, publish, values_at
@@ -30,8 +31,9 @@ from quorum.schemas.zones import DAY_S
 OWN, ALL = -1, -2
 """Instruments that an input may refer to, besides a fixed one."""
 MAX_NODES = 500
-MAX_STATE = 40_000
-"""Maximum number of floats that a graph remembers. They take half of the room in a snapshot."""
+MAX_STATE, MAX_OF_ONE = 8_000_000, 40_000
+"""Most floats that a graph remembers (64 MB, of which a replay keeps three copies), and most for one instrument."""
+_NO_WAITS = np.empty((0, 2), np.int64)
 COLUMNS = {
     "open": bars.OPEN,
     "high": bars.HIGH,
@@ -94,7 +96,7 @@ class Input(NamedTuple):
 class Node(NamedTuple):
     """One computation per bar and instrument. It waits until all its inputs have a value."""
 
-    kind: Literal["column", "field", "window", "indicator", "memory", "rule", "portfolio", "table"]
+    kind: Literal["column", "field", "member", "window", "indicator", "memory", "rule", "portfolio", "table"]
     name: str
     timeframe: int
     arguments: tuple[Any, ...]
@@ -107,6 +109,11 @@ class Node(NamedTuple):
     def is_number(self) -> bool:
         """Whether the value is a single float."""
         return type(self.initial) is float
+
+    @property
+    def timeframes(self) -> tuple[int, ...]:
+        """On which bars it is computed. Membership may change within a longer bar."""
+        return (0, self.timeframe) if self.kind == "member" and self.timeframe else (self.timeframe,)
 
 
 @dataclass(frozen=True)
@@ -127,6 +134,8 @@ class Graph:
     """See `define.rule`."""
     series: tuple[tuple[str, float | None], ...] = ()
     """Name and default of each published series that it reads. Closed bars have a further column for each."""
+    members: Ints = field(default_factory=lambda: np.empty(0, np.int64), compare=False)
+    """See `agents.common.members`. A rule is not called for an instrument that is no member."""
 
     @cached_property
     def periods(self) -> list[Periods]:
@@ -207,10 +216,30 @@ class Graph:
 
     def closed_bars(self, frame: Frame, lo: int, hi: int, forming: Floats) -> Floats:
         """Return the bars of all timeframes that rows [lo, hi) close, in order, and update `forming`."""
-        bar_s, *longer = self.timeframes
+        return self.bars_and_waits(frame, lo, hi, forming)[0]
+
+    def bars_and_waits(self, frame: Frame, lo: int, hi: int, forming: Floats) -> tuple[Floats, Ints]:
+        """Like `closed_bars`, with the waits of `steps.aligned`."""
+        bar_s, waits = self.timeframes[0], _NO_WAITS
         closed = bars.from_events(frame.columns, lo, hi, forming[0], bar_s, self.periods[0])
         if self.in_step and len(closed):
-            closed = bars.aligned(closed, forming[1], bar_s)
+            closed, waits = steps.aligned(closed, frame.columns, forming[1], self.members, self.periods[0], bar_s)
+        elif len(self.members):
+            k, at = closed[:, (bars.INSTRUMENT, bars.TIME)].T.astype(np.int64)
+            closed[:, bars.ABSENT] = is_outside.plain(self.members, k, at)
+        closed = self._with_longer(closed, forming)
+        if self.series:
+            times = frame.observed_at[closed[:, bars.ROW].astype(np.int64)]
+            closed = self.with_series(closed, times, frame.series, forming)
+        return closed, waits
+
+    def overdue_bars(self, now: int, series: Mapping[str, Published], forming: Floats) -> Floats:
+        """Return the bars of all timeframes that close when a step stops waiting, and update `forming`."""
+        closed = self._with_longer(steps.overdue(forming[0], forming[1], self.members, self.timeframes[0]), forming)
+        return self.with_series(closed, np.full(len(closed), now), series, forming)
+
+    def _with_longer(self, closed: Floats, forming: Floats) -> Floats:
+        bar_s, *longer = self.timeframes
         if longer and len(closed):
             more = [
                 bars.resampled(closed, forming[1 + t], bar_s, every_s, t, self.periods[t])
@@ -218,10 +247,6 @@ class Graph:
             ]
             closed = np.concatenate([closed, *more])
             closed = closed[np.argsort(closed[:, bars.STEP], kind="stable")]
-        if self.series:
-            return self.with_series(
-                closed, frame.observed_at[closed[:, bars.ROW].astype(np.int64)], frame.series, forming
-            )
         return closed
 
 
@@ -338,9 +363,10 @@ class _Builder:
         graph = Graph(tuple(self._nodes), tuple(self._keys), tuple(self._timeframes), len(self._instruments), shown)
         if root.kind != "rule" and graph.position is not None:
             raise TypeError("only a @rule can read `position`")
-        if (size := graph.offsets[-1] * graph.instruments) > MAX_STATE:
+        size, most = graph.offsets[-1] * graph.instruments, min(MAX_STATE, MAX_OF_ONE * graph.instruments)
+        if size > most:
             raise ValueError(
-                f"its state has {size:,} numbers, and {MAX_STATE:,} can be saved; use shorter windows on longer bars"
+                f"its state has {size:,} numbers, and {most:,} can be saved; use shorter windows on longer bars"
             )
         return replace(graph, series=tuple(self._series.items()))
 
@@ -415,7 +441,7 @@ class _Builder:
             case "of":
                 found = self._for(self._input(name, inner, timeframe), self._place(detail))
             case "across":
-                found = self._for(self.number(name, inner, timeframe), ALL)
+                found = self._of_members(self.number(name, inner, timeframe))
             case "single":
                 found = self.number("of", inner, timeframe)
             case "score":
@@ -448,6 +474,11 @@ class _Builder:
         if field not in fields:
             raise TypeError(f"{node.name.lstrip('_')} has no `{field}`; its fields are: {', '.join(fields) or 'none'}")
         return self.add(Node("field", f"{node.name}.{field}", node.timeframe, (record, fields.index(field))))
+
+    def _of_members(self, found: Input) -> Input:
+        """Return a series for all instruments, without a value for those that are no members."""
+        own = Input(self._for(found, ALL).node)
+        return self._for(self.add(Node("member", "member", self._nodes[own.node].timeframe, (own,))), ALL)
 
     def _for(self, found: Input, instrument: int) -> Input:
         if found.instrument != OWN:

@@ -9,6 +9,7 @@ from dataclasses import replace
 import numpy as np
 
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.members import members_of
 from quorum.agents.frame import EVERY_INSTRUMENT, Frame
 from quorum.agents.series.bars import WIDTH
 from quorum.agents.series.checks import checks_in
@@ -41,7 +42,7 @@ def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
         graph = build(rule, book.strategy.settings, instruments, book.features.bar_s)
     except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
         raise BookError(f"{code.file}: {described(error)}") from None
-    return replace(graph, calendars=calendars(book), reenters=rule.reenters)
+    return replace(graph, calendars=calendars(book), reenters=rule.reenters, members=members_of(book))
 
 
 def require_series(graph: Graph, frame: Frame) -> None:

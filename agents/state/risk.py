@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from decimal import Decimal
 from functools import cached_property
 from typing import Literal, Self
@@ -18,7 +19,17 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.execution import OrderFilled
 
 Source = Literal[
-    "operator", "breaker", "close", "roll", "expiry", "settings", "delisting", "confirmation", "refusal", "recheck"
+    "operator",
+    "breaker",
+    "close",
+    "roll",
+    "expiry",
+    "settings",
+    "universe",
+    "delisting",
+    "confirmation",
+    "refusal",
+    "recheck",
 ]
 Effect = Literal["flat", "no_increase", "confirm", "none"]
 """The book must be flat, may only reduce, needs a person's consent to increase, or is only told. None of these blocks a
@@ -151,6 +162,17 @@ class ClosesState(Timed, kw_only=True):
     """The instruments to which that has happened at the current clock tick."""
 
 
+class UniverseState(Timed, kw_only=True):
+    """`due` is the time at which the next instrument joins or leaves."""
+
+    by_instrument = ("outside",)
+
+    outside: np.ndarray
+    """bool[instruments]: which are kept flat because they are no members."""
+    changed: list[str] = []
+    """The instruments that have joined or left at the current clock tick."""
+
+
 class FaultsState(Timed, kw_only=True):
     """`due` is the time at which the suspects are judged."""
 
@@ -185,6 +207,7 @@ class RiskState(Timed, kw_only=True):
     silence: Timed
     slippage: SlippageState
     custom: CustomState
+    universe: UniverseState
     closes: ClosesState = msgspec.field(default_factory=ClosesState)
     faults: FaultsState = msgspec.field(default_factory=FaultsState)
 
@@ -208,7 +231,14 @@ class RiskState(Timed, kw_only=True):
         """The instruments that may have an open breaker; an empty name is the whole book."""
         return {each.instrument for each in self.set_by("breaker")}
 
+    @cached_property
+    def sources(self) -> Counter[Source]:
+        """The number of constraints from each source. A large universe has thousands, mostly from two sources."""
+        return Counter(each.source for named in self.constraints.values() for each in named.values())
+
     def set_by(self, source: Source) -> list[Constraint]:
         """Return the constraints from one source, those of the whole book first."""
+        if not self.sources.get(source):
+            return []
         found = [each for named in self.constraints.values() for each in named.values() if each.source == source]
         return sorted(found, key=lambda each: bool(each.instrument))

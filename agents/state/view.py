@@ -296,6 +296,11 @@ class View:
         flat = [each for each in self.constraints_on(index) if each.effect == "flat" and each.source != but]
         return max(flat, key=lambda each: _FLAT_RANK[each.source], default=None)
 
+    def is_member(self, index: int) -> bool:
+        """Return whether an instrument is in the book's universe, and has not been delisted."""
+        named = self.risk.constraints.get(self.instruments[index], ())
+        return "universe" not in named and "delisting" not in named
+
     def open_breaker(self, index: int, *effects: Effect) -> str:
         """Return the first open breaker that has one of these effects on an instrument, or an empty string."""
         for each in self.constraints_on(index) if self.risk.constraints else ():

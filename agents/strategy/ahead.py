@@ -13,12 +13,15 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.common.actions import per_shares
-from quorum.agents.frame import Floats, Frame
+from quorum.agents.common.records import SEEN_OCCURRED_AT
+from quorum.agents.common.snapshot import NEVER
+from quorum.agents.frame import Floats, Frame, Ints, Published
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Position
 from quorum.agents.series.evaluate import BAR, NO_TERMS, REASON, SHOWN, WANTED, Evaluate, Ladder, Results
 from quorum.agents.series.graph import Graph, Wanted
 from quorum.agents.state.view import View
+from quorum.schemas.base import NS_PER_S
 
 FEWEST_ROWS, MOST_ROWS = 8, 32_768
 """Bounds of the span that is evaluated at once. It doubles when fully used, and shrinks when it is dropped."""
@@ -43,7 +46,10 @@ class Ahead:
         """Start before the first bar. The view has the texts and the clocks."""
         self.graph, self._evaluate, self._view = graph, evaluate, view
         self._clock_of = np.array([*map(view.distinct_clocks.index, view.clocks)])
-        self._span = FEWEST_ROWS
+        self._span = self._fewest = max(FEWEST_ROWS, graph.instruments)
+        self.due = NEVER
+        """When the step that lacks a bar at the desk's row stops waiting, in ns. It follows from the forming bars."""
+        self._series: Mapping[str, Published] = {}
         self._shares: dict[int, float] = {}
         self._unsplit: tuple[Frame, Frame] | None = None
         """The last frame, and the same as the rule sees it."""
@@ -54,6 +60,9 @@ class Ahead:
         self._before = self._after = values, forming
         self._frame: Frame | None = None
         self._lo = self._at = self._hi = 0
+        self._wait_rows, self._dues, self._overdue = list[int](), list[int](), list[int]()
+        if self.graph.in_step:
+            self.due = int(forming[1, :, b.DUE].max()) * NS_PER_S or NEVER
         self._keep(np.empty((0, b.WIDTH)), _NOTHING)
 
     def start_afresh(self) -> None:
@@ -67,9 +76,9 @@ class Ahead:
         state = self._after
         if self._frame is not None and self._at < self._hi:
             state = self._before
-            closed = self._closed(self._frame, self._lo, self._at, state[1])
+            closed, _ = self._closed(self._frame, self._lo, self._at, state[1])
             self._evaluate(self._bars[: len(closed)], state[0])
-            self._span = max(FEWEST_ROWS, self._span // 4)
+            self._span = max(self._fewest, self._span // 4)
         self.restart(*state)
         return state
 
@@ -99,8 +108,22 @@ class Ahead:
         found = bisect_left(self._rows, lo)
         return min(self._rows[found] if found < len(self._rows) else self._hi, self._fails_at)
 
+    def last_in_time(self, lo: int) -> int:
+        """Return the first row from `lo` on after which a step becomes overdue, or NEVER. Call `next_row` first."""
+        found = bisect_left(self._overdue, lo)
+        return self._overdue[found] if found < len(self._overdue) else NEVER
+
+    def close_step(self, now: int) -> None:
+        """Evaluate the step that is overdue, as if a row had just completed it."""
+        values, forming = self.rewind()
+        self.due, self._hi, occurred_at = NEVER, 1, self._view.market.seen[:, SEEN_OCCURRED_AT].max(keepdims=True)
+        self._decide(self.graph.overdue_bars(now, self._series, forming), values, occurred_at, np.array([now]))
+        self.advance(1)
+
     def advance(self, row: int) -> None:
         """Note that the desk has applied all rows before `row`."""
+        if self._dues:
+            self.due = self._dues[bisect_left(self._wait_rows, row)]
         self._at = row
 
     def answers(self) -> Iterator[Answer]:
@@ -120,13 +143,13 @@ class Ahead:
         """Return why the rule failed on the row that the desk has just applied, or an empty string."""
         return self._results.failure if self._fails_at == self._at - 1 else ""
 
-    def _closed(self, frame: Frame, lo: int, hi: int, forming: Floats) -> Floats:
+    def _closed(self, frame: Frame, lo: int, hi: int, forming: Floats) -> tuple[Floats, Ints]:
         if self._shares:
             if self._unsplit is None or self._unsplit[0] is not frame:
                 shares = np.array([self._shares.get(k, 1.0) for k in range(self.graph.instruments)])
                 self._unsplit = frame, per_shares(frame, shares[frame.instrument])
             frame = self._unsplit[1]
-        return self.graph.closed_bars(frame, lo, hi, forming)
+        return self.graph.bars_and_waits(frame, lo, hi, forming)
 
     def _run(self, frame: Frame, lo: int) -> None:
         if self._hi - self._lo == self._span and self._at == self._hi:
@@ -134,14 +157,28 @@ class Ahead:
         values, forming = self.rewind()
         self._frame, self._lo, self._at, self._hi = frame, lo, lo, min(lo + self._span, len(frame))
         values, forming = self._after = values.copy(), forming.copy()
-        bars = self._closed(frame, lo, self._hi, forming)
+        bars, waits = self._closed(frame, lo, self._hi, forming)
+        self._series = frame.series
+        if len(waits):
+            self._keep_waits(frame, *waits.T)
+        self._decide(bars, values, frame.occurred_at, frame.observed_at)
+
+    def _decide(self, bars: Floats, values: Floats, occurred_at: Ints, observed_at: Ints) -> None:
+        """Evaluate bars, given the times of the rows that close them."""
         for bar in bars if self.graph.reads_texts else ():
-            now = frame.observed_at.item(int(bar[b.ROW]))
+            now = observed_at.item(int(bar[b.ROW]))
             bar[b.TEXTS], bar[b.SENTIMENT] = self._view.tone(self._view.instruments[int(bar[b.INSTRUMENT])], now)
         for n, clock in enumerate(self._view.distinct_clocks if self.graph.position is not None else ()):
             own = self._clock_of[bars[:, b.INSTRUMENT].astype(np.int64)] == n
-            bars[own, b.MINUTE] = clock.minutes(frame.occurred_at[bars[own, b.ROW].astype(np.int64)])
+            bars[own, b.MINUTE] = clock.minutes(occurred_at[bars[own, b.ROW].astype(np.int64)])
         self._keep(bars, self._evaluate(bars, values) if len(bars) else _NOTHING)
+
+    def _keep_waits(self, frame: Frame, rows: Ints, dues_s: Ints) -> None:
+        """Keep the rows at which the due time changes, and the last row of each wait that ends in vain."""
+        dues = np.where(dues_s, dues_s * NS_PER_S, NEVER)
+        last = frame.observed_at.searchsorted(dues, "right") - 1
+        self._overdue = last[(dues < NEVER) & (last < np.append(rows[1:], self._hi))].tolist()
+        self._wait_rows, self._dues = rows.tolist(), [self.due, *dues.tolist()]
 
     def _keep(self, bars: Floats, results: Results) -> None:
         """Keep the results with the rows on which they change and fail."""

@@ -48,7 +48,8 @@ def answer(strategy: Strategy, event: Event) -> list[Event]:
     if failure := ahead.failure():
         ahead.start_afresh()
         return [strategy.fail(event, printable(failure))]
-    turns = {each.k: turn for each in [*ahead.answers()] if (turn := _follow(strategy, event, each))}
+    answers = sorted(ahead.answers(), key=lambda each: strategy.view.instruments[each.k])
+    turns = {each.k: turn for each in answers if (turn := _follow(strategy, event, each))}
     return [*sorted(turns.values(), key=lambda turn: turn.position != 0)]
 
 
@@ -137,12 +138,29 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     return (_end(strategy, event, k, f"its entry was rejected: {event.reason}", locked),)
 
 
+def on_overdue(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
+    """Let a rule that compares instruments decide without the bars that are overdue."""
+    if event.observed_at < (ahead := _ahead(strategy)).due:
+        return ()
+    ahead.close_step(event.observed_at)
+    return answer(strategy, event)
+
+
+def on_joined(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """Forget what the rule wanted of an instrument before it left the universe."""
+    changed = map(strategy.index_of.__getitem__, strategy.view.risk.universe.changed)
+    back = [k for k in changed if strategy.state.rule.sides[k] and strategy.view.is_member(k)]
+    return [_end(strategy, event, k, "the instrument has joined the universe again", locked=0) for k in back]
+
+
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     """End positions whose time is up."""
     if event.observed_at < strategy.state.rule.due:
         return ()
     ended = [k for k, at in enumerate(strategy.state.rule.ends_at) if at <= event.observed_at]
-    return [_end(strategy, event, k, "its time is up") for k in ended]
+    return [
+        _end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)
+    ]
 
 
 def _end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:

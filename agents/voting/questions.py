@@ -125,7 +125,7 @@ def _news_cooldown(voting: Voting) -> int:
 
 def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
     """Return one question's request to every voter, or only to the screening model if there is one."""
-    if not voting.book.instruments[index].traded or voting.view.price(index) <= 0.0:
+    if not (voting.book.instruments[index].traded and voting.view.is_member(index)) or voting.view.price(index) <= 0.0:
         return []
     state, settings, now = voting.state.questions, voting.book.analysts, cause.observed_at
     price = _price_part(voting, index, now)

@@ -79,7 +79,7 @@ def replay(
         from quorum.storage.book.files import archive_of, load_book, run_folder
 
         start_ns, end_ns = parse_span(start, end)
-        read = load_book(book, overrides)
+        read = load_book(book, overrides, archive)
         settings = Settings(
             archive=archive_of(read, book, archive),
             out=out or run_folder(read, book, overrides),

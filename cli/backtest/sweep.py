@@ -74,7 +74,7 @@ def sweep(
         run_matrix(file, overrides, out, workers, ray, estimate)
         return
     refuse_options(ctx, "a book, only to a matrix", "ray", "estimate")
-    data = read_settings(file, overrides)
+    data = read_settings(file, overrides, archive)
     if not vary:
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
     start_ns, end_ns = parse_span(start, end)

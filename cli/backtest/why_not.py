@@ -46,7 +46,7 @@ def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: 
     from quorum.replay.settings import Settings
     from quorum.storage.book.files import archive_of, load_book
 
-    book = load_book(path, overrides)
+    book = load_book(path, overrides, archive)
     if book.asks_outside:
         raise BookError(f"{path}: `quorum why` calls no models; run `quorum replay`, then name the folder of that run")
     with TemporaryDirectory(prefix="quorum-why-not-") as scratch:

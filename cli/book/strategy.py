@@ -109,7 +109,9 @@ def check(
         raise BookError(f"{file}: {'--archive' if archive else '--set'} needs a book; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
     book = (
-        parse_settings(sample | {"strategy": {"rule": file.name}}, file) if is_alone else inspect_book(file, overrides)
+        parse_settings(sample | {"strategy": {"rule": file.name}}, file)
+        if is_alone
+        else inspect_book(file, overrides, archive)
     )
     code = book.strategy.rule
     if isinstance(code, str):

@@ -50,7 +50,7 @@ def of_backtest(
     path: Path, overrides: list[str] | None, archive: str | None, start: str | None, end: str | None
 ) -> History:
     """Backtest a book that records its trades but learns nothing on the way, and print the run's caveats."""
-    book, (start_ns, end_ns) = load_book(path, overrides), parse_span(start, end)
+    book, (start_ns, end_ns) = load_book(path, overrides, archive), parse_span(start, end)
     book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
     with TemporaryDirectory() as folder:
         out, source = Path(folder) / "run", archive_of(book, path, archive)

@@ -48,7 +48,7 @@ def boost(
     from quorum.strategies.model.features import FeatureRows
 
     untrained, (start_ns, end_ns) = untrained_rule(out), parse_span(start, end)
-    settings = read_settings(book, overrides)
+    settings = read_settings(book, overrides, archive)
     plain = build_book(without_votes(settings, untrained), book)
     source = archive_of(plain, book, archive)
     frames = open_archive(source, plain, start_ns, end_ns).unsplit_frames()

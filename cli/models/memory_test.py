@@ -57,7 +57,7 @@ def memory_test(
     from quorum.research.recall.measure import measure
     from quorum.storage.book.files import archive_of, load_book
 
-    read = load_book(book, overrides)
+    read = load_book(book, overrides, archive)
     cutoffs = _cutoffs(read, cutoff)
     span = Span(archive_of(read, book, archive), *parse_span(start, end))
     design = Design(questions, days, max(horizon_min or read.strategy.bias_ttl_min, read.analysts.every_min))

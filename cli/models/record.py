@@ -43,7 +43,7 @@ def record(
     from quorum.storage.book.files import archive_of, load_book
     from quorum.storage.span import parse_span
 
-    read = load_book(book, overrides)
+    read = load_book(book, overrides, archive)
     if not asked_outside(read):
         raise BookError(f"{book}: uses only offline voters, so there is nothing to record")
     span = Span(archive_of(read, book, archive), *parse_span(start, end))

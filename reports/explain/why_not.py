@@ -103,11 +103,17 @@ def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obs
         yield Obstacle("halt", f"The book has stopped: {state.failure}.")
     if state.halt:
         yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
+    yield from _of_instrument(book, state, instrument)
+
+
+def _of_instrument(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
     own = (each for each in state.instruments if each.instrument == instrument.id)
     yield from (Obstacle("halt", "The instrument is delisted.") for each in own if each.is_delisted)
     if instrument.kept_flat:
         why, name = ("leaving the book", "closing") if instrument.closing else ("not traded", "traded")
         yield Obstacle("halt", f"The instrument is {why}.", setting=f"instruments.{name}")
+    if not instrument.is_member(state.at):
+        yield Obstacle("halt", "The instrument is not in the universe.", setting="instruments.member")
     if instrument.expiry and not book.is_current(instrument, state.at):
         yield Obstacle(
             "halt", "The contract is about to expire, or its turn has not come.", setting="instruments.expiry"
@@ -276,6 +282,7 @@ NEEDS = {
     "risk rule": "your risk check in `risk.code` to allow it",
     "risk rule failed": "a fix of `risk.code`",
     "not shortable": "an instrument with `shortable: true`",
+    "not in the universe": "a member of the universe",
     "not the current contract": "the current contract",
     "the price has passed the stop": "a price that had not reached the stop",
     "the price has passed the target": "a price that had not reached the target",

@@ -159,7 +159,7 @@ _CONSEQUENCES = {
     ),
     "ended": (
         "the prices end before the run does, and no delisting was imported; a position keeps its last price and its"
-        " share of the limits, and a rule that compares instruments decides a bar late"
+        " share of the limits, and a rule that compares instruments goes on seeing that price"
     ),
     "hole": "a position was held through a long time without prices, in which no stop, mark or breaker could act",
     "borrowed": (

@@ -41,7 +41,7 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
     books, built = {}, []
     for name in matrix.books:
         file = path.parent / name
-        data = read_settings(file, overrides)
+        data = read_settings(file, overrides, matrix.archive or None)
         book = build_book(data, file)
         archive = place_of(matrix.archive) if matrix.archive else archive_of(book, file.absolute(), None)
         if isinstance(archive, Path):  # workers may run in another folder

@@ -305,6 +305,11 @@ class Book(Section, frozen=True, kw_only=True):
         return isinstance(self.strategy.rule, Code) and self.strategy.rule.has_portfolio
 
     @property
+    def has_members(self) -> bool:
+        """Whether instruments join or leave the book's universe by date."""
+        return any(instrument.member for instrument in self.instruments)
+
+    @property
     def conversions(self) -> dict[str, tuple[Leg, ...]]:
         """The pairs that convert each foreign currency of the instruments; none if the book lacks them.
 

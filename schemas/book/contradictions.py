@@ -9,7 +9,7 @@ from math import fsum
 from quorum.schemas.base import quote_of, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.exits import EXITS
-from quorum.schemas.book.instrument import Instrument, implied_by
+from quorum.schemas.book.instrument import Instrument, implied_by, times_of
 from quorum.schemas.book.lessons import known_conditions
 from quorum.schemas.book.model import model_of
 from quorum.schemas.book.risk import is_lower_bound
@@ -249,6 +249,10 @@ def _margin_contradictions(instrument: Instrument) -> Iterator[tuple[str, str]]:
 
 
 def _date_contradictions(instrument: Instrument, book: Book) -> Iterator[tuple[str, str]]:
+    if instrument.member and not times_of(instrument.member):
+        yield "member", "must be spans of dates in order, such as [1998-01-12/2008-09-17, 2015-01-02/]"
+    if instrument.member and book.execution.route:
+        yield "member", "a routed symbol cannot join or leave by date; remove it, or `execution.route`"
     for date in instrument.tick_size_before:
         if not re.fullmatch(r"\d{4}-\d\d-\d\d", date) or unix_time(date) is None:
             yield "tick_size_before", f"{date} is not a date such as 2001-01-29"

@@ -3,24 +3,34 @@
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
 from collections.abc import Container
 from decimal import Decimal
+from functools import lru_cache
 from typing import Annotated, Literal
 
 from msgspec import Meta
 from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
-from quorum.schemas.book.settings import Amount, Minutes, Section, Step, within
+from quorum.schemas.book.settings import Amount, Minutes, Names, Section, Step, within
 from quorum.schemas.currencies import currency_of, money_of
+from quorum.schemas.fields import MAX_INSTRUMENTS
 from quorum.schemas.zones import day_of, unix_time
+
+ERA_S = 1 << 34
+"""Later than any time, in s."""
+_SPAN = re.compile(r"((?:1[89]|20)\d\d-\d\d-\d\d)/((?:1[89]|20)\d\d-\d\d-\d\d)?")
 
 
 class Instrument(Section, frozen=True, kw_only=True):
     """A traded instrument and its increments."""
 
     id: Annotated[str, Meta(min_length=1, max_length=100)]
-    """`SYMBOL@venue`, as in the archive or the feed."""
+    """`SYMBOL@venue`, as in the archive or the feed. With `*` for any text, every such instrument of the archive."""
+    member: Names = ()
+    """When it is in the book's universe: the UTC dates on which it joins and on which it has left, such as
+    `[1998-01-12/2008-09-17, 2015-01-02/]`. Empty is always."""
     currency: Annotated[str, Meta(pattern=r"^([A-Z]{3,5})?$(?!\n)")] = ""
     """Currency of its prices and fees. Empty is the one that the id shows, as in `USD/JPY`, or else the book's."""
     traded: bool = True
@@ -86,9 +96,30 @@ class Instrument(Section, frozen=True, kw_only=True):
                 return replace(self, tick_size=self.tick_size_before[date])
         return self
 
+    @property
+    def member_times(self) -> tuple[int, ...]:
+        """When it joins and leaves the universe, in turn, in s."""
+        return times_of(self.member) or (0, ERA_S - 1)
+
+    def is_member(self, now: int) -> bool:
+        """Return whether it is in the universe at a time, in ns."""
+        return bisect_right(self.member_times, now // NS_PER_S) % 2 == 1
+
     def is_among(self, names: Container[str]) -> bool:
         """Return whether `names` has the instrument's id, or its symbol without the venue."""
         return self.id in names or self.id.partition("@")[0] in names
+
+
+@lru_cache(MAX_INSTRUMENTS)
+def times_of(spans: tuple[str, ...]) -> tuple[int, ...]:
+    """Return the starts and ends of spans of dates, in s since 1970; nothing unless all are valid and in order."""
+    times: list[int] = []
+    for found in map(_SPAN.fullmatch, spans):
+        start, end = (unix_time(date) if date else ERA_S - 1 for date in found.groups()) if found else (None, None)
+        if start is None or end is None or end <= start or (times and start < times[-1]):
+            return ()
+        times += start, end
+    return tuple(max(0, each) for each in times)
 
 
 def implied_by(instrument: str) -> dict[str, str]:

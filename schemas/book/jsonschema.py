@@ -45,6 +45,10 @@ _REFINED: dict[str, Schema] = {
     "breakers.resets": _BY_BREAKER,
 }
 """What a file may or must contain beyond what the setting's type says, by its path."""
+_ABOUT_MEMBERS = (
+    "CSV file with the columns `symbol,joined,left`, relative to the book. Each symbol becomes an instrument with these"
+    " settings, and replaces the `*` in `id`."
+)
 _ABOUT_DEFAULTS = (
     "Which defaults apply to the settings that the book leaves out. `recommended` turns the breakers on and scales"
     " time limits to `features.bar_s`; `plain` does neither."
@@ -56,6 +60,10 @@ def book_schema(docs: Docs) -> Schema:
     book = _section(Book, "", docs)
     defaults = {"enum": list(DEFAULTS), "default": DEFAULTS[0], "description": _ABOUT_DEFAULTS}
     book["properties"] = {"name": {}, "defaults": defaults} | book["properties"]
+    book["properties"]["instruments"]["items"]["properties"]["members"] = {
+        "type": "string",
+        "description": _ABOUT_MEMBERS,
+    }
     return {"$schema": "http://json-schema.org/draft-07/schema#", "title": "Quorum book", **book}
 
 

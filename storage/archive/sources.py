@@ -14,7 +14,9 @@ from functools import cached_property
 from hashlib import file_digest, sha256
 
 import msgspec
+import numpy as np
 import pyarrow as pa
+from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.actions import splits_among, without_splits
@@ -114,7 +116,10 @@ class Archive:
         """Records of a lake that are skipped because the live system refused them, counted by reason."""
         self.has_session = False
         """Whether the lake contains the journal of the book's own live session for this time span."""
-        self._book = book
+        places = sorted(range(len(self.instruments)), key=self.instruments.__getitem__)
+        self._places = None if places == sorted(places) else np.array(places)
+        self._book = book = replace(book, instruments=tuple(book.instruments[k] for k in places))
+        """The book with its instruments sorted by id. Rows of one moment come in that order, whatever the book's is."""
         self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
         has_actions = not self._root.single_file and "actions" in self._root.folders
         known = find_files(self._root, *ALWAYS) if has_actions else files
@@ -140,7 +145,7 @@ class Archive:
 
         The sequence of rows does not depend on `batch_rows`. Raises ArchiveError at an invalid row.
         """
-        dedup = Deduplicator(self.instruments, of_lake=any(file.of_lake for file in self.files))
+        dedup = Deduplicator(tuple(sorted(self.instruments)), of_lake=any(file.of_lake for file in self.files))
         read = 0
         with ThreadPoolExecutor(2, "archive") as pool:
             for merged in merge(self._streams(pool)):
@@ -148,6 +153,8 @@ class Archive:
                 if read >= SAMPLE_ROWS and len(merged):
                     jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
                 rows = dedup.distinct(merged)
+                if self._places is not None:
+                    rows = Rows(rows.kind, self._places[rows.instrument], *rows.columns[2:])
                 self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed
@@ -240,7 +247,9 @@ class Archive:
     def require_instruments(self) -> None:
         """Raise ArchiveError unless the archive has rows of one of the book's instruments, and of all its rates."""
         found: set[str] = set()
-        pairs = {self.instruments[k]: currency for currency, legs in self._book.conversions.items() for k, _ in legs}
+        pairs = {
+            self._book.instruments[k].id: currency for currency, legs in self._book.conversions.items() for k, _ in legs
+        }
         self._first_files = prefetch(self._market_files(), self._row_filter)
         for file in self._first_files:
             found |= keys(file)

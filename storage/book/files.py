@@ -22,14 +22,15 @@ from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.promptfile import prompt_of
 from quorum.storage.book.reading import reading
+from quorum.storage.book.universe import with_archive, with_universe
 from quorum.strategies.library import library
 
 MAX_FOLDER_CHARS = 120
 
 
-def load_book(path: Path, overrides: Sequence[str] | None = None) -> Book:
+def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
     """Read a BOOK.yaml, or the book.json of a run, to run it. Raises BookError with file, field and reason."""
-    return build_book(read_settings(path, overrides), path)
+    return build_book(read_settings(path, overrides, archive), path)
 
 
 def build_book(settings: dict[str, Any], path: Path) -> Book:
@@ -42,24 +43,24 @@ def build_book(settings: dict[str, Any], path: Path) -> Book:
     return book
 
 
-def inspect_book(path: Path, overrides: Sequence[str] | None = None) -> Book:
+def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:
     """Read a book without running any of its Python files, which may therefore not fit it."""
-    return parse_settings(read_settings(path, overrides), path)
+    return parse_settings(read_settings(path, overrides, archive), path)
 
 
 def parse_settings(settings: dict[str, Any], path: Path) -> Book:
     """Build a book like `build_book`, without running any of its Python files."""
     data = load_files(deepcopy(settings), path)
     try:
-        return parse_book(with_calendars(data))
+        return parse_book(with_calendars(with_universe(data, path.parent)))
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
 
 
-def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[str, Any]:
+def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> dict[str, Any]:
     """Read a book's settings, then apply the environment's overrides, then each `PATH=VALUE` of `--set`.
 
-    Raises BookError if the file is unreadable or empty, or a path names no setting.
+    `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
     """
     if path.suffix == ".py":
         raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
@@ -75,7 +76,7 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None) -> dict[st
         data = overridden(data, path)
         if isinstance(data.get("instruments"), str):
             data["instruments"] = _instruments_in(path.parent / data["instruments"], path)
-    return with_values(data, assignments(overrides)) if overrides else data
+    return with_archive(with_values(data, assignments(overrides)) if overrides else data, archive)
 
 
 def _instruments_in(file: Path, book: Path) -> list[object]:
@@ -153,10 +154,10 @@ def _code_of(reference: object, book: Path, setting: str) -> Code:
 
 def trust_books(books: Iterable[Book]) -> None:
     """Let live workers on this machine run the Python files of books that `load_book` read."""
-    from quorum.strategies.runtime import check_model_code
+    from quorum.strategies.runtime import check_live_code
 
     for book in books:
-        check_model_code(book)
+        check_live_code(book)
         for code in book.code:
             trust(code)
 

@@ -10,6 +10,7 @@ import numpy as np
 
 from quorum import agents
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.members import members_of
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Series
@@ -39,7 +40,7 @@ class FeatureRows:
             graph = table_graph(series, [each.id for each in book.instruments], book.features.bar_s)
         except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
             raise BookError(f"{code.file}: {first_line(error)}") from None
-        self.graph = replace(graph, calendars=calendars(book))
+        self.graph = replace(graph, calendars=calendars(book), members=members_of(book))
         if self.graph.reads_texts:
             raise BookError(f"{code.file}: a model cannot read `sentiment` or `texts`; let a voter read the texts")
         for name in sorted(series.keys() & Bar._fields):

@@ -22,8 +22,8 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> list[Event]:
     risk.state.silence.due = NEVER
     for k, instrument in enumerate(risk.book.instruments):
         since, calendar = risk.view.market.seen.item(k, SEEN_AT), risk.view.entry_hours[k] or risk.view.calendars[k]
-        is_delisted = risk.state.constraint("delisting", instrument.id)
-        if not since or is_delisted or (instrument.expiry and not risk.book.is_current(instrument, now)):
+        is_gone = not (risk.view.is_member(k) or risk.view.portfolio.quantity(k))
+        if not since or is_gone or (instrument.expiry and not risk.book.is_current(instrument, now)):
             since = now
         while calendar and now - since >= too_long and calendar.closes_at(since) <= now:
             since = calendar.next_open(since)  # only the silence of the current session counts

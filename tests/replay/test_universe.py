@@ -1,0 +1,278 @@
+"""Universes that change: members join, leave, pause and are delisted."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import pytest
+
+from quorum.agents.desk import Desk
+from quorum.agents.frame import Frame
+from quorum.agents.running import continued
+from quorum.agents.series.evaluate import Runtime
+from quorum.agents.series.graph import Graph
+from quorum.replay.backtest import Backtest, Data
+from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.control import clock_tick
+from quorum.schemas.events.decisions import PositionWanted
+from quorum.storage.archive.sources import archived_inputs, open_archive
+from quorum.storage.book.files import build_book, load_book, trust_books
+from quorum.storage.log import MemoryLog
+from quorum.strategies.compile import Compiled
+from quorum.strategies.load import load
+from tests.agents.builders import T0, at, bar, trade
+from tests.cli.commands import quorum
+from tests.cli.markets import dates
+from tests.strategies.rules import rule_book, rule_file
+
+DAYS, PLAIN = dates("2024-01-01", 60), Runtime(load)
+A, B, C = (f"{name}/USD@x" for name in "ABC")
+DAILY: dict[str, Any] = {
+    "features": {"bar_s": 86_400},
+    "mark_every_min": 1440,
+    "risk": {"order_pct": 20, "max_exposure_pct": 50, "max_price_age_s": 172_800},
+    "venue": {"latency_ms": 0, "slippage_bps": 0, "max_volume_pct": None},
+}
+IMPORTS = "from quorum.indicators import market_mean, rank, roc"
+DEAREST = rule_file("return LONG if place == 1 else FLAT", "place=rank(close)", IMPORTS)
+ROTATION = rule_file(
+    "return LONG if place <= 3 else SHORT if gain < mean and slow > 1 else FLAT",
+    'place=rank(roc(1)), gain=roc(1), mean=market_mean(roc(1)), slow=rank(close.every("2d"))',
+    IMPORTS,
+)
+Prices = Mapping[str, Sequence[float]]
+"""By day; 0 for a day without a bar."""
+Lines = dict[str, list[bytes]]
+
+
+def member(name: str, *days: int) -> dict[str, Any]:
+    """Return an instrument that joins and leaves on these days, in turn."""
+    named = [*(DAYS[day] for day in days), ""]
+    return {"id": name, "member": [f"{joined}/{left}" for joined, left in zip(named[::2], named[1::2], strict=False)]}
+
+
+def frames_of(book: Book, prices: Prices, rows: int) -> list[Frame]:
+    found = sorted((day, name, price) for name, own in prices.items() for day, price in enumerate(own, 1) if price)
+    bars = [bar(1440 * day, price, key=name, interval_s=86_400) for day, name, price in found]
+    frame = Frame.of_events(bars, tuple(each.id for each in book.instruments))
+    return [frame.cut(lo, lo + rows) for lo in range(0, len(frame), rows)]
+
+
+def replayed(
+    book: Book, prices: Prices, inputs: Sequence[Event] = (), rows: int = 10_000, runtime: Runtime = PLAIN
+) -> Lines:
+    log = MemoryLog()
+    Backtest(book, Data(frames_of(book, prices, rows), inputs), sink=log, runtime=runtime).complete()
+    return log.lines
+
+
+def fills(lines: Lines) -> list[tuple[int, str, str]]:
+    events = [json.loads(line) for line in lines["journal"] if b'"OrderFilled"' in line]
+    return [((each["occurred_at"] - T0) // NS_PER_DAY, each["key"], each["side"]) for each in events]
+
+
+def results(lines: Lines, until_day: int = 100) -> list[list[Any]]:
+    """Return signals, orders, positions and equity. Ids depend on how many bars the journal has."""
+    names = "type", "observed_at", "key", "position", "reason", "side", "quantity", "cash", "equity"
+    events = (json.loads(line) for topic in ("signals", "orders", "portfolio") for line in lines[topic])
+    return [[each.get(name) for name in names] for each in events if each["observed_at"] < at(1440 * until_day)]
+
+
+def changing(seed: int) -> tuple[dict[str, list[int]], dict[str, list[float]]]:
+    """Return the days on which seven stocks join and leave, and their prices, which begin, pause and end at random."""
+    rng, days, prices = Random(seed), {}, {}
+    for n in range(7):
+        name, first, end = f"S{n}/USD@x", rng.choice((0, 0, 5, 20)), rng.choice((12, 30, 30))
+        days[name] = sorted(rng.sample(range(30), rng.randint(1, 4))) if n > 2 else [0]
+        prices[name] = [rng.randint(95, 105) * (first <= day < end and rng.random() > 0.1) for day in range(30)]
+    return days, prices | {"S0/USD@x": [rng.uniform(95, 105) for _ in range(30)]}
+
+
+def rotating(days: Mapping[str, list[int]]) -> Book:
+    return rule_book(ROTATION, [member(name, *own) for name, own in days.items()], **DAILY)
+
+
+def imported(folder: Path, prices: Prices) -> Path:
+    (folder / "bars").mkdir(parents=True)
+    for name, own in prices.items():
+        rows = "".join(f"{day},{x},{x},{x},{x},1000000\n" for day, x in zip(DAYS, own, strict=False) if x)
+        if rows:
+            (folder / "bars" / f"{name.partition('/')[0]}.csv").write_text(f"date,open,high,low,close,volume\n{rows}")
+    result = quorum("import", folder / "bars", "--instrument", "{file}/USD@x", "--into", folder / "archive")
+    assert result.code == 0, result
+    return folder / "archive"
+
+
+def test_an_instrument_is_held_only_while_it_is_a_member() -> None:
+    book = rule_book(rule_file("return LONG"), [member(A, 2, 5, 8)], **DAILY)
+    assert fills(replayed(book, {A: [10] * 12})) == [(3, A, "buy"), (5, A, "sell"), (9, A, "buy")]
+
+
+def test_a_signal_at_the_moment_of_leaving_opens_nothing() -> None:
+    lines = replayed(rule_book(rule_file("return LONG"), [member(A, 2, 3)], **DAILY), {A: [10] * 6})
+    assert not fills(lines)
+    assert b"not in the universe" in lines["risk-decisions"][0]
+
+
+def test_a_resting_entry_is_canceled_when_its_instrument_leaves() -> None:
+    book = rule_book(rule_file("return Want(LONG, limit=9)"), [member(A, 0, 2)], **DAILY)
+    lines = replayed(book, {A: [10, 10, 8, 8]})
+    assert not fills(lines)
+    assert b"not in the universe" in lines["orders"][-1]
+
+
+def test_a_ranking_has_neither_future_nor_former_nor_delisted_members() -> None:
+    book, when = rule_book(DEAREST, [A, B, member(C, 3, 6)], **DAILY), at(1440 * 9)
+    delisting = ActionTaken(id="gone", key=B, occurred_at=when, observed_at=when, action="delisting")
+    found = fills(replayed(book, {A: [10] * 12, B: [20] * 9, C: [30] * 12}, [delisting]))
+    assert [(day, name) for day, name, side in found if side == "buy"] == [(1, B), (4, C), (7, B), (10, A)]
+
+
+@pytest.mark.parametrize("day", [0, 2, 3, 7])
+@pytest.mark.parametrize("other", [[5, 5], [], [5, 5, 0, 0, 5, 5, 5, 0, 5]])
+def test_an_instrument_without_a_bar_delays_nobody(day: int, other: list[float]) -> None:
+    book = rule_book(rule_file("return LONG if bar.close > 10 else FLAT", "all=across(close)"), [A, B], **DAILY)
+    assert fills(replayed(book, {A: [10] * day + [11] * 3, B: other})) == [(day + 1, A, "buy")]
+
+
+def decided(desk: Desk, *events: Event) -> list[str]:
+    answers = (answer for event in events for answer in desk.apply(event))
+    return [each.key for each in answers if type(each) is PositionWanted and each.position]
+
+
+def hourly(hour: int, key: str, price: float, late_min: float) -> Event:
+    return bar(60 * hour, price, key=key, interval_s=3600, observed_at=at(60 * hour + late_min))
+
+
+def test_a_live_step_waits_for_a_slow_feed_but_soon_no_longer_for_a_dead_one() -> None:
+    desk = Desk(rule_book(DEAREST, [A, B], features={"bar_s": 3600}), PLAIN)
+    assert decided(desk, hourly(1, A, 10, 0.1), hourly(1, B, 20, 15)) == [B]
+    assert not decided(desk, hourly(2, A, 30, 0.1), clock_tick("book", at(135), 0), hourly(2, B, 40, 15.5))
+    assert not decided(desk, hourly(3, A, 50, 0.1), clock_tick("book", at(196), 0))
+    assert decided(desk, clock_tick("book", at(196.5), 0)) == [A]
+    assert not decided(desk, hourly(4, A, 50, 0.1), hourly(5, A, 50, 0.1))
+    assert decided(desk, hourly(6, A, 10, 0.1)) == [B]
+
+
+def test_an_overdue_step_has_the_trades_of_a_bar_that_no_later_trade_has_closed() -> None:
+    desk = Desk(rule_book(DEAREST, [A, B], features={"bar_s": 3600}), PLAIN)
+    assert not decided(desk, trade(1, 10, 1, A), trade(2, 20, 1, B), trade(61, 10, 2, A))
+    assert decided(desk, clock_tick("book", at(62), 0)) == [B]
+
+
+def test_a_running_book_follows_new_dates() -> None:
+    desk = Desk(rule_book(DEAREST, [A, member(B, 5)]), PLAIN)
+    for n, (instrument, is_member) in enumerate([(member(B, 4), False), (B, True), (member(B, 5), False)]):
+        desk = continued(desk, rule_book(DEAREST, [instrument, A]), PLAIN)
+        desk.apply(clock_tick("book", at(n), 0))
+        assert (desk.view.is_member(0), desk.view.is_member(1)) == (is_member, True)
+
+
+SEEDS = [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 12))]
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_altering_the_future_changes_nothing_in_the_past(seed: int) -> None:
+    (days, prices), (other_days, other_prices), cut = changing(seed), changing(seed + 100), 8 + seed
+    mixed = {
+        name: [d for d in own if d < cut] + [d for d in other_days[name] if d >= cut] for name, own in days.items()
+    }
+    past = results(replayed(rotating(days), prices), cut)
+    assert any(each[0] == "PositionChanged" for each in past)
+    for kept in (filter(mixed.get, days), (name for name in days if days[name][0] < cut)):
+        altered = {name: prices[name][:cut] + other_prices[name][cut:] for name in kept}
+        assert results(replayed(rotating({name: mixed[name] for name in altered}), altered), cut) == past
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_shuffling_the_instruments_changes_no_byte_of_the_log(seed: int, tmp_path: Path) -> None:
+    days, prices = changing(seed)
+    archive, logs = imported(tmp_path, prices), (MemoryLog(), MemoryLog())
+    for n, log in enumerate(logs):
+        book = rotating(dict(Random(seed + n).sample(list(days.items()), len(days))))
+        source = open_archive(archive, book)
+        Backtest(book, Data(source.frames(), archived_inputs(source)), sink=log, runtime=PLAIN).complete()
+    assert fills(logs[0].lines)
+    assert logs[0].lines == logs[1].lines
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_frames_and_restarts_change_nothing(seed: int) -> None:
+    days, prices = changing(seed)
+    book, log = rotating(days), MemoryLog()
+    engine = Backtest(book, Data(()), sink=log, runtime=PLAIN)
+    for frame in frames_of(book, prices, 11):
+        next(engine.run([frame]))
+        saved, engine = engine.checkpoint(), Backtest(book, Data(()), sink=log, runtime=PLAIN)
+        engine.restore(saved)
+    engine.complete()
+    assert log.lines == replayed(book, prices) == replayed(book, prices, rows=1)
+
+
+@pytest.mark.slow
+def test_compiled_code_sees_the_same_members() -> None:
+    def compiled(graph: Graph) -> Compiled:
+        evaluate = Compiled(graph)
+        assert evaluate.compile() in ("", "compiling is switched off")
+        return evaluate
+
+    for days, prices in map(changing, range(6)):
+        assert replayed(rotating(days), prices, runtime=Runtime(load, compiled)) == replayed(rotating(days), prices)
+
+
+def test_a_pattern_names_delisted_stocks_too_and_a_renamed_one_once(tmp_path: Path) -> None:
+    archive = imported(tmp_path / "other", {A: [10] * 3, B: [0] * 4 + [20] * 4, C: [20] * 4})
+    (tmp_path / "actions.csv").write_text(f"date,symbol,action,value\n{DAYS[4]},C,rename,B\n")
+    assert not quorum("import", tmp_path / "actions.csv", "--instrument", "{symbol}/USD@x", "--into", archive).code
+    file = tmp_path / "book.yaml"
+    file.write_text(f"name: all\ninstruments: [{{id: '*@x', lot_size: 5, tick_size: 1}}, {{id: {C}, lot_size: 7}}]")
+    found = load_book(file, archive=str(archive)).instruments
+    assert [(each.id, each.lot_size, each.tick_size) for each in found] == [(A, 5, 1), (C, 7, 1)]
+    with pytest.raises(BookError, match=r"\*@y matches no instrument"):
+        load_book(file, ["instruments.0.id='*@y'"], str(archive))
+
+
+@pytest.mark.slow
+def test_an_audit_needs_no_file_of_members_and_notices_other_dates(tmp_path: Path) -> None:
+    imported(tmp_path, {A: [10] * 9, B: [20] * 9})
+    (members := tmp_path / "index.csv").write_text(f"symbol,joined,left\nA,{DAYS[2]},\n\nB,1957-03-04,{DAYS[5]}\n")
+    settings = {"name": "index", "archive": "archive", "instruments": [{"id": "*/USD@x", "members": members.name}]}
+    (tmp_path / "book.yaml").write_text(json.dumps(settings | DAILY | {"strategy": {"rule": "buy_and_hold"}}))
+    run = tmp_path / "run"
+    assert not quorum("replay", tmp_path / "book.yaml", "--out", run).code
+    assert "not in the universe" in (run / "trades.csv").read_text()
+    members.unlink()
+    assert not quorum("audit", run).code
+    (run / "book.json").write_text((run / "book.json").read_text().replace(DAYS[5], DAYS[6]))
+    assert quorum("audit", run).code
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        (b"ticker,from,to\n", "the first line must be symbol,joined,left"),
+        (b"\xff\xfe", "not a CSV file"),
+        (b"symbol,joined,left\n", "has no members"),
+        (b"symbol,joined,left\nA,2024-02-30,\n", "line 2: needs a symbol"),
+        (b"symbol,joined,left\nA,2024-02-03,2024-02-03\n", "line 2: needs a symbol"),
+        (b"symbol,joined,left\nA,2024-02-03\n", "line 2: needs a symbol"),
+        (b"symbol,joined,left\nA,2024-02-03,\nA,2025-01-01,\n", "line 3: A joins while it is a member"),
+    ],
+)
+def test_a_faulty_file_of_members_is_refused(tmp_path: Path, text: bytes, words: str) -> None:
+    (tmp_path / "index.csv").write_bytes(text)
+    with pytest.raises(BookError, match=words):
+        build_book({"name": "index", "instruments": [{"id": "*@x", "members": "index.csv"}]}, tmp_path / "book.yaml")
+
+
+def test_indicators_that_fit_no_message_are_refused_live() -> None:
+    book = rule_book(rule_file("return LONG", "year=window(252)"), [f"S{n}/USD@x" for n in range(300)])
+    with pytest.raises(BookError, match="cannot run live: its indicators remember"):
+        trust_books([book])

@@ -6,11 +6,12 @@ huge. Confidence then scales the size down. A method that cannot measure its ris
 
 from __future__ import annotations
 
-from decimal import Decimal
+from decimal import Context, Decimal
 from math import sqrt
 
 from quorum.agents.common.levels import MIN_DISTANCE
 from quorum.agents.common.money import (
+    CONTEXT,
     ONE,
     ZERO,
     add,
@@ -45,6 +46,7 @@ NEAREST_STOP_ATR = 0.5
 PROBE = Decimal("0.1")
 """Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
 _HALF = Decimal("0.5")
+_FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
 _DAY_S = 86_400
 
 
@@ -150,6 +152,8 @@ def _wanted(entry: Entry, event: TradeProposed, sizing: Sizing) -> Decimal | Den
     for name, value, factor in scalings:
         before, notional = notional, multiply(notional, factor)
         _reduce(sizing, name, value, before, notional)
+    if scalings and limits.order_quantity is not None:  # a third of three contracts is one, whatever the float says
+        notional = multiply(_FLOAT_DIGITS.divide(notional, unit), unit)
     return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
 
 

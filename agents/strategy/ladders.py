@@ -187,7 +187,7 @@ def _changes(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -
     )
     now, fraction = next((each for each in rungs if not each.rests), None), held.fraction if held else 0.0
     if now and held and not now.trade and all(each.rests for each in ladder.trades.values()):
-        least = max(SAME, strategy.book.exits.min_resize_pct / 100 - SAME)
+        least = max(SAME, (strategy.book.exits.min_resize_pct or 0.0) / 100 - SAME)
         now.is_done = abs(now.fraction - fraction) < least
     if now and not now.is_done and now.fraction < fraction - SAME:
         yield now, now.fraction - fraction
@@ -270,7 +270,7 @@ def _increase(
     else:
         return replace(strategy.proposal(k, side, reason), either_side=True) if is_two_sided and rung is first else None
     at = next((each for each in view.listings[k] if view.open_on(each, side)), k)
-    draft = strategy.proposal(k, side, reason, rung.want._replace(position=side * min(change, 1.0)))
+    draft = strategy.proposal(k, side, reason, rung.want._replace(position=side * min(round(change, 15), 1.0)))
     key, fill, own = (
         view.instruments[at],
         expected_fill(draft, draft.price, side),
@@ -413,5 +413,5 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) ->
                 held.fraction = rung.fraction if abs(rung.fraction - held.fraction) < SAME else held.fraction
         elif rung and not trade.was_recalled:
             rung.failures += 1
-            rung.from_bar = _bars(strategy, k) + rung.failures
+            rung.from_bar = _bars(strategy, k) + rung.failures + (not rung.rests)
     return has_recalled

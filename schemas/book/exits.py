@@ -64,7 +64,7 @@ class ExitSettings(Section, frozen=True, kw_only=True):
     """Size of each addition by `add_every_atr`, in percent of the first entry."""
     max_adds: Annotated[int, within(0, 50)] = 3
     """Maximum number of additions to a position by `add_every_atr`. Each has its own stop order."""
-    min_resize_pct: Annotated[float, within(0, 99)] = 0.0
+    min_resize_pct: Part | None = None
     """Smallest change of a rule's or a model's fraction that is traded at the market, in percent of a full position."""
 
     @property

@@ -207,7 +207,7 @@ class StopProposed(Event, frozen=True, kw_only=True):
     """The rule wants a wider stop for an open position. Risk answers with `StopApproved` or `TradeRejected`."""
 
     instrument: Name
-    stop_price: DecimalLevel | None
+    stop_price: DecimalLevel | None = None
     """Null if it wants none."""
 
 
@@ -215,7 +215,7 @@ class StopApproved(Event, frozen=True, kw_only=True):
     """Risk allows the wider stop. `cause` is its proposal."""
 
     instrument: Name
-    stop_price: DecimalLevel | None
+    stop_price: DecimalLevel | None = None
     """Null if the position is to have none."""
 
 

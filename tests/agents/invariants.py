@@ -151,7 +151,8 @@ class Witness:
         priced_at = int(desk.market.state.seen[index, f.SEEN_OCCURRED_AT])
         assert approval.observed_at - priced_at <= limits.max_price_age_s * NS_PER_S, "an entry on an old price"
         assert approval.place_by == approval.observed_at + limits.max_order_delay_s * NS_PER_S
-        assert approval.expires_at >= approval.observed_at
+        stands = (approval.limit_price or approval.trigger_price) and not (approval.expires_at or approval.request)
+        assert stands or approval.expires_at >= approval.observed_at
 
     def _exposure(self, index: int) -> Decimal:
         """Return the notional held now, or after all working entries have filled if that is larger."""

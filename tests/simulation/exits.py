@@ -34,5 +34,5 @@ def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
             yield f"an add has no stop, or counts {event.adds_to} where {held} is held"
         resting = (each for each in checker.orders.values() if each.request.key == event.key and each.left)
         approvals = {each.request.approval for each in resting if each.cancel_at is None} if event.adds_to else ()
-        if len(approvals) > checker.book.exits.max_adds:
+        if checker.book.exits.add_every_atr and len(approvals) > checker.book.exits.max_adds:
             yield "a position has more adds than max_adds"

@@ -93,7 +93,7 @@ IN_THE_RULE = {
         *(f"return Want(LONG, {x})" for x in ("stop=math.nan", "stop=0", "target=-1", "limit=math.inf", "minutes=-5")),
     ],
     "from -1 to 1": ["return math.nan", "return math.inf", "return 100", "return Want(math.nan)"],
-    "not a position": ["return 'BUY'", "return [LONG]", "return LONG, 5", "return Want(LONG, reason=5)"],
+    "not a position": ["return 'BUY'", "return [[LONG]]", "return LONG, None", "return Want(LONG, reason=5)"],
     "only as a parameter": ["if rsi(14) < 30: pass", "close[1]", "if close == 1: pass"],
     "invalid syntax": ["if if"],
 }

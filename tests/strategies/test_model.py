@@ -62,7 +62,7 @@ def test_a_model_trades_like_the_same_rule(tmp_path: Path) -> None:
         return [(x.side, x.price, x.quantity) for x in map(decode, log["journal"]) if isinstance(x, OrderFilled)]
 
     of_model = fills()
-    (tmp_path / "dip.py").write_text(SAME_RULE)
+    (tmp_path / "dip.py").write_text(SAME_RULE.replace("@rule", "@rule(reenter=False)"))
     assert of_model == fills()
 
 

@@ -134,6 +134,11 @@ def test_a_rule_sees_its_position_as_of_the_close() -> None:
     assert all_of(PositionWanted, events)[-1].reason.endswith("[-1.0, 100.0, 1.0, 100.0, 1.0, 3.0, 5.0, 80.0]")
 
 
+def test_thirds_of_three_contracts_are_whole_contracts() -> None:
+    events = replay(once("1 / 3", "2 / 3", "1", "1 / 3"), [100] * 5, risk={"order_quantity": "3"})
+    assert fills(events) == "2:1@100 3:1@100 4:1@100 5:-2@100"
+
+
 def test_a_high_from_before_the_fill_is_no_peak() -> None:
     events = replay(once("Want(LONG, limit=90)", "Want(FLAT, reason=f'{held.peak}')"), [100, 89])
     assert all_of(PositionWanted, events)[-1].reason.endswith(": 90.0")

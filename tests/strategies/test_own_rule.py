@@ -36,8 +36,8 @@ from tests.strategies.rules import rule_book, rule_file
 BY_PRICE = "return LONG if bar.close > 100 else SHORT if bar.close < 100 else FLAT"
 
 
-def scene_of(body: str, parameters: str = "", **sections: Any) -> Scene:
-    scene = Scene(rule_book(rule_file(body, parameters), **sections), Runtime(load))
+def scene_of(body: str, parameters: str = "", *, reenter: bool = True, **sections: Any) -> Scene:
+    scene = Scene(rule_book(rule_file(body, parameters, "", f"@rule(reenter={reenter})"), **sections), Runtime(load))
     scene.send(clock(0))
     return scene
 
@@ -72,7 +72,7 @@ def test_the_nearer_stop_of_rule_and_book_counts(stop: int, expected: tuple[int 
 
 @pytest.mark.parametrize("terms", ["stop=101", "stop=99, limit=98", "target=99"])
 def test_a_passed_level_rejects_the_entry_once(terms: str) -> None:
-    answers = scene_of(f"return Want(LONG, {terms})", strategy={"stop_atr": 2}).market([100] * 5)
+    answers = scene_of(f"return Want(LONG, {terms})", reenter=False, strategy={"stop_atr": 2}).market([100] * 5)
     assert only(TradeRejected, answers).reason.startswith("the price has passed the")
     assert not orders_in(answers)
 
@@ -110,7 +110,7 @@ def test_a_delayed_entry_has_the_latest_terms_although_the_rule_now_returns_last
 
 
 def test_one_signal_makes_one_trade_and_the_next_signal_another() -> None:
-    scene = scene_of("return Want(LONG, stop=95) if bar.close > 100 else last")
+    scene = scene_of("return Want(LONG, stop=95) if bar.close > 100 else last", reenter=False)
     orders = orders_in(scene.market([101]))
     scene.send(filled(orders["entry"], 101), filled(orders["stop"], 95))
     assert targets(scene.market([101, 101, 100], start=2)) == []
@@ -136,7 +136,7 @@ def test_instruments_keep_their_places_while_a_rule_that_reads_them_has_position
 
 
 def test_the_time_limit_closes_a_position_without_waiting_for_a_bar() -> None:
-    scene = scene_of("return Want(LONG, minutes=2.5)")
+    scene = scene_of("return Want(LONG, minutes=2.5)", reenter=False)
     fill_all(scene, scene.market([100]))
     assert targets(scene.send(bar(2, 100), clock(3.4))) == []
     assert targets(scene.send(clock(3.5), bar(4, 100))) == ["flat"]

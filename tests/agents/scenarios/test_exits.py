@@ -286,8 +286,8 @@ def test_a_replacement_is_finished_after_exits_are_turned_off() -> None:
 
 
 def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
-    position = Position({})
-    assert "from the next position on" in only(AlertRaised, position.change(ExitSettings(trail_atr=1))).text
+    position = Position({"trail_atr": None})
+    assert "the next position" in only(AlertRaised, position.change(ExitSettings(trail_atr=1))).text
     assert sent(position.at(110)) == []
 
 

@@ -122,7 +122,7 @@ class Frames:
             own = rows.append_column("value", pa.array(values, from_pandas=True)).drop_null()
             keys = own["key"].combine_chunks().dictionary_encode().indices.to_numpy()
             own = own.filter(np.diff([keys, own["value"].to_numpy()], prepend=np.nan).any(axis=0))
-            columns = {"key": own["key"], "occurred_at": own["at"], "observed_at": own["at"], "value": own["value"]}
+            columns = {"key": own["key"], "occurred_at": own["at"], "observed_at": own["at"], "reading": own["value"]}
             write(self._root, "series", with_ids(pa.table(columns | {"name": pa.repeat(name, len(own))})), name)
 
     def _write_dated(self, name: str, table: pa.Table, path: Path) -> None:

@@ -204,7 +204,9 @@ class Graph:
         """Add a number to `forming`, if the graph reads it."""
         k = EVERY_INSTRUMENT if event.key == MARKET else index_of.get(event.key)
         if k is not None and (known := self.known(forming).get(event.name)) is not None:
-            publish.plain(known, k, event.occurred_at, event.rate if isinstance(event, FundingSettled) else event.value)
+            publish.plain(
+                known, k, event.occurred_at, event.rate if isinstance(event, FundingSettled) else event.reading
+            )
 
     def with_series(self, closed: Floats, times: Ints, series: Mapping[str, Published], forming: Floats) -> Floats:
         """Return closed bars with the published series as they were known at these times, and update `forming`."""

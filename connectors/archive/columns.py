@@ -76,7 +76,7 @@ CHECKS: dict[str, tuple[Check, ...]] = {
     "news": _TIMES,
     "actions": _TIMES,
     "funding": (*_TIMES, _bounded("rate", FUNDING_RATE)),
-    "series": (*_TIMES, _bounded("value", ANY_FLOAT)),
+    "series": (*_TIMES, _bounded("reading", ANY_FLOAT)),
     "trades": (
         *_TIMES,
         _bounded("price", PRICE),

@@ -68,7 +68,7 @@ SCHEMAS: dict[str, pa.Schema] = {
     "news": _text(("source", pa.string()), ("title", pa.string()), ("text", pa.string()), ("url", pa.string())),
     "funding": _text(("rate", pa.float64())),
     "actions": _text(("action", pa.string()), ("per_share", pa.float64()), ("symbol", pa.string())),
-    "series": _text(("name", pa.string()), ("value", pa.float64())),
+    "series": _text(("name", pa.string()), ("reading", pa.float64())),
     "verdicts": EVENTS,
     "control": EVENTS,
 }

@@ -37,7 +37,7 @@ def series_batch(picked: Picked, batch: Batch) -> Batch:
     for name, values in numbers({name: _readable(each) for name, each in cells.items()}, batch).items():
         if values.null_count < count:
             names = strings(picked["name"]) if picked.keys() >= {"name", "value"} else pa.repeat(name, count)
-            parts.append(pa.table(shared | {"name": names, "value": values}).filter(pc.invert(is_blank(cells[name]))))
+            parts.append(pa.table(shared | {"name": names, "reading": values}).filter(pc.invert(is_blank(cells[name]))))
     if not parts:
         raise ArchiveError("has no column of numbers; name it with --map value=COLUMN")
     table, report = pa.concat_tables(parts), batch.report

@@ -218,7 +218,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     lessons.LessonApplied: lambda e: f"Lesson {e.lesson} is in force, approved by {e.operator or 'lessons.trust'}",
     execution.OrderRequested: _order,
     execution.OrderFilled: _fill,
-    SeriesPublished: lambda e: f"The series {e.name} of {e.key} was {e.value:g}",
+    SeriesPublished: lambda e: f"The series {e.name} of {e.key} was {e.reading:g}",
     FundingSettled: lambda e: f"The funding rate of {e.key} was {e.rate * 100:.4f} %",
     ActionTaken: lambda e: (
         f"{e.key} had a {e.action}" + f" of {e.per_share:g}" * bool(e.per_share) + (e.symbol and f" to {e.symbol}")

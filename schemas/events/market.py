@@ -94,7 +94,8 @@ class SeriesPublished(Event, frozen=True, kw_only=True):
 
     name: Name
     """A strategy reads the number as `series(name)`."""
-    value: float
+    reading: float
+    """The number. It is not called `value`, which in a lake is the whole Kafka record."""
 
 
 MARKET_EVENTS: tuple[type[Event], ...] = (BarClosed, TradeTicked, QuoteTicked)

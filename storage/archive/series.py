@@ -44,7 +44,8 @@ def _tables(file: SourceFile, keys: pa.Array, end_ns: int) -> Iterator[pa.Table]
                 f"{file.place}: row {row + at + 1:,}: {check.field} {columns[check.field][at]} {check.reason}"
             )
         if is_funding := file.kind == "funding":  # a journal has it after the bars of the same time
-            columns |= {"value": columns.pop("rate"), "observed_at": columns["observed_at"] + 1}
+            columns["observed_at"] = columns["observed_at"] + 1
+        columns["value"] = columns.pop("rate" if is_funding else "reading")
         columns["name"] = pa.repeat(FUNDING, len(table)) if is_funding else table["name"]
         columns["instrument"] = pc.add(pc.index_in(table["key"], keys).cast(pa.int64()), EVERY_INSTRUMENT)
         yield pa.table(columns).filter(columns["observed_at"] < end_ns).drop_null()

@@ -58,7 +58,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (BarClosed, BAR),
     (TweetPosted, {"key": "BTC", "author": "a", "text": "up"}),
     (FundingSettled, {"rate": 0.0001}),
-    (SeriesPublished, {"name": "rate", "value": 0.01}),
+    (SeriesPublished, {"name": "rate", "reading": 0.01}),
     (ActionTaken, {"action": "dividend", "per_share": 0.01}),
     (NewsPublished, {"key": "ETH", "source": "s", "title": "down"}),
     (VerdictGiven, ASKED | {"action": "BUY", "confidence": 0.9}),

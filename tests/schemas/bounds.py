@@ -115,7 +115,7 @@ NUMBERS = {
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
-        Sample.mean_pct Sample.others_mean_pct Performance.lead SeriesPublished.value
+        Sample.mean_pct Sample.others_mean_pct Performance.lead SeriesPublished.reading
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
         TradeClosed.return_pct Neighbour.return_pct""",

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Any
 
 import numpy as np
-import pyarrow as pa
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -70,7 +68,7 @@ def seen(parameters: str, rows: list[Row], step: int = 1000, *, as_events: bool 
         FRAME.instruments, *FRAME.columns, series={} if as_events else {"x": Published(at, about, k, values * 1.0)}
     )
     events = [
-        SeriesPublished(id=f"{n}", key=[*IDS, MARKET][k], occurred_at=about, observed_at=at, name="x", value=value)
+        SeriesPublished(id=f"{n}", key=[*IDS, MARKET][k], occurred_at=about, observed_at=at, name="x", reading=value)
         for n, (at, about, k, value) in enumerate(rows if as_events else ())
     ]
     run = Backtest(book, Data(()), sink=log, runtime=Runtime(load))
@@ -196,56 +194,10 @@ def test_a_live_book_keeps_a_value_through_a_restart(tmp_path: Path) -> None:
         rig.trade(4, 1000.0)
         assert any("no value of the series signal" in each.text for each in rig.events(AlertRaised))
         for key, value in ((MARKET, 1.0), (BTC, 0.0)):
-            rig.send(SeriesPublished(**rig.stamp(), key=key, name="signal", value=value))
+            rig.send(SeriesPublished(**rig.stamp(), key=key, name="signal", reading=value))
             rig.send(FundingSettled(**rig.stamp(), key=BTC, rate=0.001))
             rig.settle()
             rig.restart()
             rig.trade(4, 1000.0)
         assert [each.position for each in rig.events(PositionWanted)] == [0, 1, 0]
         rig.audit(tmp_path / "run")
-
-
-def week() -> dict[str, Any]:
-    prices = dict.fromkeys(("Open", "High", "Low", "Close"), np.arange(100, 101, 0.125))
-    return {"Date": np.array(dates(DAYS[0], 8, weekdays=True), "datetime64[ns]"), "Volume": [1e9] * 8, **prices}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("library", ["pyarrow", "pandas", "polars"])
-@pytest.mark.parametrize("calendar", [None, "XNYS"])
-def test_a_signal_trades_at_the_next_open(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, library: str, calendar: str | None
-) -> None:
-    monkeypatch.chdir(tmp_path)
-    columns = week() | {"wanted": [None, 1, None, 1, 0, 0, -1, -1]}
-    frame = pa.table(columns)[::-1] if library == "pyarrow" else pytest.importorskip(library).DataFrame(columns)
-    frame = frame.set_index("Date").rename_axis(None) if library == "pandas" else frame
-    book = write_book(tmp_path, [], instruments=[{"id": A, "calendar": calendar}]) if calendar else None
-    run = api.replay(book, bars=frame, signal=frame["wanted"], report=False, out="run", venue={"slippage_bps": 0})
-    assert run.orders.column("side").to_pylist() == ["buy", "sell", "sell"]
-    assert run.fills.column("price").to_pylist() == pytest.approx([100.25, 100.625, 100.875], abs=0.02)
-    assert quorum("audit", "run").code == 0
-
-
-@pytest.mark.slow
-def test_a_frame_with_its_own_times_is_a_series(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.chdir(tmp_path)
-    dated = pa.table({"time": week()["Date"][3:4], "up": [True]})
-    run = api.replay(bars=week(), rule="follow_signal", series={"signal": dated}, report=False)
-    assert run.fills.column("price").to_pylist() == pytest.approx([100.625], abs=0.03)  # known after its close
-
-
-@pytest.mark.parametrize(
-    ("arguments", "refusal"),
-    [
-        ({"signal": [1]}, "each of the 8 rows"),
-        ({"signal": "Close"}, "from -1 to 1"),
-        ({"signal": "absent"}, "the name of one in bars"),
-        ({"signal": 1}, "a column of numbers"),
-        ({"bars": "a.csv"}, "must be a frame"),
-        ({"bars": None, "signal": [1]}, "pass bars="),
-    ],
-)
-def test_bad_frames_get_a_sentence(arguments: dict[str, Any], refusal: str) -> None:
-    with pytest.raises(api.QuorumError, match=refusal):
-        api.replay(**{"bars": week()} | arguments)

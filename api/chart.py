@@ -8,8 +8,8 @@ from decimal import Decimal
 import msgspec
 import numpy as np
 
+from quorum.agents.common.triggers import level_of
 from quorum.reports.explain.describe import describe
-from quorum.reports.resting import level_of
 from quorum.reports.timeline.market import Candles
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import NS_PER_S, Event
@@ -110,9 +110,10 @@ def _markers(timeline: Timeline, instrument: str, seqs: range, start: int, inter
 
 
 def _levels(timeline: Timeline, orders: list[OrderRequested], instrument: str, interval_s: int) -> Iterator[Level]:
+    ticks = {each.id: each.tick_size for each in timeline.book.instruments}
     for order in sorted(orders, key=log_order):
         fills = (each.price for each in timeline.answers_to(order.protects) if isinstance(each, OrderFilled))
-        price = level_of(order, next(fills, None))
+        price = level_of(order, next(fills, None), ticks.get(instrument))
         if order.instrument == instrument and price is not None:
             ends = (_candle(each.observed_at, interval_s) for each in timeline.answers_to(order.id) if ends_order(each))
             start_s = _candle(order.observed_at, interval_s)

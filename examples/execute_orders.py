@@ -19,8 +19,8 @@ NAMESPACE = os.environ.get("QUORUM_KAFKA_NAMESPACE", "")
 FILLS = "paper-fills"  # these fills are invented; those of a real account go to "fills"
 LATENCY_NS = 100_000_000
 """Delay before an order can fill. By then its stop has been read."""
-LOT = Decimal("0.0001")
-"""Smallest step of a quantity. A venue lists its instruments with their steps, and with the size of a contract."""
+LOT, TICK = Decimal("0.0001"), Decimal("0.01")
+"""Smallest steps of a quantity and of a price. A venue lists them for each instrument, with the size of a contract."""
 Event = dict[str, Any]
 
 
@@ -37,6 +37,8 @@ class Executor:
         self.opened: dict[str, Decimal] = {}
         """Fill price by order. Stops and targets are set at a distance from it."""
         self.positions: dict[str, Decimal] = {}
+        self.lots: dict[str, dict[str, Decimal]] = {}
+        """By instrument: what each entry still holds, oldest first."""
         self.resume_at: list[TopicPartition] = []
         cluster = {"bootstrap.servers": BOOTSTRAP, "topic.metadata.refresh.interval.ms": 10_000}
         self.producer = Producer(cluster | {"transactional.id": f"{NAMESPACE}execute-orders-{book}"})
@@ -120,7 +122,8 @@ class Executor:
         last = tick.get("price")
         ask, bid = (last, last) if last is not None else (tick["ask"], tick["bid"])
         for order in list(self.open.values()):
-            if order["instrument"] == tick["key"] and tick["observed_at"] >= order["observed_at"] + LATENCY_NS:
+            active_at = max(order["observed_at"] + LATENCY_NS, order.get("place_from", 0))
+            if order["instrument"] == tick["key"] and tick["observed_at"] >= active_at:
                 self.match(order, Decimal(repr(ask if order["side"] == "buy" else bid)))
 
     def match(self, order: Event, price: Decimal) -> None:
@@ -128,49 +131,62 @@ class Executor:
         if order.pop("post_only", False) and order["id"] not in self.opened and self.is_reached(order, price):
             self.publish("OrderRejected", order, "end", reason="post-only, but its first price would fill it")
             return
-        has_entered = not order.get("protects") or order["protects"] in self.opened
-        if not has_entered or not self.is_reached(order, price):
+        quantity, entry = Decimal(order["quantity"]), order.get("protects")
+        lots = self.lots.setdefault(order["instrument"], {})
+        if (entry and entry not in lots) or not self.is_reached(order, price):
             return
-        quantity = Decimal(order["quantity"])
+        if order["order_type"] == "stop" and order["role"] == "entry":
+            if self.held(order) < 0:
+                self.publish("OrderCanceled", order, "end", reason="the book holds the other side")
+            else:
+                order.update(order_type="limit" if order.get("limit_price") else "market", trigger_price=None)
+                self.match(order, price)
+            return
         fillable, reason = self.fillable(order, price)
-        filled = min(quantity, fillable) if order["id"] not in self.opened else Decimal(0)
+        filled = min(lots[entry] if entry else quantity, fillable) if order["id"] not in self.opened else Decimal(0)
         if filled:
             rest = quantity - filled
             self.publish(
                 "OrderFilled",
                 order,
                 "fill",
+                cause=entry or order["id"],
                 side=order["side"],
                 quantity=f"{filled:f}",
                 price=f"{price:f}",
                 fee="0",
                 leaves_quantity=f"{rest:f}" if rest else "0",
             )
-        if filled < quantity:
+        if filled < quantity and not entry:  # the desk cancels the rest of a stop or target
             self.publish("OrderCanceled", order, "end", reason=reason)
+
+    def held(self, order: Event) -> Decimal:
+        """Return the position on an order's side; negative if it is on the other side."""
+        return self.positions.get(order["instrument"], Decimal(0)) * (1 if order["side"] == "buy" else -1)
 
     def is_reached(self, order: Event, price: Decimal) -> bool:
         """Return whether the price has reached the level of an order."""
         if order["order_type"] == "market":
             return True
         waits_above = (order["order_type"] == "stop") == (order["side"] == "buy")
-        if order.get("trigger_distance"):
-            distance = Decimal(order["trigger_distance"])
-            level = self.opened[order["protects"]] + (distance if waits_above else -distance)
+        if fixed := order.get("trigger_price") or order.get("limit_price"):
+            level = Decimal(fixed)
         else:
-            level = Decimal(order.get("limit_price") or order["trigger_price"])
+            first = self.opened[order["protects"]]
+            ticks = max(round(first * Decimal(order.get("trigger_pct") or 0) / 100 / TICK), 1)
+            distance = Decimal(order.get("trigger_distance") or ticks * TICK)
+            level = first + (distance if waits_above else -distance)
         return price >= level if waits_above else price <= level
 
     def fillable(self, order: Event, price: Decimal) -> tuple[Decimal, str]:
         """Return the maximum quantity that an order may fill at a price, and the reason for the limit."""
-        position = self.positions.get(order["instrument"], Decimal(0))
         if order.get("reduce_only"):
-            return max(position if order["side"] == "sell" else -position, Decimal(0)), "no position left to close"
+            return max(-self.held(order), Decimal(0)), "no position left to close"
         stops = [o for o in self.open.values() if o.get("protects") == order["id"] and o["order_type"] == "stop"]
         if any(stop.get("trigger_price") and self.is_reached(stop, price) for stop in stops):
             return Decimal(0), "the price has passed its stop"
         if order.get("max_notional"):
-            held = max(position if order["side"] == "buy" else -position, Decimal(0))  # from earlier child orders
+            held = max(self.held(order), Decimal(0))  # from earlier entries
             room = Decimal(order["max_notional"]) / price // LOT * LOT - held
             return max(room, Decimal(0)), "more would be worth more than max_notional"
         return Decimal(order["quantity"]), ""
@@ -209,13 +225,26 @@ class Executor:
         if event["type"] == "OrderAccepted":
             self.accepted.add(event["order"])
         elif event["type"] == "OrderFilled":
-            change = Decimal(event["quantity"]) * (1 if event["side"] == "buy" else -1)
-            self.positions[event["key"]] = self.positions.get(event["key"], Decimal(0)) + change
-            self.opened.setdefault(event["order"], Decimal(event["price"]))
+            self.book_fill(event)
         is_complete = event["type"] == "OrderFilled" and not Decimal(event["leaves_quantity"])
         if is_complete or event["type"] in ("OrderRejected", "OrderCanceled", "OrderExpired"):
             self.ended.add(event["order"])
             self.open.pop(event["order"], None)
+
+    def book_fill(self, fill: Event) -> None:
+        """Change the position. What a fill closes comes out of its own entry, or else out of the oldest ones."""
+        quantity, way = Decimal(fill["quantity"]), 1 if fill["side"] == "buy" else -1
+        before, lots = self.positions.get(fill["key"], Decimal(0)), self.lots.setdefault(fill["key"], {})
+        self.positions[fill["key"]] = before + way * quantity
+        self.opened.setdefault(fill["order"], Decimal(fill["price"]))
+        while quantity and lots and before * way < 0:
+            entry = fill["cause"] if fill.get("cause") in lots else next(iter(lots))
+            taken = min(quantity, lots[entry])
+            quantity, lots[entry] = quantity - taken, lots[entry] - taken
+            if not lots[entry]:
+                del lots[entry]
+        if quantity:
+            lots[fill["order"]] = quantity
 
 
 def is_end(message: Message) -> bool:

@@ -16,10 +16,12 @@ from msgspec.structs import replace
 from quorum.agents.common.actions import new_level, restated
 from quorum.agents.common.money import ZERO, add, plain, subtract
 from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.triggers import level_of
 from quorum.reports.handlers import handlers_of
-from quorum.reports.resting import Placed, level_of, resting, track
+from quorum.reports.resting import Placed, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import PAYMENTS
@@ -69,8 +71,8 @@ class Projection:
         self.flagged: dict[str, decisions.NewsFlagged] = {}
         """Texts that wait for review, by their id. Some may have expired."""
         self._failure: operations.ProcessingFailed | None = None
-        self._entry_prices: dict[str, tuple[str, Decimal]] = {}
-        """The last entry that filled and its first price, by instrument."""
+        self._entry_prices: dict[str, dict[str, Decimal]] = {}
+        """By instrument: the first prices of its last entry and of those with a stop or target. Never changed in place."""
         self._placements: dict[str, Placed] | None = None
 
     def copy(self) -> Projection:
@@ -131,15 +133,16 @@ class Projection:
         has_all = instruments and {each.key for each in halting}.issuperset(instruments)
         return self.halt_status or ("halted" if has_all or any(e.key == e.book for e in halting) else "running")
 
-    def working_orders(self) -> list[WorkingOrder]:
+    def working_orders(self, instruments: Collection[Instrument] = ()) -> list[WorkingOrder]:
         """Return the working orders, each with its price and with what rests at the venue."""
-        return [self._completed(each) for each in self.orders.values()]
+        ticks = {each.id: each.tick_size for each in instruments}
+        return [self._completed(each, ticks.get(each.order.instrument)) for each in self.orders.values()]
 
-    def _completed(self, working: WorkingOrder) -> WorkingOrder:
+    def _completed(self, working: WorkingOrder, tick: Decimal | None) -> WorkingOrder:
         order = working.order
-        entry, price = self._entry_prices.get(order.instrument, ("", None))
+        price = self._entry_prices.get(order.instrument, {}).get(order.protects)
         at_venue = None if self._placements is None else resting(self._placements, order.id)
-        return replace(working, level=level_of(order, price if entry == order.protects else None), resting=at_venue)
+        return replace(working, level=level_of(order, price, tick), resting=at_venue)
 
     # The book and its operators
 
@@ -218,19 +221,15 @@ class Projection:
             return
         filled = working.filled
         if isinstance(event, execution.OrderFilled):
-            last, _ = self._entry_prices.get(working.order.instrument, ("", None))
-            siblings = (each.order for each in self.orders.values() if each.order.approval == working.order.approval)
-            is_later_child = last and any(order.protects == last for order in siblings)
-            if working.order.role == "entry" and not filled and not is_later_child and not self._adds(event):
-                self._entry_prices[working.order.instrument] = event.order, event.price
+            if working.order.role == "entry" and not filled:
+                known, guarded = self._entry_prices.get(event.key, {}), (x.order.protects for x in self.orders.values())
+                kept = {entry: known[entry] for entry in guarded if entry in known}
+                self._entry_prices[event.key] = kept | {event.order: event.price}
             filled = add(filled, event.quantity)
         if execution.ends_order(event):
             del self.orders[event.order]
         else:
             self.orders[event.order] = replace(working, filled=filled, is_accepted=True)
-
-    def _adds(self, fill: execution.OrderFilled) -> bool:
-        return fill.key in self.positions and (self.positions[fill.key].quantity > 0) == (fill.side == "buy")
 
     def on_action_applied(self, event: ActionApplied) -> None:
         if event.action != "split":
@@ -240,7 +239,7 @@ class Projection:
                 order, filled = restated(working.order, working.filled, event)
                 self.orders[name] = replace(working, order=order, filled=filled)
         if entered := self._entry_prices.get(event.key):
-            self._entry_prices[event.key] = entered[0], new_level(entered[1], event) or ZERO
+            self._entry_prices[event.key] = {id: new_level(price, event) or ZERO for id, price in entered.items()}
 
     def on_position_changed(self, event: accounting.PositionChanged) -> None:
         self.cash = event.cash

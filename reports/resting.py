@@ -5,9 +5,9 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.agents.common.money import add, plain, subtract, total
+from quorum.agents.common.money import plain, subtract, total
 from quorum.agents.executor.life import DONE
-from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 
 
@@ -33,11 +33,3 @@ def track(placements: dict[str, Placed], event: PlacementStarted | PlacementChan
 def resting(placements: dict[str, Placed], order: str) -> Decimal:
     """Return the quantity of one of the book's orders that the venue has confirmed as open."""
     return plain(total(each.left for each in placements.values() if each.order == order and each.is_open))
-
-
-def level_of(order: OrderRequested, entry_price: Decimal | None) -> Decimal | None:
-    """Return an order's limit or trigger price. `entry_price` is the first fill of the entry that it protects."""
-    if order.trigger_distance is None or entry_price is None:
-        return order.trigger_price or order.limit_price
-    is_above = (order.side == "buy") == (order.role == "stop")
-    return plain((add if is_above else subtract)(entry_price, order.trigger_distance))

@@ -154,7 +154,9 @@ def _orders(run: RunDir) -> Table:
     columns: Columns[OrderRequested] = {
         "time": (TIME, lambda x: x.observed_at),
         **attributes(instrument=TEXT, side=TEXT, role=TEXT, order_type=TEXT),
-        **attributes(quantity=AMOUNT, limit_price=AMOUNT, trigger_price=AMOUNT, trigger_distance=AMOUNT),
+        **attributes(
+            quantity=AMOUNT, limit_price=AMOUNT, trigger_price=AMOUNT, trigger_distance=AMOUNT, trigger_pct=AMOUNT
+        ),
         "status": (TEXT, lambda x: status.get(x.id, "open")),
         "filled_quantity": (AMOUNT, lambda x: quantity[x.id]),
         "average_price": (AMOUNT, lambda x: value[x.id] / quantity[x.id] if quantity[x.id] else None),

@@ -16,7 +16,6 @@ from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
 from quorum.agents.common.money import CONTEXT, ZERO, plain
-from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
@@ -206,7 +205,7 @@ def _place(state: State, drafts: list[Draft]) -> m.Place:
             order_type=draft.order_type,
             quantity=plain(draft.quantity),
             time_in_force=draft.time_in_force,
-            send_by=min(state.now + SEND_WITHIN_NS, (draft.order.role == "entry" and request.place_by) or NEVER),
+            send_by=min(state.now + SEND_WITHIN_NS, draft.order.place_by),
             limit_price=draft.limit_price and plain(draft.limit_price),
             trigger_price=draft.trigger_price and plain(draft.trigger_price),
             partner="" if partner == name else partner,

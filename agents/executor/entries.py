@@ -1,4 +1,8 @@
-"""Decides whether, when and in what size an entry is sent. Only entries are subject to the account's limits."""
+"""Decides whether, when and in what size an entry is sent. Only entries are subject to the account's limits.
+
+A stop entry is held here, and sent like any other entry while a quote is at or beyond its trigger. At a venue it would
+trade whatever the limits, the price and the side of the position were by then.
+"""
 
 from __future__ import annotations
 
@@ -7,12 +11,22 @@ from decimal import Decimal
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, total
 from quorum.agents.common.order import SIGN
-from quorum.agents.executor.log import end
+from quorum.agents.common.triggers import has_reached, level_of
+from quorum.agents.executor.log import accept, end
 from quorum.agents.executor.messages import ReadQuote
-from quorum.agents.executor.protection import KEPT, has_passed
-from quorum.agents.executor.state import MAX_FAILURES, POLL_NS, RECONCILE_NS, Backoff, InstrumentState, Order, State
+from quorum.agents.executor.protection import KEPT, covers
+from quorum.agents.executor.state import (
+    MAX_FAILURES,
+    POLL_NS,
+    RECONCILE_NS,
+    WATCH_NS,
+    Backoff,
+    InstrumentState,
+    Order,
+    State,
+)
 from quorum.agents.executor.tasks import Draft, Rank, Task
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
+from quorum.schemas.events.execution import OPPOSED, OrderCanceled, OrderExpired, OrderRejected
 
 MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
@@ -34,19 +48,30 @@ def settle(state: State, inst: InstrumentState) -> None:
             order.cancel_reason = order.cancel_reason or AGAINST_OWNER
         if inst.placed(order):
             continue
-        if order.is_accepted:
+        if order.has_reached_venue if order.request.is_stop_entry else order.is_accepted:
             end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional")
-        elif 0 < order.request.place_by < state.now:
+        elif order.place_by < state.now:
             end(state, order, OrderExpired)
         elif objection := _objection(state, inst, order):
             end(state, order, OrderRejected, objection)
+        elif order.request.is_stop_entry:
+            accept(state, order)
+            inst.watch(order, order.request.trigger_price or ZERO, state.now)
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
-    """Yield the next step for the oldest entry that has not been sent. End it if the price rules it out."""
-    order = next((o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o)), None)
-    if order is None or state.now < order.request.place_from or _must_wait(state, inst, order):
-        return
+    """Yield the quote that stop entries wait for, and the next step for the oldest entry that is due."""
+    unsent = (o for o in inst.orders.values() if o.role == "entry" and o.is_wanted and not inst.placed(o))
+    waiting = [order for order in unsent if order.request.place_from <= state.now]
+    if any(order.request.is_stop_entry for order in waiting):
+        yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + WATCH_NS)
+    order = next((each for each in waiting if each.passed_at or not each.request.is_stop_entry), None)
+    if order and not _must_wait(state, inst, order):
+        yield from _send(state, inst, order)
+
+
+def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
+    """Yield the next step for an entry. End it if the price or the position rules it out."""
     request = order.request
     for key, other in state.instruments.items():
         has_price = other.is_listed and state.backoffs.get((ReadQuote, key), Backoff()).failures < MAX_FAILURES
@@ -57,13 +82,16 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     if price is None:
         yield Task(Rank.ENTER, ReadQuote(request.instrument), order.arrival)
         return
-    worst = request.limit_price or max(price, request.trigger_price or ZERO) * MARGIN
+    worst = request.limit_price or price * MARGIN
     unit = (worst if request.side == "buy" else max(worst, price)) * inst.market.multiplier
     held = abs(inst.position) + total(placed.left for placed in inst.live.values() if placed.order.role == "entry")
     quantity = order.left
     if request.max_notional is not None:
         quantity = min(quantity, floor_to_step(request.max_notional / unit - held, inst.market.lot_size))
-    if _is_stopped_out(state, inst, order):
+    if request.is_stop_entry and inst.position * SIGN[request.side] < ZERO:
+        if not any(cover.order.passed_at or cover.order.is_triggered for cover in covers(inst)):  # those go first
+            end(state, order, OrderCanceled, OPPOSED)
+    elif _is_stopped_out(state, inst, order):
         end(state, order, OrderCanceled, "the market has passed its stop")
     elif quantity <= ZERO:
         end(state, order, OrderCanceled, "max_notional leaves no room for it")
@@ -75,10 +103,10 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
 
 def _draft(inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:
     request, market = order.request, inst.market
-    if request.order_type == "market" and request.side == "buy" and request.max_notional is not None:
+    if request.limit_price is None and request.side == "buy" and request.max_notional is not None:
         most = min(request.max_notional / ((held + quantity) * market.multiplier), price * COLLAR)
         return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
-    draft = Draft(order, request.order_type, quantity, request.limit_price, request.trigger_price)
+    draft = Draft(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
     return draft._replace(time_in_force="post_only") if request.post_only else draft
 
 
@@ -90,8 +118,8 @@ def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:
         not (inst.is_steady and inst.is_reachable)
         or bool(inst.forgotten)
         or any(
-            other.role == "exit"
-            and other.arrival < order.arrival
+            other.is_market_exit
+            and (other.arrival < order.arrival or order.request.is_stop_entry)
             and (
                 each is inst
                 or 0 <= state.now - other.request.place_from < POLL_NS
@@ -110,7 +138,7 @@ def _is_against_owner(inst: InstrumentState, entry: Order) -> bool:
 def _is_stopped_out(state: State, inst: InstrumentState, entry: Order) -> bool:
     for stop in _stops(inst, entry):
         trigger, price = stop.request.trigger_price, inst.price(stop.request.side, state.now)
-        if trigger and price and has_passed(stop, trigger, price):
+        if trigger and price and has_reached(stop.request, trigger, price):
             return True
     return False
 
@@ -119,8 +147,7 @@ def _is_unsellable(inst: InstrumentState, entry: Order, quantity: Decimal, price
     """Return whether the coins would be dust at their stop, which would then lose all of them."""
     kept = floor_to_step(quantity * KEPT, inst.market.lot_size)
     for stop in _stops(inst, entry) if inst.market.kind == "spot" else ():
-        distance = stop.request.trigger_distance
-        trigger = price - distance if distance else stop.request.trigger_price or price
+        trigger = level_of(stop.request, price, inst.market.tick_size) or price
         if kept * trigger < inst.market.min_notional or kept < inst.market.min_quantity:
             return True
     return False
@@ -135,6 +162,8 @@ def _objection(state: State, inst: InstrumentState, order: Order) -> str:
     request, market = order.request, inst.market
     if ban := state.entry_ban or _ban(state, inst, order):
         return ban
+    if request.order_type in ("stop", "take_profit") and not (request.is_stop_entry and request.trigger_price):
+        return "only a stop entry may open a position at a trigger"
     if market.kind == "spot" and request.side == "sell":
         return "a spot account cannot sell short"
     if floor_to_step(request.quantity, market.lot_size) != request.quantity:
@@ -159,6 +188,8 @@ def _breach(state: State, inst: InstrumentState, order: Order, quantity: Decimal
     account, market = state.account, inst.market
     if inst.position * SIGN[order.request.side] < ZERO:
         return "the position on the other side is still open"
+    if any(each.order.role == "entry" and each.placement.side != order.request.side for each in inst.live.values()):
+        return "an entry on the other side rests at the venue, which would net the two; use stop entries"
     if quantity < market.min_quantity or quantity * unit < market.min_notional:
         return f"the venue's minimum is a quantity of {market.min_quantity} and a notional of {market.min_notional}"
     if market.max_quantity and held + quantity > market.max_quantity:

@@ -240,6 +240,8 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
     inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at)
     state.entries_today += order.role == "entry" and not order.placements
     order.placements += 1
+    if order.is_limit_exit:  # the stops return before it is tried again
+        order.passed_at = inst.quoted_at = 0
     order.is_triggered |= order.role in PROTECTIVE and event.order_type == "market"
 
 
@@ -249,6 +251,7 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         return
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
     placed.changes += 1
+    placed.order.has_reached_venue |= event.status in ("open", "ending")
     placed.order.last_reason = event.reason or placed.order.last_reason
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)

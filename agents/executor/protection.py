@@ -4,6 +4,9 @@ The orders that may trade do not add up to more than the position. An order ther
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
 moves, and when the venue keeps failing to cancel the stop or to take the exit.
+
+So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
+immediate-or-cancel order whenever the price is at its limit.
 """
 
 from __future__ import annotations
@@ -13,7 +16,8 @@ from decimal import Decimal
 from typing import NamedTuple
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
-from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, SIGN, TOO_SMALL_ALONE
+from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
+from quorum.agents.common.triggers import level_of
 from quorum.agents.executor.log import accept, end, report, write
 from quorum.agents.executor.messages import ReadQuote
 from quorum.agents.executor.state import (
@@ -30,7 +34,7 @@ from quorum.agents.executor.state import (
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import derived_id
-from quorum.schemas.events.execution import OrderCanceled, OrderRejected, PositionAdjusted, Side
+from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, Side
 
 MAX_SLICES = 3
 """Number of orders at the venue that make up one stop while its entry is filling; one more may follow at its end.
@@ -61,22 +65,17 @@ def covers(inst: InstrumentState) -> list[Cover]:
         request, lot = order.request, inst.lots.get(order.lot)
         held = lot.quantity if lot else ZERO if request.protects else order.left
         taken = total(cover.quantity for cover in found if cover.order.role == order.role)
-        quantity, trigger = min(held, order.left, inst.closable(request.side) - taken), request.trigger_price
-        if lot and request.trigger_distance:
-            trigger = lot.first_price + _direction(order) * request.trigger_distance
+        quantity = min(held, order.left, inst.closable(request.side) - taken)
+        trigger = level_of(request, lot.first_price if lot else None, inst.market.tick_size)
         if quantity > ZERO and trigger is not None:
             found.append(Cover(order, quantity, to_tick(trigger, inst.market.tick_size)))
     return found
 
 
-def has_passed(order: Order, trigger: Decimal, price: Decimal) -> bool:
-    """Return whether a price has reached the trigger of a stop or target."""
-    return (price - trigger) * _direction(order) >= ZERO
-
-
-def _direction(order: Order) -> int:
-    """Return 1 if a rising price triggers the order, -1 if a falling one does."""
-    return SIGN[order.request.side] * (1 if order.role == "stop" else -1)
+def _held_limits(state: State, inst: InstrumentState) -> list[Order]:
+    """Return the limit exits that may trade now and are not at the venue."""
+    wanted = (order for order in inst.orders.values() if order.is_limit_exit and order.is_wanted)
+    return [order for order in wanted if order.request.place_from <= state.now and not inst.placed(order)]
 
 
 # What follows without asking the venue
@@ -85,7 +84,7 @@ def _direction(order: Order) -> int:
 def keep_stops(inst: InstrumentState) -> None:
     """Hold back the cancel of a stop while its entry's position is open and has no other stop.
 
-    The desk cancels a stop only once it has booked the position as closed, so it has believed a false fill.
+    Unless the rule has removed the stop, the desk has booked the position as closed, so it has believed a false fill.
     """
     stops = [order for order in inst.orders.values() if order.role == "stop"]
     for stop in stops:
@@ -93,7 +92,8 @@ def keep_stops(inst: InstrumentState) -> None:
             lot = inst.lots.get(stop.lot)
             is_open = lot and lot.quantity and inst.closable(stop.request.side)
             has_heir = any(other.lot == stop.lot and other is not stop and other.is_wanted for other in stops)
-            stop.cancel_reason, stop.refused_cancel = ("", reason) if is_open and not has_heir else (reason, "")
+            is_kept = is_open and not has_heir and reason != REMOVED
+            stop.cancel_reason, stop.refused_cancel = ("", reason) if is_kept else (reason, "")
 
 
 def obey_kill(state: State, inst: InstrumentState) -> None:
@@ -101,7 +101,7 @@ def obey_kill(state: State, inst: InstrumentState) -> None:
 
     A position without a stop or a target stays open, since no approved order could close it.
     """
-    if state.now < state.killed_at + POLL_NS or any(order.role == "exit" for order in inst.orders.values()):
+    if state.now < state.killed_at + POLL_NS or any(order.is_market_exit for order in inst.orders.values()):
         return
     for order in inst.orders.values():
         if order.role == "entry" and order.request.observed_at <= state.killed_at:
@@ -118,6 +118,8 @@ def settle(state: State, inst: InstrumentState) -> None:
     active = covers(inst)
     for cover in active:
         _watch(state, inst, cover)
+    for order in _held_limits(state, inst):
+        inst.watch(order, order.request.limit_price or ZERO, state.now)
     _settle_small_lots(state, inst, active)
     for order in list(inst.orders.values()):
         if order.role in PROTECTIVE:
@@ -128,7 +130,7 @@ def settle(state: State, inst: InstrumentState) -> None:
 
 
 def _reject_moves(state: State, inst: InstrumentState) -> None:
-    """Reject moved stops that come too late or that the venue does not take. The old stop then counts again."""
+    """Reject moved stops and targets that come too late or that the venue refuses. The old order then counts again."""
     for order in list(inst.orders.values()):
         if order.request.replaces and not order.is_accepted and not inst.placed(order):
             old = inst.orders.get(order.request.replaces)
@@ -142,7 +144,7 @@ def _awaits_venue(inst: InstrumentState, cover: Cover) -> bool:
     """Return whether a moved stop must rest before it is accepted, since the desk then gives up the old one."""
     order = cover.order
     will_rest = inst.market.has_stops and not order.is_triggered and _tradable(inst, cover.quantity, cover.trigger)
-    return bool(order.request.replaces and not order.is_accepted and will_rest)
+    return bool(order.role == "stop" and order.request.replaces and not order.is_accepted and will_rest)
 
 
 def _stands_in(inst: InstrumentState, old: Order, cover: Cover) -> bool:
@@ -155,7 +157,6 @@ def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
     order = cover.order
     if order.is_triggered:
         return
-    price = inst.price(order.request.side, state.now)
     may_be_short = any(
         (each.kind, each.instrument, rounds) == ("position", inst.market.instrument, 1)
         for each, rounds in state.differences.items()
@@ -167,13 +168,8 @@ def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
         text = f"{part} is being closed, because its stop could not be placed ({order.last_reason})"
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
         report(state, Difference("stop", inst.market.instrument, text, advice))
-    if price is not None and has_passed(order, cover.trigger, price):
-        if not order.passed_at:
-            order.passed_at = inst.quoted_at
-            inst.doubt()
+    if inst.watch(order, cover.trigger, state.now):
         is_due |= not _rests(inst, cover) or inst.quoted_at - order.passed_at >= POLL_NS
-    elif price is not None:
-        order.passed_at = 0
     if is_due:
         inst.trigger(order)
 
@@ -204,25 +200,25 @@ def _settle_small_lots(state: State, inst: InstrumentState, active: list[Cover])
 
 def _settle_exit(state: State, inst: InstrumentState, order: Order) -> None:
     held = inst.closable(order.request.side)
-    if order.request.order_type != "market":
-        end(state, order, OrderRejected, "an exit must be a market order")
-    elif order.failures >= MAX_FAILURES:
+    if order.failures >= MAX_FAILURES:
         end(state, order, OrderRejected, order.last_reason)
     elif (
         (inst.is_steady or not (inst.position or inst.is_listed))
         and not _awaits_entry(inst, order)
-        and not _tradable(inst, min(held, order.left))
+        and not _tradable(inst, min(held, order.left), order.request.limit_price)
     ):
-        if _is_dust(inst, held):
+        if _is_dust(inst, held) and (order.is_market_exit or order.filled):
             if any(placed.order.role != "entry" for placed in inst.live.values()):
                 return
             _write_off(state, inst, order, held)
         end(state, order, OrderCanceled, "the rest is too small to trade" if held else "nothing is left to close")
+    elif order.is_limit_exit:
+        accept(state, order)
 
 
 def _is_closing(inst: InstrumentState) -> bool:
-    """Return whether there is an exit, or a stop or target at the venue."""
-    has_exit = any(order.role == "exit" for order in inst.orders.values())
+    """Return whether there is a market exit, or any closing order at the venue."""
+    has_exit = any(order.is_market_exit for order in inst.orders.values())
     return has_exit or any(placed.order.role != "entry" for placed in inst.live.values())
 
 
@@ -262,9 +258,11 @@ def _rests(inst: InstrumentState, cover: Cover) -> bool:
 
 
 def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
+    """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit."""
     return any(
         other.role == "entry" and other.arrival < order.arrival and other.request.side != order.request.side
         for other in inst.orders.values()
+        if other.request.order_type == "market" or not other.is_wanted
     )
 
 
@@ -289,26 +287,53 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
             yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if inst.may_close:
         if closer and quantity and _has_room(inst, closer, quantity):
-            yield Task(Rank.PROTECT, [Draft(closer, "market", quantity)])
+            yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
         for cover in (each for each in stops if inst.market.has_stops and not each.order.is_triggered):
             yield from _rest(inst, cover, active)
-    if active:
-        every = POLL_NS if all(_rests(inst, cover) for cover in active) else WATCH_NS
+    yield from _rest_limits(state, inst, active, closer, quantity)
+    if (held := _held_limits(state, inst)) or active:
+        every = POLL_NS if not held and all(_rests(inst, cover) for cover in active) else WATCH_NS
         yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
 
 
-def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[Order | None, Decimal]:
-    """Return the one order that closes at market now, and the quantity to send, which is 0 while one is under way."""
+def _at_once(order: Order, quantity: Decimal) -> Draft:
+    if order.is_limit_exit:
+        return Draft(order, "limit", quantity, order.request.limit_price, time_in_force="ioc")
+    return Draft(order, "market", quantity)
+
+
+def _rest_limits(
+    state: State, inst: InstrumentState, active: list[Cover], closer: Order | None, needed: Decimal
+) -> Iterator[Task]:
+    """Rest limit exits while nothing else needs the position, and take them down when something does."""
+    is_needed = any(cover.order.role == "stop" or cover.order.is_triggered for cover in active)
     for placed in inst.live.values():
-        if placed.order.role != "entry" and placed.placement.order_type == "market":
+        is_resting = placed.order.is_limit_exit and not placed.is_immediate
+        if is_resting and (is_needed or _free(inst, placed.placement.side) < needed):
+            yield Task(Rank.CANCEL, placed)
+    if is_needed or closer or not inst.may_close or inst.market.status != "trading":
+        return
+    for order in _held_limits(state, inst):
+        limit, free = order.request.limit_price, max(_free(inst, order.request.side), ZERO)
+        if order.retry_at <= state.now and (quantity := _tradable(inst, min(order.left, free), limit)):
+            yield Task(Rank.ENTER, [Draft(order, "limit", quantity, limit)], order.arrival)
+
+
+def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[Order | None, Decimal]:
+    """Return the one order that closes now, and the quantity to send, which is 0 while one is under way."""
+    for placed in inst.live.values():
+        if placed.order.role != "entry" and placed.is_immediate:
             return placed.order, ZERO
     if inst.has_unknown_closer or _is_suspended(inst):
         return None, ZERO
     wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in inst.orders.values():
         is_due = order.request.place_from <= state.now  # until then, the stops stay at the venue
-        if order.role == "exit" and order.is_wanted and is_due and not _awaits_entry(inst, order):
+        if order.is_market_exit and order.is_wanted and is_due and not _awaits_entry(inst, order):
             wanted.append((order, min(order.left, inst.closable(order.request.side))))
+    for order in _held_limits(state, inst):
+        if order.passed_at:
+            wanted.append((order, _tradable(inst, min(order.left, inst.closable(order.request.side)))))
     ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
     ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)
@@ -334,6 +359,8 @@ def _may_overlap(inst: InstrumentState, order: Order) -> bool:
 def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
     in_the_way = [p for p in _closing(inst, side) if p.order.role in PROTECTIVE and _displaces(inst, closer, p.order)]
+    if quantity > _free(inst, side):
+        in_the_way += [placed for placed in _closing(inst, side) if placed.order.is_limit_exit]
     if not in_the_way:
         return quantity <= _free(inst, side) or _may_overlap(inst, closer)
     spares_no_lot = closer.role == "exit" or inst.closable(side) - quantity < inst.market.lot_size

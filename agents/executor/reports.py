@@ -12,6 +12,7 @@ from quorum.agents.executor.state import (
     MAX_LOST,
     POLL_NS,
     RECONCILE_NS,
+    WATCH_NS,
     Backoff,
     InstrumentState,
     Order,
@@ -117,17 +118,19 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     if listed.filled > max(placed.reported, placed.booked):
         inst.doubt()
     placed.reported, placed.unlisted_at = max(placed.reported, listed.filled), 0
-    placement, is_young = placed.placement, state.now - placed.placement.send_by < NS_PER_MIN
+    is_young = state.now - placed.placement.send_by < NS_PER_MIN
     if listed.status == "open":
         signal(state, placed, "seen_open", listed.venue_order)
-        rests = placed.status == "open" and placement.order_type != "market" and placement.time_in_force != "ioc"
+        rests = placed.status == "open" and not placed.is_immediate
         placed.find_at = NEVER if rests else state.again_at(placed.changed_at)
         if not is_young:
             placed.order.failures = 0
         return
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
-        if is_young:
+        if placed.order.is_limit_exit and placed.is_immediate:  # the price has moved away, which is no failure
+            placed.order.retry_at = state.now + WATCH_NS
+        elif is_young:
             _fail(state, placed.order)
     reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
     signal(state, placed, "seen_ended", listed.venue_order, reason)

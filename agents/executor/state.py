@@ -12,6 +12,7 @@ from msgspec import Struct, field
 
 from quorum.agents.common.money import ZERO, total
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.common.triggers import has_reached
 from quorum.agents.executor.messages import Command, instrument_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
@@ -62,6 +63,7 @@ class Order(Struct, eq=False):
     filled: Decimal = ZERO
     placements: int = 0
     is_accepted: bool = False
+    has_reached_venue: bool = False
     is_ended: bool = False
     cancel_reason: str = ""
     last_reason: str = ""
@@ -74,7 +76,7 @@ class Order(Struct, eq=False):
     """Placements in a row that were lost, or refused for now. They are repeated, but a person must learn of it."""
     retry_at: int = 0
     passed_at: int = 0
-    """Since when the price has been beyond the trigger; 0 if it is not."""
+    """Since when the price has been beyond the trigger, or an exit's limit; 0 if it is not."""
     refused_cancel: str = ""
     """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported: bool = False
@@ -89,6 +91,22 @@ class Order(Struct, eq=False):
     def is_wanted(self) -> bool:
         """Whether the desk still wants it."""
         return not (self.is_ended or self.cancel_reason)
+
+    @property
+    def is_market_exit(self) -> bool:
+        """Whether it closes at any price."""
+        return self.role == "exit" and self.request.order_type == "market"
+
+    @property
+    def is_limit_exit(self) -> bool:
+        """Whether it closes only at its limit or better."""
+        return self.role == "exit" and self.request.order_type == "limit"
+
+    @property
+    def place_by(self) -> int:
+        """Latest time to send it. A stop entry only has to be accepted by its `place_by`."""
+        is_timed = self.role == "entry" and not (self.request.is_stop_entry and self.is_accepted)
+        return (is_timed and self.request.place_by) or NEVER
 
     @property
     def lot(self) -> str:
@@ -125,6 +143,11 @@ class Placed(Struct, eq=False):
     def left(self) -> Decimal:
         """Quantity that has not been booked."""
         return self.placement.quantity - self.booked
+
+    @property
+    def is_immediate(self) -> bool:
+        """Whether it trades or ends at once."""
+        return self.placement.order_type == "market" or self.placement.time_in_force == "ioc"
 
     @property
     def is_steady(self) -> bool:
@@ -232,6 +255,18 @@ class InstrumentState(Struct):
         """Have a stop or target close at market, whatever has failed so far."""
         order.is_triggered, order.failures, order.retry_at = True, 0, 0
         self.doubt()
+
+    def watch(self, order: Order, level: Decimal, now: int) -> bool:
+        """Return whether a fresh quote has reached an order's level, and keep its `passed_at` up to date."""
+        price = self.price(order.request.side, now)
+        if price is None:
+            return False
+        if not has_reached(order.request, level, price):
+            order.passed_at = 0
+        elif not order.passed_at:
+            order.passed_at = self.quoted_at
+            self.doubt()
+        return bool(order.passed_at)
 
     def closable(self, side: Side) -> Decimal:
         """Return the quantity that orders on a side can trade without opening a position."""

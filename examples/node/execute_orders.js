@@ -33,6 +33,7 @@ const toText = (units) => {
 
 const LATENCY_MS = 100; // delay before an order can fill; by then its stop has been read
 const LOT = toUnits("0.0001"); // smallest step of a quantity; a venue publishes it for each instrument
+const TICK = toUnits("0.01"); // the same of a price
 const started = Date.now();
 
 const accepted = new Set();
@@ -40,15 +41,33 @@ const ended = new Set();
 const open = new Map(); // orders that have not ended, each with its partition
 const opened = new Map(); // fill price by order; stops and targets are set at a distance from it
 const positions = new Map();
+const lotsIn = new Map(); // by instrument: what each entry still holds, oldest first
+
+const least = (a, b) => (a < b ? a : b);
+const heldOn = (side, instrument) => (positions.get(instrument) ?? 0n) * (side === "buy" ? 1n : -1n);
+
+// What a fill closes comes out of its own entry, or else out of the oldest ones.
+function bookFill(fill) {
+  let quantity = toUnits(fill.quantity);
+  const closes = heldOn(fill.side, fill.key) < 0n;
+  const lots = lotsIn.get(fill.key) ?? new Map();
+  positions.set(fill.key, heldOn("buy", fill.key) + (fill.side === "buy" ? quantity : -quantity));
+  opened.set(fill.order, toUnits(fill.price));
+  while (closes && quantity && lots.size) {
+    const entry = lots.has(fill.cause) ? fill.cause : lots.keys().next().value;
+    const taken = least(quantity, lots.get(entry));
+    quantity -= taken;
+    lots.set(entry, lots.get(entry) - taken);
+    if (!lots.get(entry)) lots.delete(entry);
+  }
+  if (quantity) lots.set(fill.order, quantity);
+  lotsIn.set(fill.key, lots);
+}
 
 function remember(event) {
   if (event.book !== book) return;
   if (event.type === "OrderAccepted") accepted.add(event.order);
-  if (event.type === "OrderFilled") {
-    const change = toUnits(event.quantity) * (event.side === "buy" ? 1n : -1n);
-    positions.set(event.key, (positions.get(event.key) ?? 0n) + change);
-    opened.set(event.order, toUnits(event.price));
-  }
+  if (event.type === "OrderFilled") bookFill(event);
   const isWhole = event.type === "OrderFilled" && toUnits(event.leaves_quantity) === 0n;
   if (isWhole || ["OrderRejected", "OrderCanceled", "OrderExpired"].includes(event.type)) {
     ended.add(event.order);
@@ -77,18 +96,24 @@ async function place(order, partition) {
   open.set(order.id, [order, partition]);
 }
 
+function distanceOf(order) {
+  if (order.trigger_distance) return toUnits(order.trigger_distance);
+  const exact = (opened.get(order.protects) * toUnits(order.trigger_pct)) / toUnits("100");
+  const ticks = (exact + TICK / 2n - 1n + ((exact / TICK) % 2n)) / TICK; // half to even
+  return (ticks || 1n) * TICK;
+}
+
 function isReached(order, price) {
   if (order.order_type === "market") return true;
   const waitsAbove = (order.order_type === "stop") === (order.side === "buy");
-  const distance = toUnits(order.trigger_distance ?? "0") * (waitsAbove ? 1n : -1n);
-  const fixed = order.limit_price ?? order.trigger_price;
-  const level = fixed ? toUnits(fixed) : opened.get(order.protects) + distance;
+  const fixed = order.trigger_price ?? order.limit_price;
+  const level = fixed ? toUnits(fixed) : opened.get(order.protects) + distanceOf(order) * (waitsAbove ? 1n : -1n);
   return waitsAbove ? price >= level : price <= level;
 }
 
 // Returns the maximum quantity that an order may fill at a price, and the reason for the limit.
 function most(order, price) {
-  const held = (positions.get(order.instrument) ?? 0n) * (order.side === "buy" ? 1n : -1n); // on the order's side
+  const held = heldOn(order.side, order.instrument);
   if (order.reduce_only) return [held < 0n ? -held : 0n, "no position left to close"];
   for (const [stop] of open.values()) {
     const isItsStop = stop.protects === order.id && stop.order_type === "stop";
@@ -105,13 +130,21 @@ async function meet(order, partition, price) {
     return say("OrderRejected", order, partition, "end", { reason: "post-only, but its first price would fill it" });
   }
   order.post_only = false; // from now on it rests
-  const hasEntered = !order.protects || opened.has(order.protects);
-  if (!hasEntered || !isReached(order, price)) return;
   const wanted = toUnits(order.quantity);
+  const own = order.protects ? lotsIn.get(order.instrument)?.get(order.protects) : wanted;
+  if (!own || !isReached(order, price)) return;
+  if (order.order_type === "stop" && order.role === "entry") {
+    if (heldOn(order.side, order.instrument) < 0n) {
+      return say("OrderCanceled", order, partition, "end", { reason: "the book holds the other side" });
+    }
+    Object.assign(order, { order_type: order.limit_price ? "limit" : "market", trigger_price: null });
+    return meet(order, partition, price);
+  }
   const [allowed, reason] = opened.has(order.id) ? [0n, "canceled after a restart"] : most(order, price);
-  const filled = allowed < wanted ? allowed : wanted;
+  const filled = least(allowed, own);
   if (filled > 0n) {
     await say("OrderFilled", order, partition, "fill", {
+      cause: order.protects || order.id,
       side: order.side,
       quantity: toText(filled),
       price: toText(price),
@@ -119,7 +152,8 @@ async function meet(order, partition, price) {
       leaves_quantity: toText(wanted - filled),
     });
   }
-  if (filled < wanted) await say("OrderCanceled", order, partition, "end", { reason });
+  // The desk cancels the rest of a stop or target.
+  if (filled < wanted && !order.protects) await say("OrderCanceled", order, partition, "end", { reason });
 }
 
 async function take(event, partition) {
@@ -128,6 +162,7 @@ async function take(event, partition) {
     if (at < started) return;
     for (const [order, where] of [...open.values()]) {
       if (order.instrument !== event.key || at < order.observed_at / 1e6 + LATENCY_MS) continue;
+      if (event.observed_at < (order.place_from ?? 0)) continue;
       const price = event.price ?? (order.side === "buy" ? event.ask : event.bid);
       if (hasPassed(order.expires_at)) await say("OrderExpired", order, where, "end");
       else await meet(order, where, toUnits(price.toFixed(8)));

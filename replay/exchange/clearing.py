@@ -104,14 +104,13 @@ class Clearing:
             due = max(expires_at, self.state.held[k].known_at) + 1 if expires_at else NEVER
             self.watched[k] = due, UNBOUNDED._replace(**bound)
 
-    def record(self, k: int, fill: OrderFilled, notional: Decimal) -> None:
-        """Book a fill of this notional value in the `k`-th instrument."""
+    def record(self, k: int, fill: OrderFilled, notional: Decimal, protects: str = "") -> None:
+        """Book a fill of this notional value in the `k`-th instrument. `protects` is as in its order."""
         own, change = self.state.held[k], fill.quantity
         if fill.side == "sell":
             change, notional = change.copy_negate(), notional.copy_negate()
+        own.share_out(protects or fill.order, change, fill.price)
         change_position(own, change, notional)
-        if not own.quantity or ZERO < own.quantity < change or change < own.quantity < ZERO:  # closed, or turned round
-            own.lots = {id: lot for id, lot in own.lots.items() if (lot.quantity > ZERO) == (change > ZERO)}
         self.pay(self.rates.currency(k), add(notional, fill.fee))
         if self.book.instruments[k].kind != "spot":
             own.fills = (*own.fills[1 - REMEMBERED_FILLS :], (fill.occurred_at, change))

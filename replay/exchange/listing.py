@@ -12,9 +12,10 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, new_lots, restated
-from quorum.agents.common.money import ZERO, add, distance_of, divide, exact, floor_to_step, multiply, plain, subtract
+from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.common.triggers import level_of
 from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED
 from quorum.replay.exchange.clearing import Clearing
@@ -29,7 +30,6 @@ from quorum.replay.exchange.matching import (
     match,
     meets_open,
     stays_marketable,
-    triggers_above,
     would_lose,
 )
 from quorum.replay.exchange.path import Leg, Moment, beyond, ways
@@ -81,12 +81,13 @@ class Listing:
             return reason
         if order.replaces and (order.replaces not in orders or orders[order.replaces].triggered):
             return NOT_RESTING
-        if order.protects and order.protects not in held.lots:
+        is_flat = held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO
+        if order.protects and (is_flat if order.exit_kind else order.protects not in held.lots):
             entry = orders.get(order.protects)
             may_fill = entry and entry.request.role == "entry"
             has_arrived = order.exit_kind or order.protects in self._clearing.state.known
             return "the entry that it protects holds no position" if has_arrived and not may_fill else ""
-        if order.reduce_only and (held.quantity <= ZERO if order.side == "sell" else held.quantity >= ZERO):
+        if order.reduce_only and is_flat:
             may_open = any(not other.reducing and other.request.side != order.side for other in orders.values())
             return "" if may_open else "no position to reduce"
         may_short = self._instrument.shortable or order.reduce_only
@@ -112,15 +113,9 @@ class Listing:
 
     def _set_level(self, order: Working, at: int) -> None:
         """Set the price that an order waits for, unless that depends on an entry that holds nothing."""
-        request = order.request
-        if not request.counts_from_fill:
-            level = request.limit_price if request.order_type == "limit" else request.trigger_price
-            order.level = float(level) if level else 0.0
-        elif lot := self.held.lots.get(request.protects):
-            distance = request.trigger_distance or distance_of(
-                lot.first_price, request.trigger_pct or ZERO, self._instrument.at(at).tick_size
-            )
-            order.level = float((add if triggers_above(order) else subtract)(lot.first_price, distance))
+        lot, tick = self.held.lots.get(order.request.protects), self._instrument.at(at).tick_size
+        if (level := level_of(order.request, lot.first_price if lot else None, tick)) is not None:
+            order.level = float(level)
 
     def await_row(self, order: Working) -> None:
         """Postpone the end of an order to the next row if only that row shows whether the order filled before."""
@@ -137,7 +132,7 @@ class Listing:
         self._clearing.tape.read().last_price[self.index] *= action.factor
         if action.action == "split":
             held.lots = {
-                id: Lot(new_level(price, action) or ZERO, new_lots(quantity.copy_abs(), action).copy_sign(quantity))
+                id: Lot(new_level(price, action) or ZERO, new_lots(quantity, action))
                 for id, (price, quantity) in held.lots.items()
             }
             for order in [*held.orders.values()]:
@@ -322,7 +317,7 @@ class Listing:
                 self._add_doubt(quantity, doubt_of(order, hit, moment, float(self._costs.reached(hit))))
         if not order.open:
             del self.held.orders[request.id]
-        elif quantity == allowed:
+        elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
 
     def _add_doubt(self, quantity: Decimal, per_unit: float) -> None:
@@ -349,16 +344,14 @@ class Listing:
             left = add(most, min(unfilled, left))  # less the position, or what the order has filled
         elif request.protects:
             lot = self.held.lots.get(request.protects)
-            left = min(left, lot.quantity.copy_abs()) if lot else ZERO
+            left = min(left, lot.quantity) if lot else ZERO
         allowed = order.open if order.open < left else plain(left) if left > ZERO else ZERO
         return allowed, NOTHING_TO_CLOSE if order.reducing else AT_LIMIT
 
     def _fill(self, order: Working, deal: Deal, price: Decimal, at: int, observed_at: int) -> Event:
-        """Book a fill and return its event."""
+        """Book a fill and return its event. The fill of an entry activates the orders that protect it."""
         request, price = order.request, plain(price)
         quantity, fee = deal.quantity, self._costs.fee_of_fill(order, deal, at)
-        if request.protects or not order.reducing:
-            self._change_lot(request, quantity if request.side == "buy" else quantity.copy_negate(), price, at)
         order.open = ZERO if quantity == order.open else plain(subtract(order.open, quantity))
         if observed_at > order.told_at:  # noqa: PLR1730 # `max` costs five times as much
             order.told_at = observed_at
@@ -378,22 +371,14 @@ class Listing:
             liquidity=deal.liquidity,
         )
         order.answers += 1
-        self._clearing.record(self.index, fill, deal.notional)
-        return fill
-
-    def _change_lot(self, request: OrderRequested, change: Decimal, price: Decimal, at: int) -> None:
-        """Book the fill of an entry, or of its stop or target. An entry's first fill activates those."""
-        lots, entry = self.held.lots, request.protects or request.id
-        if entry not in lots:
-            lots[entry] = Lot(price, change)
+        self._clearing.record(self.index, fill, deal.notional, request.protects)
+        if request.id in self.held.lots:
             for guard in self.held.orders.values():
-                if guard.is_dormant and guard.request.protects == entry:
+                if guard.is_dormant and guard.request.protects == request.id:
                     guard.is_dormant, guard.active_at = False, max(guard.active_at, at)
-                    self._set_level(guard, at)
-        elif left := add(lots[entry].quantity, change):
-            lots[entry] = Lot(lots[entry].first_price, left)
-        else:
-            del lots[entry]
+                    if not guard.level:
+                        self._set_level(guard, at)
+        return fill
 
     def expire(self, order: Working, known_at: int = 0) -> Event:
         """End an order at its `ends_at`. The event is observed no earlier than `known_at`."""

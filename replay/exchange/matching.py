@@ -13,6 +13,7 @@ from typing import Literal
 import msgspec
 
 from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.triggers import waits_above
 from quorum.agents.frame import BAR, QUOTE, TRADE
 from quorum.replay.exchange.path import Leg, Moment, Phase, next_bar
 from quorum.replay.exchange.state import Seen, Working
@@ -82,7 +83,7 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
             return outlasts_bar and not order.ends_at % NS_PER_S
         return outlasts_bar or (meets_open(order, last_at, next_at) and order.may_take and not order.request.post_only)
     if not order.triggered:
-        return any(
+        return not order.is_dormant and any(
             new.request.replaces == order.request.id and not meets_open(new, last_at, next_at) for new in working
         )
     return outlasts_bar or meets_open(order, last_at, next_at)
@@ -139,7 +140,8 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
         return None
     gap_price = start if first <= 0.0 and moment.may_gap else level
     if order_type == "take_profit":
-        return None if phase == "close" else Hit(gap_price, phase)
+        is_passed = first <= 0.0 and order.may_take and order.request.exit_kind  # it was moved behind the market
+        return None if phase == "close" else Hit(start if is_passed else gap_price, phase)
     if phase == "close":
         is_marketable = moment.values[1] < level if buys else moment.values[2] > level  # throughout the bar
     else:
@@ -178,12 +180,7 @@ def would_lose(entry: Working, guard: Working, hit: Hit, moment: Moment, price: 
         price = entry.level
     elif is_stop:  # the price for the opposite side: after a buy, the one at which one could sell
         price = moment.values[0 if entry.request.side == "buy" else 1] if moment.kind == QUOTE else hit.price
-    return price >= guard.level if triggers_above(guard) else price <= guard.level
-
-
-def triggers_above(order: Working) -> bool:
-    """Return whether an order trades when the price rises to its level."""
-    return (order.request.order_type == "stop") == (order.request.side == "buy")
+    return price >= guard.level if waits_above(guard.request) else price <= guard.level
 
 
 def tightened(bounds: Prices, order: Working) -> Prices:

@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.kernels import Specialized, in_place
-from quorum.agents.common.money import ZERO
+from quorum.agents.common.money import ZERO, add, subtract
 from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.frame import BAR, QUOTE, Columns, Frame
@@ -36,7 +36,7 @@ class Working(msgspec.Struct, eq=False, gc=False):
     triggered: bool
     """Whether it is a market order or has become one."""
     is_dormant: bool
-    """Whether it protects an entry that has not filled yet."""
+    """Whether it protects an entry that holds nothing."""
     told_at: int
     """`observed_at` of its last event."""
     answers: int = 1
@@ -62,7 +62,7 @@ class Lot(NamedTuple):
 
     first_price: Decimal
     quantity: Decimal
-    """What the entry has filled, less what its stops and targets have closed; negative if it sold."""
+    """What the entry has filled, less what has been closed of it."""
 
 
 class Held(Position, kw_only=True):
@@ -71,7 +71,7 @@ class Held(Position, kw_only=True):
     orders: dict[str, Working] = msgspec.field(default_factory=dict)
     """By id, in order of arrival."""
     lots: dict[str, Lot] = msgspec.field(default_factory=dict)
-    """By id of the entry. An exit belongs to no entry, so after a partial one they add up to more than the position."""
+    """By id of the entry, oldest first."""
     fills: tuple[tuple[int, Decimal], ...] = ()
     """Time and signed quantity of the latest fills. This field and the next ones are kept for contracts only."""
     last_fill: str = ""
@@ -82,6 +82,27 @@ class Held(Position, kw_only=True):
     funded_at: int = 0
     doubt: float = 0.0
     """What its fills would have cost more at their pessimistic prices, in the book's currency."""
+
+    def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
+        """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""
+        lots, size, held = self.lots, change.copy_abs(), self.quantity.copy_abs()
+        closed = min(size, held) if (change > ZERO) != (self.quantity > ZERO) else ZERO
+        opened = subtract(size, closed)
+        if closed == held:
+            lots.clear()
+        while closed and lots:
+            name = entry if entry in lots else next(iter(lots))
+            first_price, quantity = lots[name]
+            if quantity > closed:
+                lots[name] = Lot(first_price, subtract(quantity, closed))
+                break
+            closed = subtract(closed, lots.pop(name).quantity)
+            for guard in self.orders.values():
+                if guard.request.protects == name:
+                    guard.is_dormant, guard.triggered, guard.awaits_row = True, False, False
+        if opened:
+            first_price, quantity = lots.get(entry) or (price, ZERO)
+            lots[entry] = Lot(first_price, add(quantity, opened))
 
 
 class Seen(NamedTuple):

@@ -135,9 +135,11 @@ def _breaker(e: decisions.BreakerTripped) -> str:
 
 def _order(e: execution.OrderRequested) -> str:
     level = e.trigger_price or e.limit_price
-    away = f"{price(e.trigger_distance)} from the entry price" if e.trigger_distance else "the market"
-    role = "Post-only entry" if e.post_only else e.purpose.capitalize()
-    return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}"
+    distance = f"{e.trigger_pct:f} %" if e.trigger_pct else e.trigger_distance and price(e.trigger_distance)
+    away = f"{distance} from the entry price" if distance else "the market"
+    role = "Post-only entry" if e.post_only else "Stop entry" if e.is_stop_entry else e.purpose.capitalize()
+    limit = f", with a limit of {price(e.limit_price)}" if e.trigger_price and e.limit_price else ""
+    return f"{role} order to {e.side} {e.quantity:f} {e.instrument} at {price(level) if level else away}{limit}"
 
 
 def _fill(e: execution.OrderFilled) -> str:

@@ -120,10 +120,11 @@ class Reasons(NamedTuple):
         reason = proposal.reason if proposal else "the proposal is not in the log"
         if order.exit_kind:
             return f"{order.purpose}{f' at {order.trigger_price:f}' if order.trigger_price else ''}: {reason}"
-        if order.trigger_price is not None:
+        if order.trigger_price is not None and order.role != "entry":
             return f"{order.role} at {order.trigger_price:f}, placed with the entry: {reason}"
-        if order.trigger_distance is not None:
-            return f"{order.role} {order.trigger_distance:f} from the entry, placed with it: {reason}"
+        if order.counts_from_fill:
+            distance = f"{order.trigger_pct:f} %" if order.trigger_pct else f"{order.trigger_distance:f}"
+            return f"{order.role} {distance} from the entry, placed with it: {reason}"
         return reason
 
     def why_closed(self, exits: tuple[str, ...]) -> str:

@@ -21,8 +21,8 @@ from quorum.agents.common.money import ONE, ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.common.triggers import level_of
 from quorum.agents.frame import Floats
-from quorum.reports.resting import level_of
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
@@ -184,6 +184,7 @@ class Trading:
         self.positions: dict[str, PositionChanged] = {}
         """The latest position, by instrument."""
         self.multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
+        self._instruments = {instrument.id: instrument for instrument in book.instruments}
         self._rates, self._names = Rates(book), list(self.multiplier)
         self._currency = {self._names[k]: currency for k, currency in self._rates.foreign.items()}
         self._earned: dict[str, Decimal] = defaultdict(Decimal)
@@ -299,8 +300,13 @@ class Trading:
         order = self._orders.get(fill.order)
         if order and order.role == "entry":
             self._entered.setdefault(order.id, fill)
-        if order and order.order_type == "stop" and (trigger := self.trigger(order, fill)) is not None:
-            self.stop_fills[order.purpose] += 1
+        if (
+            order
+            and order.order_type == "stop"
+            and not order.limit_price
+            and (trigger := self.trigger(order, fill)) is not None
+        ):
+            self.stop_fills["stop entry" if order.is_stop_entry else order.purpose] += 1
             self.stop_cost += way * (fill.price - trigger) * size
             self.stop_slippage += abs(fill.price) * self._slip * size
 
@@ -310,7 +316,8 @@ class Trading:
         for split in self._splits(order, fill):
             order, _ = restated(order, ZERO, split)
         start = self.carried(entered.price, entered, fill) if entered else None
-        return level_of(order, start) if order.trigger_distance else order.trigger_price
+        tick = self._instruments[order.instrument].at((entered or fill).occurred_at).tick_size
+        return level_of(order, start, tick) if order.counts_from_fill else order.trigger_price
 
     def carried(self, price: Decimal, since: Event, fill: OrderFilled) -> Decimal:
         """Return a price from the time of an event, per share of a later fill."""

@@ -265,7 +265,7 @@ def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
 def _market_price(results: Results, fill: OrderFilled) -> Decimal:
     """Return a fill's price without `venue.slippage_bps`. Limit orders have no slippage."""
     order = results.reasons.orders.get(fill.order)
-    if order is None or order.order_type == "limit" or fill.liquidity == "maker":
+    if order is None or order.limit_price or fill.liquidity == "maker":
         return fill.price
     slip = exact(results.book.venue.slippage_bps) / 10_000
     return fill.price / (1 + slip if (fill.side == "buy") == (fill.price > 0) else 1 - slip)

@@ -164,7 +164,7 @@ class Valuation:
             max_price_age_ns=max_age_ns,
             changed_limits=self._limits,
             instruments=[self._instrument(name, seq, clock, max_age_ns) for name, clock in clocks(book).items()],
-            orders=projection.working_orders(),
+            orders=projection.working_orders(self.book.instruments),
             breakers=list(projection.breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
             schedules=list(projection.schedules.values()),

@@ -12,7 +12,7 @@ from collections.abc import Mapping
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO, multiply, subtract
+from quorum.agents.common.money import ZERO, multiply, subtract, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import pack
 from quorum.agents.desk import Desk
@@ -40,10 +40,11 @@ def exchange_of(desk: Desk, requests: Mapping[str, OrderRequested], now: int) ->
     for name, held, position in zip(state.instruments, state.held, accounts.positions, strict=True):
         held.quantity, held.cost, held.last_fill = position.quantity, position.cost, f"{book.name}/{name}/{now}"
     clearing = Clearing(book, [Costs(book.venue, instrument) for instrument in book.instruments], state)
-    for id, order in (orders.done | orders.working).items():
-        held, left = state.held[order.index], multiply(subtract(order.filled, order.closed), SIGN[order.side])
-        if order.role == "entry" and multiply(left, held.quantity) > ZERO:
-            held.lots[id] = Lot(order.first_price, left)
+    for id, order in reversed((orders.done | orders.working).items()):  # the latest entries hold the position
+        held = state.held[order.index]
+        rest = subtract(multiply(held.quantity, SIGN[order.side]), total(lot.quantity for lot in held.lots.values()))
+        if order.role == "entry" and (left := min(subtract(order.filled, order.closed), rest)) > ZERO:
+            held.lots = {id: Lot(order.first_price, left)} | held.lots
     canceled = {id: request.instrument for id, request in requests.items() if not orders.known(id)}
     for id, order in orders.working.items():
         held, entry = state.held[order.index], orders.known(order.protects)

@@ -104,11 +104,13 @@ class Player:
 
     def exit(self, order_type: str = "market", **fields: Any) -> Order:  # noqa: ANN401
         """Send a reduce-only order to sell."""
-        role = {"market": "exit", "stop": "stop", "take_profit": "target"}[order_type]
+        role = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}[order_type]
         return self.order("sell", order_type=order_type, role=role, reduce_only=True, **fields)
 
-    def enter(self, worth: Decimal = Decimal(2), times: int = 1, stop_price: Decimal | None = None) -> Order:
-        """Send an entry with its stop and target.
+    def enter(
+        self, worth: Decimal = Decimal(2), times: int = 1, stop_price: Decimal | None = None, **fields: Any
+    ) -> Order:
+        """Send an entry with its stop, at a price or a distance, and its target, in percent.
 
         `worth` is its max_notional as a share of its value, and `times` multiplies its quantity.
         """
@@ -117,14 +119,22 @@ class Player:
         guard = {"quantity": quantity, "protects": self.stage.next_id(ahead=2)}
         with self.batch():
             self.exit("stop", trigger_price=stop_price, trigger_distance=None if stop_price else distance, **guard)
-            self.exit("take_profit", trigger_distance=distance, **guard)
-            return self.order("buy", quantity=quantity, max_notional=notional)
+            self.exit("take_profit", trigger_pct=plain(100 * DISTANCE), **guard)
+            return self.order("buy", quantity=quantity, max_notional=notional, **fields)
 
     def cancel(self, *orders: Order | str, times: int = 1, reason: str = "conformance") -> None:
         """Cancel orders or ids, sending each request `times` over."""
         with self.batch():
             for id in (each if isinstance(each, str) else each.request.id for each in orders):
                 self.stage.send(self._scenario, CancelRequested, times, order=id, reason=reason)
+
+    def move(self, entry: Order, role: str, price: Decimal) -> None:
+        """Replace the stop or the target of an entry, and cancel the old one once the new one is accepted."""
+        old = [each.request for each in self.seen.orders if each.entry is entry and each.request.role == role][-1]
+        terms = {"quantity": old.quantity, "protects": old.protects, "replaces": old.id, "exit_kind": f"rule_{role}"}
+        new = self.exit(old.order_type, trigger_price=plain(price), **terms)
+        if self.until(lambda: new.steps) and not new.has_ended:
+            self.cancel(old.id, reason=f"the {role} has moved")
 
     def reach(self, entry: Order, direction: int) -> None:
         """Move the market until the stop (down, -1) or the target (up, 1) of an entry must trade, then close.

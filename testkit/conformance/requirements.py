@@ -16,6 +16,7 @@ import msgspec
 
 from quorum.agents.common.money import ZERO, add, multiply, subtract
 from quorum.agents.common.order import SIGN, TRANSITIONS
+from quorum.agents.common.triggers import level_of, waits_above
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
@@ -162,13 +163,19 @@ def _is_unasked(step: Step) -> bool:
     return step.order.cancel is None or step.reply.at < step.order.cancel.observed_at
 
 
+def _is_opposed(step: Step) -> bool:
+    """Return whether the book held the other side before this answer to a stop entry."""
+    request, traded = step.order.request, step.answer.quantity if isinstance(step.answer, OrderFilled) else ZERO
+    return request.is_stop_entry and step.position * SIGN[request.side] < traded
+
+
 @_requirement("unasked", lambda order: order.request.order_type == "limit" and order.is_accepted)
 def _rests(seen: Transcript) -> Iterator[Breach]:
     """A resting order is not canceled without a request."""
     for step in filter(_is_unasked, seen.steps):
         request = step.order.request
         venue_may_cancel = request.order_type == "market" or request.reduce_only or request.expires_at
-        if isinstance(step.answer, OrderCanceled) and not venue_may_cancel:
+        if isinstance(step.answer, OrderCanceled) and not (venue_may_cancel or _is_opposed(step)):
             yield step.breach("canceled without a request")
 
 
@@ -198,6 +205,23 @@ def _late(seen: Transcript) -> Iterator[Breach]:
             yield step.breach(f"{kind}, but it arrived after its place_by: answer only OrderExpired")
 
 
+@_requirement("early", lambda order: order.request.place_from and order.filled)
+def _early(seen: Transcript) -> Iterator[Breach]:
+    """An order does not trade before its place_from."""
+    for step, fill in seen.fills:
+        if (early_ns := step.order.request.place_from - fill.occurred_at) > MAX_CLOCK_SKEW_NS:
+            yield step.breach(f"filled {early_ns / NS_PER_S:.1f} s before its place_from")
+
+
+@_requirement("limit", lambda order: order.request.limit_price and order.filled)
+def _limits(seen: Transcript) -> Iterator[Breach]:
+    """An entry or exit with a limit fills at that price or better."""
+    for step, fill in seen.fills:
+        request = step.order.request
+        if request.limit_price and (fill.price - request.limit_price) * SIGN[request.side] > ZERO:
+            yield step.breach(f"filled at {fill.price}, beyond its limit of {request.limit_price}")
+
+
 @_requirement("post-only", lambda order: order.request.post_only and order.has_ended)
 def _post_only(seen: Transcript) -> Iterator[Breach]:
     """A post-only order that would trade on arrival is rejected."""
@@ -216,6 +240,14 @@ def _closes_at_most_the_position(seen: Transcript) -> Iterator[Breach]:
         request = step.order.request
         if request.reduce_only and step.position * SIGN[request.side] > ZERO:
             yield step.breach(f"a reduce-only {request.side} led to a position of {step.position}")
+
+
+@_requirement("opposed", lambda order: any(map(_is_opposed, order.steps)))
+def _closes_nothing_by_a_stop_entry(seen: Transcript) -> Iterator[Breach]:
+    """A stop entry does not trade while the book holds the other side."""
+    for step, _ in seen.fills:
+        if _is_opposed(step):
+            yield step.breach("traded against the position: answer OrderCanceled")
 
 
 @_requirement("closing", lambda order: order.request.reduce_only and order.filled)
@@ -247,7 +279,7 @@ def _closes_at_most_its_entry(seen: Transcript) -> Iterator[Breach]:
             yield step.breach(f"closed {fill.quantity}, but only {held} of its entry was filled and still open")
 
 
-@_requirement("trigger", lambda order: order.request.trigger_distance and order.filled)
+@_requirement("trigger", lambda order: order.request.counts_from_fill and order.filled)
 def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
     """A stop or target trades at its trigger: at its distance from the entry's first fill, or at its price."""
     waiting: dict[Order, bool] = {}
@@ -256,11 +288,11 @@ def _trades_at_its_trigger(seen: Transcript) -> Iterator[Breach]:
         if order.request.order_type in ("stop", "take_profit"):
             waiting[order] = isinstance(answer, OrderAccepted)
             if isinstance(answer, OrderFilled) and _passed(seen, order, answer.price) < ZERO:
-                yield step.breach(f"traded at {answer.price}, short of its trigger at {_trigger(order)}")
+                yield step.breach(f"traded at {answer.price}, short of its trigger at {_trigger(seen, order)}")
         elif isinstance(answer, OrderFilled) and order.request.reduce_only:
             for late in (each for each in waiting if waiting[each] and _passed(seen, each, answer.price) > ZERO):
-                text = f"had not traded when an exit filled at {answer.price}, beyond its trigger at {_trigger(late)}"
-                yield late.breach(text, step.reply)
+                beyond = f"{answer.price}, beyond its trigger at {_trigger(seen, late)}"
+                yield late.breach(f"had not traded when an exit filled at {beyond}", step.reply)
 
 
 @_requirement("rest", lambda order: order.filled and order.entry and order.entry.filled < order.entry.request.quantity)
@@ -298,24 +330,18 @@ def _opens_nothing_beyond_its_stop(seen: Transcript) -> Iterator[Breach]:
                 yield step.breach(f"opened at {fill.price}, but its stop was at {stop.request.trigger_price}")
 
 
-def _trigger(order: Order) -> Decimal | None:
+def _trigger(seen: Transcript, order: Order) -> Decimal | None:
     """Return the price at which a stop or target must trade; None if its entry has not filled."""
     if order.entry and order.entry.first_price is None:
         return None
-    if order.entry and order.entry.first_price is not None and order.request.trigger_distance is not None:
-        return (add if _waits_above(order) else subtract)(order.entry.first_price, order.request.trigger_distance)
-    return order.request.trigger_price
-
-
-def _waits_above(order: Order) -> bool:
-    return (order.request.order_type == "stop") == (order.request.side == "buy")
+    return level_of(order.request, order.entry.first_price if order.entry else None, seen.book.instruments[0].tick_size)
 
 
 def _passed(seen: Transcript, order: Order, price: Decimal) -> Decimal:
     """Return how far a price is beyond an order's trigger: negative if short of it, 0 within the tolerance."""
-    if (trigger := _trigger(order)) is None:
+    if (trigger := _trigger(seen, order)) is None:
         return ZERO
-    beyond = subtract(price, trigger) if _waits_above(order) else subtract(trigger, price)
+    beyond = subtract(price, trigger) if waits_above(order.request) else subtract(trigger, price)
     tolerance = add(multiply(price, SLIPPAGE), multiply(seen.book.instruments[0].tick_size, SLIPPAGE_TICKS))
     return beyond if abs(beyond) > tolerance else ZERO
 

@@ -6,14 +6,14 @@ from collections.abc import Callable
 from contextlib import closing
 from decimal import Decimal
 
-from quorum.agents.common.money import plain
 from quorum.schemas.base import NS_PER_S, derived_id
-from quorum.testkit.conformance.player import AWAY, DISTANCE, FAR, LOTS, THIN, Player, Settings
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
+from quorum.testkit.conformance.player import AWAY, BEYOND, DISTANCE, FAR, LOTS, THIN, Player, Settings
 from quorum.testkit.conformance.requirements import RESTART
 from quorum.testkit.conformance.stage import QUOTE_EVERY_S, Stage
 from quorum.testkit.conformance.transcript import Transcript
 
-EXPIRES_S, LATE_S = 5, 30
+EARLY_S, EXPIRES_S, LATE_S = 3, 5, 30
 SETTLE_S = 2.0
 """How long to wait after the last answer for one that should not come."""
 Scenario = Callable[[Player], None]
@@ -109,6 +109,15 @@ def _late(player: Player) -> None:
     player.end()
 
 
+@_scenario("early")
+def _early(player: Player) -> None:
+    """Send an entry before its `place_from`, as a desk does while the market is closed."""
+    wait_ns = MAX_CLOCK_SKEW_NS + EARLY_S * NS_PER_S
+    order = player.order("buy", place_from=player.stage.now() + wait_ns)
+    player.until(lambda: order.has_ended, wait_ns / NS_PER_S + player.settings.wait_s)
+    player.end()
+
+
 @_scenario("post-only")
 def _post_only(player: Player) -> None:
     """Send a post-only order that would trade at once."""
@@ -176,20 +185,65 @@ def _stop_while_filling(player: Player) -> None:
     player.reach(entry, -1)
 
 
-@_scenario("moved stop", lambda player: bool(player.seen.book.exits.in_use))
-def _moved_stop(player: Player) -> None:
-    """Tighten a stop, cancel the old one once the new one is accepted, close half, and move the market to the stop."""
-    entry = player.enter(times=2, stop_price=player.at(FAR))
+def _moved(player: Player, role: str, direction: int) -> None:
+    """Move a stop (-1) or a target (1) away and back, close half, and move the market to it."""
+    entry = player.enter(times=2)
     player.end_entries()
     if entry.first_price is not None:
-        old = next(each.request for each in player.seen.orders if each.entry is entry)
-        terms = {"quantity": old.quantity, "protects": old.protects, "replaces": old.id, "exit_kind": "trailing_stop"}
-        new = player.exit("stop", trigger_price=plain(entry.first_price - player.at(DISTANCE)), **terms)
-        if player.until(lambda: new.steps) and not new.has_ended:
-            player.cancel(old.id, reason="the stop has moved")
+        for distance in (2 * DISTANCE, DISTANCE):
+            player.move(entry, role, player.at(entry.first_price / player.settings.price + direction * distance))
         player.exit(exit_kind="partial_take_profit")
         player.end_entries()
-    player.reach(entry, -1)
+    player.reach(entry, direction)
+
+
+_scenario("moved stop")(lambda player: _moved(player, "stop", -1))
+_scenario("moved target")(lambda player: _moved(player, "target", 1))
+
+
+@_scenario("stop entry")
+def _stop_entries(player: Player) -> None:
+    """Rest a buy stop, and send one that the market has passed. Then send such a sell stop, against the position."""
+    resting = player.order("buy", order_type="stop", trigger_price=player.at(1 + FAR))
+    player.until(lambda: resting.steps)
+    entry = player.enter(order_type="stop", trigger_price=player.at(1 / AWAY), limit_price=player.at(AWAY))
+    player.until(lambda: entry.has_ended)
+    player.cancel(resting)
+    if entry.filled:
+        player.order("sell", order_type="stop", trigger_price=player.at(AWAY))
+    player.end_entries()
+    player.close()
+
+
+@_scenario("limit exit")
+def _limit_exits(player: Player) -> None:
+    """Close half at a limit that the market has passed. The stop must then trade although another limit waits."""
+    entry = player.enter(times=2)
+    player.end_entries()
+    player.exit("limit", limit_price=player.at(1 / AWAY))
+    player.end_entries()
+    resting = player.exit("limit", limit_price=player.at(1 + FAR))
+    player.until(lambda: resting.steps)
+    if player.follows_quotes:
+        player.make_market(1 - BEYOND * DISTANCE)
+        player.until(lambda: any(each.filled for each in player.seen.orders if each.entry is entry))
+    player.cancel(resting)
+    player.close()
+    player.make_market()
+
+
+@_scenario("ladder", lambda player: player.follows_quotes)
+def _ladder(player: Player) -> None:
+    """Close one of two entries at its target, then pass its stop, which must leave the other entry alone."""
+    player.order("buy")
+    entry = player.enter(worth=Decimal(4))
+    player.end_entries()
+    player.make_market(1 + BEYOND * DISTANCE)
+    player.until(lambda: any(each.has_ended for each in player.seen.orders if each.entry is entry))
+    player.make_market(1 - BEYOND * DISTANCE)
+    player.stage.run_market(4 * QUOTE_EVERY_S)
+    player.make_market()
+    player.close()
 
 
 @_scenario("early exit")

@@ -51,6 +51,12 @@ class Case(World):
     def stop(self, name: str = "stop", at: int = 90, protects: str = "entry") -> None:
         self.exit(name, role="stop", order_type="stop", trigger_price=D(at), protects=protects)
 
+    def cancel(self, name: str, reason: str = "not wanted") -> None:
+        self.orders.append(
+            CancelRequested(**self.envelope(f"cancel {name}"), instrument=BTC, order=name, reason=reason)
+        )
+        self.run(3)
+
     def long(self) -> Case:
         self.stop()
         self.order()
@@ -112,7 +118,7 @@ def test_each_entry_keeps_its_own_stop_and_the_desk_can_replace_one(kind: str) -
     case.stop("near", 95, "second")
     case.order("second")
     case.stop("raised", 92)
-    case.orders.append(CancelRequested(**case.envelope("cancel"), instrument=BTC, order="stop", reason="moved"))
+    case.cancel("stop", "moved")
     case.move(94)
     assert (case.held(), case.stops(), case.last("stop")) == (Decimal(2), [(2, 92)], "OrderCanceled moved")
 

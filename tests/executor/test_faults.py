@@ -10,6 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.schemas.events.execution import (
+    REMOVED,
+    CancelRequested,
     FundingPaid,
     OrderCanceled,
     OrderExpired,
@@ -77,6 +79,45 @@ def test_an_entry_and_an_exit_without_an_answer_trade_once(rig: Rig, world: Worl
         outwait(world)
         check(world)
     assert rig.faults.struck[fault] == len(rig.engine.fills) == 2
+
+
+def change_last_order(world: World, **fields: Any) -> None:
+    world.orders[-1] = replace(world.orders[-1], **fields)
+    world.run(2)
+
+
+@pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed"])
+def test_a_stop_entry_and_a_limit_exit_without_an_answer_trade_once(rig: Rig, world: World, fault: Fault) -> None:
+    world.want("long", max_quantity=Decimal(2), stop_price=4900.0, target_price=5200.0)
+    change_last_order(world, order_type="stop", trigger_price=Decimal(5010), expires_at=0)
+    assert not rig.engine.orders
+    rig.faults.inject(fault, "place")
+    rig.move(5010)
+    outwait(world)
+    world.want("flat")
+    change_last_order(world, order_type="limit", limit_price=Decimal(5100))
+    assert_long(world)
+    rig.faults.inject(fault, "place")
+    rig.move(5110)
+    outwait(world)
+    world.run(4)
+    assert_flat(world)
+    assert rig.faults.struck[fault] == len(rig.engine.fills) == 2
+
+
+def test_a_limit_exit_rests_at_the_venue_if_there_is_no_stop(rig: Rig, world: World) -> None:
+    buy(world)
+    stop = next(each for each in world.written(OrderRequested) if each.role == "stop")
+    removal = world.desk.orders.cancel(stop, stop.id, world.desk.orders.state.working[stop.id], REMOVED)
+    assert isinstance(removal, CancelRequested)
+    world.orders.append(removal)
+    world.run(3)
+    world.want("flat")
+    change_last_order(world, order_type="limit", limit_price=Decimal(5100))
+    rig.move(5110)
+    rig.move(5000)
+    world.run(20, 5)
+    assert_flat(world)
 
 
 def test_late_repeated_and_reordered_trades_are_booked_once(rig: Rig, world: World) -> None:

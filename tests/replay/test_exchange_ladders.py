@@ -194,8 +194,29 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
             IN_LONG,
             "a filled 2 @ 98 as maker at 60s",
             "a target filled 2 @ 101 as taker at 60s",
-            f"a stop canceled at 120s: {NOTHING_TO_CLOSE}",
         ],
+    ),
+    Scene(
+        "an exit empties the oldest entry first",
+        [bar(0, "100 100 97 100"), bar(1, WIDE)],
+        [
+            LONG,
+            *at(0, guard("stop", "sell", stop="96")),
+            *rung("a", "98", "95", "110"),
+            *at(60, order("out", "sell", "2", reduce=True)),
+        ],
+        [
+            IN_LONG,
+            "a filled 2 @ 98 as maker at 60s",
+            "out filled 2 @ 100 as taker at 60s",
+            "a stop filled 2 @ 95 as taker at 120s",
+        ],
+    ),
+    Scene(
+        "a target that is moved behind the market trades at the market",
+        [trade(1, 100), trade(3, 104)],
+        [LONG, *at(2, moved(guard("new", "sell", target="90")))],
+        ["in filled 2 @ 100 as taker at 1s", "new filled 2 @ 104 as taker at 3s"],
     ),
     Scene(
         "a stop covers only what its rung has filled",
@@ -206,7 +227,6 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
             "a filled 0.5 @ 98 as maker at 60s, 1.5 left",
             "a canceled at 60s: not wanted",
             "a stop filled 0.5 @ 95 as taker at 120s, 1.5 left",
-            f"a stop canceled at 120s: {NOTHING_TO_CLOSE}",
         ],
         TENTH,
     ),

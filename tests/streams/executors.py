@@ -47,6 +47,7 @@ class Honest:
         self.open: dict[str, OrderRequested] = {}
         self.triggered: set[str] = set()
         self.filled: defaultdict[str, Decimal] = defaultdict(Decimal)
+        self.closed: defaultdict[str, Decimal] = defaultdict(Decimal)
         self.opened: dict[str, Decimal] = {}
         """Price of the first fill of each entry."""
         self.position = self.price = Decimal(0)
@@ -105,14 +106,24 @@ class Honest:
                 self.trade(order, price, size / 10)
 
     def is_due(self, order: OrderRequested, price: Decimal) -> bool:
-        if order.order_type == "limit":
-            return order.limit_price is not None and price <= order.limit_price
+        if self.now < order.place_from or (order.protects and self.lot(order.protects) <= 0 < self.position):
+            return False
+        if order.order_type == "limit" and order.limit_price:
+            return price <= order.limit_price if order.side == "buy" else price >= order.limit_price
         if order.order_type == "market":
             return not order.reduce_only or not self.is_entering()
         level = self.level(order)
-        if level is not None and (price <= level if order.order_type == "stop" else price >= level):
+        if level is not None and (
+            price <= level if (order.order_type, order.side) == ("stop", "sell") else price >= level
+        ):
             self.triggered.add(order.id)
         return order.id in self.triggered
+
+    def lot(self, entry: str) -> Decimal:
+        return self.filled[entry] - self.closed[entry]
+
+    def is_opposed(self, order: OrderRequested) -> bool:
+        return order.is_stop_entry and order.side == "sell" and self.position > 0
 
     def is_entering(self) -> bool:
         return any(order.order_type == "market" and not order.reduce_only for order in self.open.values())
@@ -121,6 +132,8 @@ class Honest:
         """Return the price at which a stop or target triggers, or None while there is nothing to protect."""
         if order.protects and order.protects not in self.opened:
             return None
+        if order.trigger_pct:
+            return self.opened[order.protects] * (1 + order.trigger_pct / 100)
         if order.trigger_distance is None:
             return order.trigger_price
         away = order.trigger_distance if order.order_type == "take_profit" else -order.trigger_distance
@@ -144,7 +157,7 @@ class Honest:
         if order.reduce_only:
             return max(self.position if order.side == "sell" else -self.position, Decimal(0))
         if order.max_notional is None:
-            return order.quantity
+            return Decimal(0) if self.is_opposed(order) else order.quantity
         if self.has_passed(order, price):
             return Decimal(0)
         return max(floor_to_step(order.max_notional / price, LOT) - self.filled[order.id], Decimal(0))
@@ -157,6 +170,7 @@ class Honest:
         self.position += quantity if order.side == "buy" else -quantity
         self.opened.setdefault(order.id, price)
         self.filled[order.id] += quantity
+        self.closed[order.protects] += quantity
         if self.filled[order.id] == order.quantity:
             self.open.pop(order.id, None)
         self.publish_fill(order, quantity, price, order.quantity - self.filled[order.id])
@@ -469,6 +483,41 @@ class OpensBeyondStops(Honest):
         return False
 
 
+class PlacesWhatIsEarly(Honest):
+    def place(self, order: OrderRequested) -> None:
+        super().place(msgspec.structs.replace(order, place_from=0))
+
+
+class ExitsAtAnyPrice(Honest):
+    def is_due(self, order: OrderRequested, price: Decimal) -> bool:
+        return (order.role, order.order_type) == ("exit", "limit") or super().is_due(order, price)
+
+
+class EntersAgainstThePosition(Honest):
+    def is_opposed(self, order: OrderRequested) -> bool:
+        return False
+
+
+class EntersBeforeTheTrigger(Honest):
+    def is_due(self, order: OrderRequested, price: Decimal) -> bool:
+        return order.is_stop_entry or super().is_due(order, price)
+
+
+class ClosesOtherRungs(Honest):
+    def lot(self, entry: str) -> Decimal:
+        return self.position
+
+
+class LosesMovedTargets(Honest):
+    def level(self, order: OrderRequested) -> Decimal | None:
+        return None if order.exit_kind == "rule_target" else super().level(order)
+
+
+class LosesMovedStops(Honest):
+    def level(self, order: OrderRequested) -> Decimal | None:
+        return None if order.exit_kind == "rule_stop" else super().level(order)
+
+
 BROKEN: dict[type[Honest], set[str]] = {
     Unreadable: {"readable"},
     Ahead: {"readable"},
@@ -476,15 +525,15 @@ BROKEN: dict[type[Honest], set[str]] = {
     Scattered: {"place"},
     ConfirmsCancelsOfStrangers: {"address"},
     SidesMixedUp: {"address"},
-    OneIdForAllFills: {"ids", "cancel", "closing", "end", "restart"},
+    OneIdForAllFills: {"ids", "cancel", "closing", "end", "restart", "reduce-only", "opposed", "unasked"},
     SwallowsRefusals: {"answer"},
     FillsUnaccepted: {"acceptance"},
     CountsWhatComesTwice: {"life", "quantity", "closing"},
     CancelsWhatIsFilled: {"life"},
     LeavesNothing: {"quantity"},
-    FillsHalf: {"end", "cancel", "protection", "restart"},
+    FillsHalf: {"end", "cancel", "restart"},
     DeafToCancels: {"cancel", "protection", "restart"},
-    CancelsAtWill: {"unasked"},
+    CancelsAtWill: {"unasked", "closing"},
     ExpiresEarly: {"expiry"},
     ExpiresByCancel: {"expiry", "late"},
     NeverExpires: {"end"},
@@ -493,17 +542,24 @@ BROKEN: dict[type[Honest], set[str]] = {
     RejectsWhatIsLate: {"late"},
     Forgets: {"restart", "trigger"},
     Idle: {"trade"},
-    TurnsPositions: {"reduce-only", "end", "protection"},
+    TurnsPositions: {"reduce-only", "end", "protection", "opposed"},
     RefusesEarlyExits: {"closing"},
     RefusesEarlyStops: {"closing", "passed"},
     RefusesPassedStops: {"closing", "passed"},
-    ProtectsWhatIsNotFilled: {"protection", "reduce-only"},
-    IgnoresDistances: {"trigger"},
+    ProtectsWhatIsNotFilled: {"protection", "reduce-only", "opposed"},
+    IgnoresDistances: {"trigger", "unasked"},
     MeasuresFromTheRequest: {"trigger"},
     HoldsNoStops: {"trigger"},
     ForgetsFirstFills: {"trigger"},
     GoesOnEntering: {"rest"},
     SpendsTooMuch: {"max_notional"},
     OpensBeyondStops: {"passed"},
+    PlacesWhatIsEarly: {"early"},
+    ExitsAtAnyPrice: {"limit"},
+    EntersAgainstThePosition: {"opposed"},
+    EntersBeforeTheTrigger: {"trigger"},
+    ClosesOtherRungs: {"protection"},
+    LosesMovedTargets: {"trigger"},
+    LosesMovedStops: {"trigger"},
 }
 """Rules that each executor breaks: the intended one, and those that follow from it."""

@@ -9,14 +9,11 @@ import msgspec
 import pytest
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.codec import encode
-from quorum.schemas.events.execution import OrderRequested
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import REQUIREMENTS, judge
 from quorum.testkit.conformance.script import play
 from tests.streams.executors import (
-    BOOK,
     BROKEN,
     SETTINGS,
     Ahead,
@@ -78,8 +75,8 @@ def test_allows_a_fill_that_crosses_a_cancel() -> None:
         def end(self, order: str, reason: str) -> None:
             entry = self.open.get(order)
             super().end(order, reason)
-            if entry is not None and entry.order_type == "limit":
-                self.fill(entry, entry.quantity, self.price)
+            if entry is not None and entry.order_type == "limit" and entry.role == "entry" and entry.limit_price:
+                self.fill(entry, entry.quantity, entry.limit_price)
 
     assert set(results(Crossed()).values()) == {"kept"}
 
@@ -103,7 +100,7 @@ def test_reports_requirements_that_the_run_did_not_show() -> None:
     assert {finding.requirement for finding in findings if finding.result == "not shown"} == {"restart"}
     shown = {requirement for requirement, result in results(Idle()).items() if result != "not shown"}
     assert REQUIREMENTS.keys() - shown == set(
-        "unasked expiry reduce-only closing protection trigger rest max_notional".split()
+        "unasked expiry reduce-only closing protection trigger rest max_notional early limit opposed".split()
     )
 
 
@@ -114,15 +111,3 @@ def test_a_breach_names_its_order_scenario_and_record() -> None:
     assert breach.text == "OrderCanceled, but the order is filled"
     assert json.loads(breach.record)["order"] == breach.order
     assert breach.position.startswith("paper-fills/3/")
-
-
-class KeepsTheOldTrigger(Honest):
-    def place(self, order: OrderRequested) -> None:
-        super().place(msgspec.structs.replace(order, trigger_price=Decimal(1)) if order.replaces else order)
-
-
-@pytest.mark.parametrize(("kind", "broken"), [(Honest, set()), (KeepsTheOldTrigger, {"trigger"})])
-def test_a_book_with_exits_also_moves_a_stop(kind: type[Honest], broken: set[str]) -> None:
-    executor, book = kind(), msgspec.structs.replace(BOOK, exits=ExitSettings(trail_atr=1.0))
-    findings = judge(play(MemoryStage(executor, book), Settings(price=Decimal(100)), executor.restart))
-    assert {finding.requirement for finding in findings if finding.result != "kept"} == broken

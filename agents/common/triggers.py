@@ -1,0 +1,29 @@
+"""The price that an order waits for. Venues, executors and reports all follow these rules."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+
+from quorum.agents.common.money import COST_STEP, ZERO, add, distance_of, plain, subtract
+from quorum.schemas.events.execution import OrderRequested
+
+
+def waits_above(order: OrderRequested) -> bool:
+    """Return whether an order trades when the price rises to its level."""
+    return (order.order_type == "stop") == (order.side == "buy")
+
+
+def has_reached(order: OrderRequested, level: Decimal, price: Decimal) -> bool:
+    """Return whether a price is at an order's level or beyond it."""
+    return price >= level if waits_above(order) else price <= level
+
+
+def level_of(order: OrderRequested, first_price: Decimal | None, tick: Decimal | None) -> Decimal | None:
+    """Return an order's trigger, or else its limit. `first_price` is the first fill of the entry that it protects.
+
+    `tick` is None for an instrument that has left the book.
+    """
+    if first_price is None or not order.counts_from_fill:
+        return order.trigger_price or order.limit_price
+    distance = order.trigger_distance or distance_of(first_price, order.trigger_pct or ZERO, tick or COST_STEP)
+    return plain((add if waits_above(order) else subtract)(first_price, distance))

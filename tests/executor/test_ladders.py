@@ -1,0 +1,146 @@
+"""Stop entries, limit exits, levels that move or go, and several entries at once."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+from quorum.agents.executor.messages import Kill
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.execution import OPPOSED, REMOVED
+from tests.executor.test_duties import Case, every_kind
+
+D = Decimal
+either_side = pytest.mark.parametrize("kind", ["perpetual", "margin", "future with OCO"])
+
+
+def stop_entry(case: Case, name: str = "entry", at: int = 105, **fields: Any) -> None:
+    case.order(name, order_type="stop", trigger_price=D(at), **fields)
+
+
+def target(case: Case, name: str, at: int, **fields: Any) -> None:
+    case.exit(name, role="target", order_type="take_profit", trigger_price=D(at), protects="entry", **fields)
+
+
+@every_kind
+def test_a_stop_entry_outlasts_its_place_by_and_a_restart(kind: str) -> None:
+    case = Case(kind)
+    case.exit("stop", role="stop", order_type="stop", trigger_pct=D(10), protects="entry")
+    stop_entry(case, place_by=case.engine.clock() + 5 * NS_PER_S)
+    case.move(104)
+    assert (case.last(), case.engine.orders) == ("OrderAccepted", {})
+    case.restart()
+    case.move(110)
+    assert (case.held(), case.stops()) == (D(2), [(2, 99)])
+
+
+def test_a_stop_entry_meets_the_limits_at_the_price_that_triggers_it() -> None:
+    case = Case(max_order_notional=D(250))
+    stop_entry(case, "bounded", max_notional=D(210))
+    stop_entry(case)
+    case.move(200)
+    assert 200 < case.held() * 200 <= 210
+    assert "max_order_notional" in case.last()
+
+
+def test_a_stop_entry_with_a_limit_rests_after_a_gap() -> None:
+    case = Case()
+    stop_entry(case, limit_price=D(106))
+    case.move(110)
+    assert not case.held()
+    case.move(103)
+    assert case.held() == 2
+
+
+@either_side
+@pytest.mark.parametrize(("at", "end", "held"), [(95, f"OrderCanceled {OPPOSED}", 2), (90, "OrderFilled", -2)])
+def test_a_stop_entry_reverses_a_position_only_at_its_stop(kind: str, at: int, end: str, held: int) -> None:
+    case = Case(kind).long()
+    stop_entry(case, "down", at, side="sell")
+    case.move(at)
+    assert (case.last("down"), case.held()) == (end, D(held))
+
+
+@either_side
+def test_entries_do_not_rest_on_both_sides(kind: str) -> None:
+    case = Case(kind)
+    case.order(limit_price=D(95))
+    case.order("short", side="sell", limit_price=D(105))
+    assert "OrderRejected an entry on the other side rests" in case.last("short")
+
+
+@every_kind
+def test_limit_exits_leave_the_stop_in_place_until_their_price_comes(kind: str) -> None:
+    case = Case(kind).long()
+    case.exit("near", limit_price=D(105), quantity=D(1))
+    case.exit("far", limit_price=D(110), quantity=D(1))
+    assert (case.last("far"), case.stops()) == ("OrderAccepted", [(2, 90)])
+    case.move(105, "0.5")
+    case.move(100)
+    assert case.stops() == [(D("1.5"), 90)]
+    case.move(106)
+    assert (case.last("near"), case.stops()) == ("OrderFilled", [(1, 90)])
+    case.move(80)
+    assert (case.held(), case.last("far")) == (D(0), "OrderCanceled nothing is left to close")
+
+
+@every_kind
+def test_a_limit_exit_rests_while_there_is_no_stop_and_makes_way_for_an_exit(kind: str) -> None:
+    case = Case(kind)
+    case.order()
+    case.exit("limit", limit_price=D(105))
+    assert case.stops() == [(2, None)]
+    case.stop()
+    assert case.stops() == [(2, 90)]
+    case.cancel("stop", REMOVED)
+    assert case.stops() == [(2, None)]
+    case.exit(quantity=D(1))
+    assert case.stops() == [(1, None)]
+    case.move(106)
+    assert (case.held(), case.differences()) == (D(0), [])
+
+
+@every_kind
+def test_standing_orders_delay_no_entry_no_exit_and_no_kill(kind: str) -> None:
+    case = Case(kind).long()
+    case.exit("limit", limit_price=D(120))
+    stop_entry(case, "up")
+    case.order("rung", limit_price=D(95))
+    case.exit(quantity=D(1))
+    assert (case.last("rung"), case.held()) == ("OrderAccepted", D(1))
+    assert case.driver
+    case.driver.submit(Kill(case.engine.clock()))
+    case.run(15)
+    assert (case.held(), case.engine.resting, case.last("up")) == (D(0), {}, "OrderCanceled kill switch")
+
+
+@every_kind
+def test_a_target_and_a_stop_move_away_from_the_market(kind: str) -> None:
+    case = Case(kind)
+    target(case, "old", 105)
+    case.long()
+    target(case, "new", 110, replaces="old", exit_kind="rule_target")
+    case.exit("wide", role="stop", order_type="stop", trigger_price=D(80), protects="entry", replaces="stop")
+    assert case.last("new") == case.last("wide") == "OrderAccepted"
+    case.cancel("old")
+    case.cancel("stop")
+    case.move(85)
+    case.move(107)
+    assert (case.held(), case.stops()[0]) == (D(2), (2, 80))
+    case.move(110)
+    assert (case.held(), case.last("new")) == (D(0), "OrderFilled")
+
+
+@every_kind
+def test_rungs_fill_in_any_order_and_keep_their_own_stops(kind: str) -> None:
+    case = Case(kind)
+    for name, limit, quantity in (("low", 96, 2), ("high", 98, 1)):
+        case.exit(f"{name} stop", role="stop", order_type="stop", trigger_distance=D(5), protects=name)
+        case.order(name, limit_price=D(limit), quantity=D(quantity))
+    case.move(98)
+    case.move(96)
+    assert case.stops() == [(1, 93), (2, 91)]
+    case.move(92)
+    assert (case.held(), case.stops()) == (D(2), [(2, 91)])

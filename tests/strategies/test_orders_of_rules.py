@@ -6,6 +6,9 @@ A full position is 100 units, and nothing costs anything. A rule's `n` is the nu
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import accumulate
+from math import copysign
+from random import Random
 from textwrap import dedent
 from typing import Any
 
@@ -218,3 +221,67 @@ def test_endless_resizing_does_not_pile_up_stops() -> None:
 def test_an_answer_that_makes_no_sense_is_named(answer: str, words: str) -> None:
     with pytest.raises(StoppedError, match=words):
         replay(once(answer), [100, 100])
+
+
+def random_rule(seed: int) -> tuple[list[int], list[dict[str, float] | None]]:
+    """Return closes, and the terms of a long Want or None for each. No close equals a level, and no two levels do."""
+    random = Random(seed)
+    closes = [*accumulate((random.randint(-6, 6) for _ in range(30)), initial=200)]
+    answers: list[dict[str, float] | None] = []
+    for n, close in enumerate(closes):
+        want, near = {"position": random.choice((0, 0.25, 0.5, 0.75, 1))}, random.randint(0, 4) + (n + 1) / 100
+        if want["position"] and random.random() < 0.3:
+            want |= {"trigger": round(close + near, 2)}
+        elif random.random() < 0.5:
+            want |= {"limit": round(close + random.choice((-near, near)), 2)}
+        if len(want) > 1 and random.random() < 0.5:
+            want["bars"] = random.randint(1, 3)
+        answers.append(want if random.random() < 0.6 else None)
+    return closes, answers
+
+
+def by_hand(closes: list[int], answers: list[dict[str, float] | None]) -> str:
+    """Return the fills of a trader who keeps one order, and looks at it after every bar."""
+    held, order, found = 0.0, dict[str, float](), []
+    for n, (answer, first, close) in enumerate(zip(answers, closes, closes[1:], strict=False), 2):
+        order = dict(answer or order)
+        change = order.get("position", held) - held
+        side, price = copysign(1, change), float(first)
+        if "trigger" in order:
+            price = order["trigger"] if change > 0 and close > order["trigger"] else 0.0
+        elif "limit" in order and side * (first - order["limit"]) > 0:
+            price = order["limit"] if side * (close - order["limit"]) < 0 else 0.0
+        if change and price:
+            held += change
+            found.append(f"{n}:{100 * change:g}@{price:g}")
+        order = {} if order.get("bars") == 1 else order | {"bars": order.get("bars", 0) - 1}
+    return " ".join(found)
+
+
+@pytest.mark.parametrize("seed", range(60))
+def test_random_answers_fill_as_they_would_by_hand(seed: int) -> None:
+    closes, answers = random_rule(seed)
+    wants = [
+        f"Want({', '.join(f'{name}={value}' for name, value in each.items())})" if each else "last" for each in answers
+    ]
+    assert fills(replay(once(*wants), closes)) == by_hand(closes, answers)
+
+
+SEEING = """
+    if held.side and held.profit_pct < -2 and held.adds < 1:
+        return Want(LONG, limit=bar.close - 1, bars=2, target_pct=2)
+    if held.minutes > 6:
+        return Want(FLAT, limit=held.peak, target=REMOVE)
+    if held.side:
+        return last if n % 2 else Want(held.fraction, stop=held.peak - 12)
+    return Want(0.5, trigger=bar.high + 1, trail_pct=9, target_pct=4, bars=3) if n % 3 else None
+"""
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_the_future_changes_nothing_that_a_rule_with_a_position_has_done(seed: int) -> None:
+    closes = random_rule(seed)[0]
+    futures = closes[20:], [], [each - 9 for each in closes[20:]]
+    first, *others = ([e for e in replay(SEEING, closes[:20] + each) if e.observed_at <= at(20)] for each in futures)
+    assert all_of(OrderFilled, first)
+    assert all(sorted(map(repr, each)) == sorted(map(repr, first)) for each in others)

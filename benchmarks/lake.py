@@ -31,7 +31,6 @@ from rich.table import Table
 
 from benchmarks.realdata import REAL_DATA
 from deploy.kafka.broker import Broker, free_port
-from quorum.connectors.lake.kept import content_sha256
 from quorum.connectors.lake.layout import chain_folder
 from quorum.connectors.lake.links import Head, Manifest, read_link
 from quorum.connectors.lake.verify import verify
@@ -47,6 +46,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.lake.restore import record_of, restore
+from tests.connectors.lake.reference import content_sha256
 from tests.integration.lakes import PLACES, start_archiver
 
 TICKS = REAL_DATA / "ticks"

@@ -24,13 +24,13 @@ from rich.table import Table
 from benchmarks.realdata import REAL_DATA
 from quorum.connectors.lake.kept import KafkaRecord, packed
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import records_of
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.wire import headers_of, key_of
+from tests.connectors.lake.reference import records_of
 
 TICKS = REAL_DATA / "ticks"
 KEY = "BTC/USDT@binance-perp"

@@ -22,7 +22,7 @@ from benchmarks.lake import PARTITIONS, TICKS, digests, events
 from deploy.kafka.broker import Broker
 from quorum.connectors.lake.chains import partitions_of, read_partition
 from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed
+from quorum.connectors.lake.kept import KafkaRecord, packed
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.replay.synthetic.walk import START_NS
@@ -35,6 +35,7 @@ from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import Position, frame_headers, pack
 from quorum.streams.lake.restore import restore
+from tests.connectors.lake.reference import content_sha256
 
 BOOK = "bench"
 RECORDS, HOURS, EVERY_S = 565_000, 3.0, 10

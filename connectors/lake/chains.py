@@ -10,8 +10,9 @@ from typing import NamedTuple
 
 from quorum.connectors.lake.compact import after_merge, compactions_folder
 from quorum.connectors.lake.layout import chain_folder
-from quorum.connectors.lake.links import Compaction, File, Head, Manifest, Merge, Plan, digest_of, encode, read_link
+from quorum.connectors.lake.links import Compaction, File, Head, Manifest, Merge, Plan, digest_of, read_link
 from quorum.connectors.store.protocol import Store, get_all
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 
 READINGS = 3

@@ -7,7 +7,7 @@ next run completes the plan. The records described by the manifests do not chang
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -16,9 +16,10 @@ import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import encoded
 from quorum.connectors.lake.layout import chain_folder
-from quorum.connectors.lake.links import Compaction, File, Manifest, Merge, digest_of, encode, file_of, read_link
+from quorum.connectors.lake.links import Compaction, File, Manifest, Merge, digest_of, file_of, read_link
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 
 MOST_ROWS = 2_097_152
@@ -63,16 +64,8 @@ def after_merge(moved: Mapping[str, str], compaction: Compaction) -> dict[str, s
     return found | dict.fromkeys(sorted(replaced), into)
 
 
-def compact(
-    store: Store,
-    topic: str,
-    partition: int,
-    manifests: Sequence[Manifest],
-    before_ns: int,
-    progress: Callable[[int], None] = lambda _: None,
-) -> Merged:
-    """Merge the files of every hour that ends by `before_ns`. `progress` is called with the number of files in each
-    merge.
+def compact(store: Store, topic: str, partition: int, manifests: Sequence[Manifest], before_ns: int) -> Merged:
+    """Merge the files of every hour that ends by `before_ns`.
 
     Raises StoreError if a file is missing or damaged. An interrupt loses no data.
     """
@@ -82,7 +75,6 @@ def compact(
     present = chain.present(manifests)
     for group in _groups(present, before_ns):
         chain.merge(group)
-        progress(len(group))
         merges, files = merges + 1, files + len(group)
     return Merged(merges, files)
 

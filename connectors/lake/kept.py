@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
-from itertools import islice, pairwise
-from struct import Struct
+from itertools import pairwise
 
 import msgspec
 import numpy as np
@@ -14,12 +13,8 @@ import pyarrow.compute as pc
 
 from quorum.schemas.wire import Headers
 
-_FRAME = Struct("<qqbiIi")
-"""Offset, timestamp, timestamp type, and the lengths of key, headers and value. Length -1 is null, as distinct from
-empty.
-"""
 _FRAMES = np.dtype("<i8,<i8,i1,<i4,<u4,<i4")
-"""`_FRAME` for many records."""
+"""Offset, timestamp, timestamp type, and the lengths of key, headers and value. Length -1 is null, not empty."""
 _DIGESTED_AT_ONCE = 4_096
 _pack = msgspec.msgpack.Encoder().encode
 _unpack = msgspec.msgpack.Decoder(list[tuple[str, bytes | None]]).decode
@@ -57,33 +52,10 @@ def unpacked(data: bytes) -> Headers:
     return [*_unpack(data)] if data else []
 
 
-def content_sha256(records: Iterable[KafkaRecord]) -> str:
-    """Return the digest of records in the order of their offsets. It covers every field of each, prefixed with its
-    length.
-    """
-    digest = sha256()
-    frame = _FRAME.pack
-    remaining = iter(records)
-    while batch := list(islice(remaining, _DIGESTED_AT_ONCE)):
-        parts: list[bytes] = []
-        for record in batch:
-            key, head, value = record.key, record.headers, record.value
-            key_size = -1 if key is None else len(key)
-            value_size = -1 if value is None else len(value)
-            parts += (
-                frame(record.offset, record.timestamp_ms, record.timestamp_type, key_size, len(head), value_size),
-                key or b"",
-                head,
-                value or b"",
-            )
-        digest.update(b"".join(parts))
-    return digest.hexdigest()
-
-
 def table_sha256s(table: pa.Table, ends: Sequence[int]) -> list[str]:
     """Return the `content_sha256` of consecutive parts of a `raw_table`, without a Python object for each record.
 
-    `ends` has the row before which each part ends.
+    It covers every field of each record, prefixed with its length. `ends` has the row before which each part ends.
     """
     digests, bounds = [sha256() for _ in ends], np.array([0, *ends])
     for batch in table.to_batches(_DIGESTED_AT_ONCE):
@@ -104,5 +76,5 @@ def _framed(batch: pa.RecordBatch) -> pa.BinaryArray:
     fields = [batch[name] for name in ("offset", "timestamp_ms", "timestamp_type")]
     fields += [pc.binary_length(part).fill_null(-1) for part in parts]
     packed_frames = pa.py_buffer(np.rec.fromarrays([field.to_numpy() for field in fields], _FRAMES).tobytes())
-    frames = pa.Array.from_buffers(pa.binary(_FRAME.size), batch.num_rows, [None, packed_frames])
+    frames = pa.Array.from_buffers(pa.binary(_FRAMES.itemsize), batch.num_rows, [None, packed_frames])
     return pc.binary_join_element_wise(frames.cast(pa.binary()), *parts, b"", null_handling="replace")

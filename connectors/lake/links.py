@@ -8,10 +8,7 @@ from typing import TypeVar
 import msgspec
 
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
-
-__all__ = ["Compaction", "File", "Head", "Manifest", "Merge", "Plan", "digest_of", "encode", "file_of", "read_link"]
 
 S = TypeVar("S", bound=msgspec.Struct)
 
@@ -40,7 +37,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     observed_to: int
     """Earliest and latest `observed_at` of the events in ns; 0 if there are none."""
     content_sha256: str
-    """Digest of the records, independent of their files: `content_sha256` of `connectors.lake.kept`."""
+    """Digest of the records, independent of their files: see `table_sha256s` of `connectors.lake.kept`."""
     files: tuple[File, ...]
     previous: str
     """SHA-256 of the previous manifest; empty in the first."""

@@ -12,12 +12,11 @@ import pyarrow as pa
 
 from quorum.connectors.lake.kept import KafkaRecord, table_sha256s
 from quorum.connectors.lake.layout import chain_folder, raw_table
-from quorum.connectors.lake.links import Head, Manifest, Plan, digest_of, encode, file_of, read_link
+from quorum.connectors.lake.links import Head, Manifest, Plan, digest_of, file_of, read_link
 from quorum.connectors.lake.records import files_of
 from quorum.connectors.store.protocol import Store
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
-
-__all__ = ["Chain", "Manifest"]
 
 _RIVAL = "another archiver writes to this lake; stop one of them"
 

@@ -19,10 +19,10 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import EVENTS
-from quorum.connectors.lake import compact, journal
+from quorum.connectors.lake import journal
 from quorum.connectors.lake.chains import segment_of
 from quorum.connectors.lake.columns import envelope, form_of, kind_of, of_whole_events
-from quorum.connectors.lake.kept import KafkaRecord, content_sha256, packed, table_sha256s
+from quorum.connectors.lake.kept import KafkaRecord, packed, table_sha256s
 from quorum.connectors.lake.layout import (
     NULL_KEY,
     RECORD_COLUMNS,
@@ -45,8 +45,6 @@ from quorum.schemas.codec import decode, encode, encode_lines, version_of
 from quorum.schemas.errors import RefusedError, StoreError
 from quorum.schemas.topics import EVENT_TYPES, TOPICS
 from quorum.schemas.wire import headers_of, key_of
-
-__all__ = ["KafkaRecord", "content_sha256", "files_of", "records_of", "segments_of"]
 
 _AT_ONCE = 2_048
 """Number of records converted together, so that they stay in the CPU cache. If one of them is irregular, all of them
@@ -79,27 +77,16 @@ def files_of(topic: str, partition: int, first: int, records: pa.Table) -> list[
     return sorted(found)
 
 
-def records_of(store: Store, manifest: Manifest, moved: Mapping[str, str] | None = None) -> Iterator[KafkaRecord]:
-    """Return a segment's records in the order of their offsets.
-
-    `moved` contains, for each merged file, the file with its rows now; by default it is looked up. Raises StoreError if
-    a file is missing or damaged.
-    """
-    if moved is None:
-        moved = compact.moved(store, manifest.topic, manifest.partition)
-    return iter(raw_records(_records(store, [manifest], moved)))
-
-
 def segments_of(
     store: Store, manifests: Iterable[Manifest], moved: Mapping[str, str]
 ) -> Iterator[list[tuple[Manifest, list[KafkaRecord]]]]:
-    """Yield a partition's consecutive segments with their records, several small ones at a time. See `records_of`.
+    """Yield a partition's consecutive segments with their records, several small ones at a time. See `read_table`.
 
     A file that merges many segments is then read once for all of them. Also raises StoreError if a segment's records
     do not have the digest in its manifest.
     """
     for batch in _batches(manifests):
-        table = _records(store, batch, moved)
+        table = read_table(store, batch, moved)
         ends = np.searchsorted(table["offset"].to_numpy(), [manifest.next for manifest in batch]).tolist()
         for manifest, digest in zip(batch, table_sha256s(table, ends), strict=True):
             if digest != manifest.content_sha256:
@@ -123,8 +110,11 @@ def _batches(manifests: Iterable[Manifest]) -> Iterator[list[Manifest]]:
         yield batch
 
 
-def _records(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> pa.Table:
-    """Return the `raw_table` of consecutive segments, in the order of the offsets."""
+def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, str]) -> pa.Table:
+    """Return the `raw_table` of consecutive segments, in the order of the offsets.
+
+    `moved` has, for each merged file, the file with its rows now. Raises StoreError if a file is missing or damaged.
+    """
     names = list(dict.fromkeys(moved.get(file.name, file.name) for each in manifests for file in each.files))
     if not names:
         return raw_table(manifests[0].partition, [])

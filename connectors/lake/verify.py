@@ -17,9 +17,9 @@ from hashlib import sha256
 from quorum.connectors.lake.chains import Fault, Link, Partition, partitions_of, read_settled
 from quorum.connectors.lake.compact import moved
 from quorum.connectors.lake.journal import TOPIC as JOURNAL
-from quorum.connectors.lake.kept import content_sha256
+from quorum.connectors.lake.kept import table_sha256s
 from quorum.connectors.lake.links import File
-from quorum.connectors.lake.records import records_of
+from quorum.connectors.lake.records import read_table
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
 
@@ -160,9 +160,9 @@ def _merged_since(store: Store, chain: Partition, file: File) -> bool:
 def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:
     manifest = link.manifest
     try:
-        records = list(records_of(store, manifest, chain.moved))
+        records = read_table(store, [manifest], chain.moved)
     except StoreError as error:
         return Fault(link.segment, f"its records cannot be read: {error}")
-    if len(records) != manifest.rows or content_sha256(records) != manifest.content_sha256:
+    if len(records) != manifest.rows or table_sha256s(records, [len(records)]) != [manifest.content_sha256]:
         return Fault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
     return None

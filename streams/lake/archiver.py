@@ -21,7 +21,7 @@ from confluent_kafka import KafkaError as Code
 
 from quorum.connectors.lake.kept import all_packed
 from quorum.connectors.lake.layout import Fields
-from quorum.connectors.lake.manifests import Manifest
+from quorum.connectors.lake.links import Manifest
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError, StoreError
 from quorum.streams.kafka.lag import bounds_of
@@ -29,7 +29,7 @@ from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.kafka.wire import PARTITIONS_OF
+from quorum.streams.kafka.wire import PARTITIONS_OF, Place
 from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
@@ -48,8 +48,6 @@ so small batches keep it from running."""
 POLL_S = 0.1
 REPORT_S = 1.0
 COMMIT_S = 10.0
-Place = tuple[str, int]
-"""A topic's name on the cluster, and a partition."""
 log = getLogger("quorum.archiver")
 
 

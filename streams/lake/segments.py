@@ -15,7 +15,8 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.lake.layout import Fields, RawColumns
-from quorum.connectors.lake.manifests import Chain, Manifest
+from quorum.connectors.lake.links import Manifest
+from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
 

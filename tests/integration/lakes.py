@@ -13,9 +13,9 @@ from random import Random
 
 from confluent_kafka import Producer
 
+from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.layout import chain_folder
 from quorum.connectors.lake.links import Manifest, read_link
-from quorum.connectors.lake.records import KafkaRecord, records_of
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import Store
@@ -30,6 +30,7 @@ from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 from quorum.streams.lake.archiver import Archiver
 from quorum.streams.lake.restore import record_of
 from quorum.streams.monitoring.health import Health
+from tests.connectors.lake.reference import records_of
 from tests.integration.commits import wait_for_commits
 from tests.patience import PATIENCE_S, is_reached
 

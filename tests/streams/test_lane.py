@@ -13,7 +13,6 @@ from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.layout import Fields, raw_records, raw_table
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import records_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from quorum.schemas.wire import Headers
@@ -28,6 +27,7 @@ from quorum.streams.lake.segments import (
     archive,
     locate,
 )
+from tests.connectors.lake.reference import records_of
 
 PLACE = ("ticks", 3)
 

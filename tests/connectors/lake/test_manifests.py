@@ -9,12 +9,13 @@ import pytest
 
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.compact import compact
+from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import KafkaRecord, records_of
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import StoreError
 from tests.connectors.lake.lakes import Crash, Dying, fill, segments, small_lake
+from tests.connectors.lake.reference import records_of
 from tests.tiers import sized
 
 TICKS = segments("ticks", 4)

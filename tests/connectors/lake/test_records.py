@@ -18,10 +18,10 @@ from quorum.connectors.lake import records as lake_records
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.columns import form_of, kind_of
 from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kept import packed
+from quorum.connectors.lake.kept import KafkaRecord, packed
 from quorum.connectors.lake.layout import raw_table, table_of
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import KafkaRecord, content_sha256, files_of, records_of, segments_of
+from quorum.connectors.lake.records import files_of, segments_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import RefusedError, StoreError
@@ -32,6 +32,7 @@ from quorum.storage.archive.files import tables
 from quorum.storage.archive.locate import find_files
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records
+from tests.connectors.lake.reference import content_sha256, records_of
 from tests.tiers import sized
 
 TOPICS = ("ticks", "bars", "funding", "series", "tweets", "news", "control", "journal")

@@ -13,13 +13,13 @@ import pytest
 
 from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.manifests import Chain
-from quorum.connectors.lake.records import records_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS, Event, market_id
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.wire import key_of
 from tests.connectors.lake.lakes import packed_headers
+from tests.connectors.lake.reference import records_of
 
 pytestmark = pytest.mark.slow
 

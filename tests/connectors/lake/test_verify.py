@@ -14,9 +14,10 @@ from hypothesis import settings
 
 from quorum.connectors.lake.chains import partitions_of, read_partition
 from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.links import Head, encode
+from quorum.connectors.lake.links import Head
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from tests.connectors.lake.lakes import everything, fill, segments, small_lake
 from tests.tiers import sized

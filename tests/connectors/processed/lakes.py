@@ -7,9 +7,9 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.lake.kept import packed
+from quorum.connectors.lake.kept import KafkaRecord, packed
 from quorum.connectors.lake.layout import raw_table
-from quorum.connectors.lake.records import KafkaRecord, files_of
+from quorum.connectors.lake.records import files_of
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode

@@ -1,0 +1,30 @@
+"""A segment record by record, and its digest written plainly, to check the lake's columnar code against."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Mapping
+from hashlib import sha256
+
+from quorum.connectors.lake import compact
+from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.layout import raw_records
+from quorum.connectors.lake.links import Manifest
+from quorum.connectors.lake.records import read_table
+from quorum.connectors.store.protocol import Store
+
+
+def records_of(store: Store, manifest: Manifest, moved: Mapping[str, str] | None = None) -> list[KafkaRecord]:
+    if moved is None:
+        moved = compact.moved(store, manifest.topic, manifest.partition)
+    return raw_records(read_table(store, [manifest], moved))
+
+
+def content_sha256(records: Iterable[KafkaRecord]) -> str:
+    digest = sha256()
+    for record in records:
+        parts = record.key, record.headers, record.value
+        sizes = (-1 if part is None else len(part) for part in parts)
+        digest.update(struct.pack("<qqbiIi", record.offset, record.timestamp_ms, record.timestamp_type, *sizes))
+        digest.update(b"".join(filter(None, parts)))
+    return digest.hexdigest()

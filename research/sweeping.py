@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorum.console import Bar
+from quorum.console import fetch_progress
 from quorum.interrupt import stopped_by_interrupt
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
@@ -44,12 +44,10 @@ def run_sweep(
             ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
     outcomes: list[Outcome] = []
     running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
-    bar = Bar()
-    task = bar.add_task("settings", total=len(settings))
-    with closing(running), suppress(KeyboardInterrupt), bar:
+    with closing(running), suppress(KeyboardInterrupt), fetch_progress("settings", len(settings)) as advance:
         for outcome in running:
             outcomes.append(outcome)
-            bar.update(task, advance=1)
+            advance(1)
     record_trials(outcome.trial for outcome in outcomes)
     choice = choice_of_sweep(book, outcomes)
     verdict = choice.verdict() if choice else NO_RESULT

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable
-from hashlib import file_digest, sha256
+from hashlib import sha256
 from pathlib import Path
 from typing import ClassVar, Literal, Protocol
 
+from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
@@ -215,8 +216,5 @@ def log_sha256_of(run_dir: Path) -> str:
 
 def matches_sums(run_dir: Path) -> bool:
     """Return whether the files of a run's log are those that its `SHA256SUMS` lists."""
-    sums = {}
-    for path in (run_dir / "log").glob("[!.]*.jsonl"):
-        with path.open("rb") as file:
-            sums[path.stem] = file_digest(file, "sha256").hexdigest()
+    sums = {path.stem: file_sha256(path) for path in (run_dir / "log").glob("[!.]*.jsonl")}
     return digest_of(sums) == log_sha256_of(run_dir)

@@ -146,13 +146,12 @@ def _moving(service: Service, books: Sequence[Book]) -> Move:
 
 def _move(service: Service, move: Move, books: Sequence[Book]) -> None:
     """Copy the book, and leave the rest of its move to a part that runs with the roles."""
-    from quorum.console import Bar
+    from quorum.console import counted_progress
     from quorum.storage.book.files import trust_books
 
     trust_books(books)
-    with Bar() as bar:
-        task = bar.add_task("Copying the log", total=None)
-        move.prepare(lambda done, total: bar.update(task, completed=done, total=total))
+    with counted_progress("Copying the log") as progress:
+        move.prepare(progress)
     service.parts["move"] = lambda: move
     say(f"{move.source.where} is sealed and copied; {move.source.book} continues on {service.event_log.where}")
     for venue in (venue for venue, account in books[0].accounts.items() if account.kind != "own"):

@@ -29,12 +29,14 @@ def _entries(folder: Path | os.DirEntry[str]) -> list[os.DirEntry[str]]:
         return [entry for entry in found if not entry.name.startswith(".")]
 
 
-def file_sha256(path: Path, failure: type[QuorumError]) -> str:
-    """Return the SHA-256 of a file in hex. Raises `failure` if it cannot be read."""
+def file_sha256(path: Path, failure: type[QuorumError] | None = None) -> str:
+    """Return the SHA-256 of a file in hex. Raises `failure`, by default OSError, if it cannot be read."""
     try:
         with path.open("rb") as file:
             return file_digest(file, "sha256").hexdigest()
     except OSError as error:
+        if failure is None:
+            raise
         raise failure(f"{path}: cannot be read: {error.strerror or error}") from None
 
 

@@ -27,8 +27,6 @@ ENVELOPE = ("id", "key", "occurred_at", "observed_at", "book", "seq", "cause")
 """First columns of every event's view."""
 FILES = "files_"
 """Prefix of the views over a table's raw files."""
-LOG = "log_"
-"""Prefix for a run's log file: `type`, `event`."""
 MACROS = ("CREATE MACRO utc(ns) AS make_timestamp_ns(ns)",)
 PLACE = 'partition, "offset", year, month, day, hour'
 """Last columns of every event's view in a lake."""

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
-from hashlib import file_digest, sha256
+from hashlib import sha256
 from io import SEEK_CUR, BufferedReader, BytesIO
 from pathlib import Path
 
 import msgspec
 
+from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.errors import ArchiveError, DivergedError
@@ -178,8 +179,7 @@ class CheckedLog:
         """Return the digest of a file. A file that was not compared is read for it."""
         if topic in self._sums:
             return self._sums[topic].hexdigest()
-        with (self._root / f"{topic}.jsonl").open("rb") as file:
-            return file_digest(file, "sha256").hexdigest()
+        return file_sha256(self._root / f"{topic}.jsonl")
 
 
 def shown(line: bytes, most: int = MAX_SHOWN) -> str:

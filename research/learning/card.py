@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from hashlib import file_digest
 from pathlib import Path
 
 import msgspec
 
 from quorum import agents, connectors, schemas
+from quorum.connectors.files.plain import file_sha256
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.replay.software import Software, software_of
 from quorum.research import learning
@@ -46,12 +46,6 @@ class Card(msgspec.Struct, frozen=True, kw_only=True):
 def training_software() -> Software:
     """Return the release, and the digest of the modules that build examples, train and serve."""
     return software_of(agents, schemas, connectors, learning)
-
-
-def file_sha256(path: Path) -> str:
-    """Return the digest of a file."""
-    with path.open("rb") as file:
-        return file_digest(file, "sha256").hexdigest()
 
 
 def write_card(folder: Path, card: Card) -> None:

@@ -12,7 +12,8 @@ from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
 from quorum.connectors.files.code import copy_verified
-from quorum.research.learning.card import CARD, Card, file_sha256, read_card
+from quorum.connectors.files.plain import file_sha256
+from quorum.research.learning.card import CARD, Card, read_card
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import ArchiveError
 

@@ -8,13 +8,14 @@ from __future__ import annotations
 import faulthandler
 from contextlib import suppress
 from functools import cache
-from hashlib import file_digest, sha256
+from hashlib import sha256
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from socket import gethostname
 from typing import NamedTuple
 
 import quorum
+from quorum.connectors.files.plain import file_sha256
 from quorum.replay.settings import Sources
 from quorum.replay.sweep import SharedData, archive_settings
 from quorum.reports.measures.outcome import Outcome
@@ -94,7 +95,7 @@ def code_digest() -> str:
         root = Path(quorum.__file__).parent / package
         for path in sorted(root.rglob("[!.]*")):
             if path.is_file() and "__pycache__" not in path.parts:
-                digest.update(path.relative_to(root).as_posix().encode() + _of_file(path))
+                digest.update(f"{path.relative_to(root).as_posix()}{file_sha256(path)}".encode())
     for name in LIBRARIES:
         with suppress(PackageNotFoundError):
             digest.update(f"{name} {version(name)}".encode())
@@ -113,10 +114,5 @@ def cassette_history(cassette: Path | None) -> list[str]:
     """Return a digest of each state that a cassette has been in, oldest first. Every recording adds one file."""
     history = [""]
     for path in sorted(cassette.glob(f"*{SUFFIX}")) if cassette else ():
-        history.append(sha256(history[-1].encode() + _of_file(path)).hexdigest())
+        history.append(sha256(f"{history[-1]}{file_sha256(path)}".encode()).hexdigest())
     return history
-
-
-def _of_file(path: Path) -> bytes:
-    with path.open("rb") as file:
-        return file_digest(file, "sha256").digest()

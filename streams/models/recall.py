@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.mask.question import masked_close
 from quorum.connectors.models.prompts import render, sent_sha256
-from quorum.replay.cassette.gateway import parameters_of, verdict_id
-from quorum.schemas.base import NS_PER_MS
+from quorum.replay.cassette.gateway import as_answer_to, parameters_of
+from quorum.replay.cassette.recorded import Verdict
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import NOTHING, VerdictGiven, VerdictRequested
 
@@ -76,24 +76,7 @@ class Recall:
         return found
 
 
-def repeated(recorded: VerdictGiven, request: VerdictRequested, latency_ms: int) -> VerdictGiven:
+def repeated(recorded: VerdictGiven, request: VerdictRequested, latency_ms: int) -> Verdict:
     """Return a recorded answer as the verdict on `request`, observed `latency_ms` after it and at no cost."""
-    at = request.observed_at + latency_ms * NS_PER_MS
-    return replace(
-        recorded,
-        id=verdict_id(request.id, request.model),
-        key=request.instrument,
-        occurred_at=at,
-        observed_at=at,
-        book=request.book,
-        seq=0,
-        cause=request.id,
-        question=request.question,
-        instrument=request.instrument,
-        prompt_sha256=request.prompt_sha256,
-        repeats=recorded.id,
-        prompt_tokens=0,
-        reply_tokens=0,
-        cost_usd=NOTHING,
-        latency_ms=latency_ms,
-    )
+    free = replace(recorded, repeats=recorded.id, prompt_tokens=0, reply_tokens=0, cost_usd=NOTHING)
+    return as_answer_to(replace(free, prompt_sha256=request.prompt_sha256, latency_ms=latency_ms), request)

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-from hashlib import file_digest
 from itertools import islice
 from pathlib import Path
 
 import psycopg
 
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.log import FileLog, digest_of, log_sha256_of
+from quorum.storage.log import log_sha256_of, matches_sums
 from quorum.storage.rundir import RunDir
 from quorum.streams.postgres.tables import BATCH_SIZE, PROJECTED_TOPICS, READ_FROM, Tables
 
@@ -22,20 +21,12 @@ def project_run(connection: psycopg.Connection, folder: Path) -> str:
     run = RunDir(folder)
     if run.log_mode() != "full":
         raise ArchiveError(f"{folder}: not a run with a full log; replay it with --log full")
-    tables = Tables(connection, f"run:{folder.resolve()}", _checked_digest(folder))
+    if not matches_sums(folder):
+        raise ArchiveError(f"{folder}: the log does not match log/SHA256SUMS; copy or replay the run again")
+    tables = Tables(connection, f"run:{folder.resolve()}", log_sha256_of(folder))
     with tables.transaction(replace=True):
         for topic in PROJECTED_TOPICS:
             events = run.events(topic, *(kind for kind, name in READ_FROM.items() if name == topic))
             while batch := list(islice(events, BATCH_SIZE)):
                 tables.insert(batch)
     return tables.summary()
-
-
-def _checked_digest(folder: Path) -> str:
-    sums = {}
-    for topic in FileLog.topics:
-        with (folder / "log" / f"{topic}.jsonl").open("rb") as file:
-            sums[topic] = file_digest(file, "sha256").hexdigest()
-    if digest_of(sums) != log_sha256_of(folder):
-        raise ArchiveError(f"{folder}: the log does not match log/SHA256SUMS; copy or replay the run again")
-    return digest_of(sums)

@@ -17,12 +17,12 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import TradeRequested
-from quorum.schemas.topics import JOURNAL, TOPIC_OF, TOPICS
+from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.journal.registry import Registry
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import entries_of, read_own
+from quorum.streams.kafka.reading import read_events, read_journal
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.changes import request_changes
@@ -141,13 +141,11 @@ class Stage:
 
     def journal(self, kind: type[E], since: int = 0) -> list[E]:
         """Return the book's journal entries of a type that were observed after `since`, in ns."""
-        records = read_back(self.kafka, JOURNAL, partition_of(BOOK), 0)
-        entries = (entry for record in records for entry in entries_of(record))
-        return [each for each in entries if isinstance(each, kind) and each.book == BOOK and each.observed_at > since]
+        entries = (entry for record in read_journal(self.kafka, BOOK) for entry in record)
+        return [each for each in entries if isinstance(each, kind) and each.observed_at > since]
 
     def emitted(self, kind: type[E]) -> Iterator[E]:
         """Yield the book's events of a type, from their own topic."""
-        topic = next(topic for topic in TOPICS if topic.name == TOPIC_OF[kind])
-        for record in read_back(self.kafka, topic.name, partition_of(BOOK) % topic.partitions, 0):
-            if (event := read_own(record, kind)) and event.book == BOOK:
-                yield event
+        topic = TOPIC_OF[kind]
+        events = read_events(self.kafka, topic, partition_of(BOOK) % PARTITIONS_OF[topic], kind)
+        return (event for event in events if event.book == BOOK)

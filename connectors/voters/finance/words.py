@@ -90,7 +90,6 @@ WORSE = _forms(
 DENY = _listed("not no never without nor cannot neither hardly barely despite unlikely isnt dont didnt wont")
 COMPARE = _listed("from compared against vs versus year-earlier")
 """Words before the number of an earlier period."""
-LESSER = _listed("narrowed narrows narrow shrank shrink shrinks")
 MAGNITUDES = {
     **dict.fromkeys(("k", "thousand"), 10**3),
     **dict.fromkeys(("m", "mn", "mln", "million", "mio", "mm"), 10**6),

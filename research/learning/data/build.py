@@ -9,8 +9,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from quorum import formats
+from quorum.connectors.files.plain import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
-from quorum.research.learning.card import file_sha256
 from quorum.research.learning.data.concepts import concept_examples
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
 from quorum.research.learning.data.explanations import explanation_examples

@@ -6,8 +6,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from quorum.connectors.files.plain import file_sha256
 from quorum.connectors.files.weights import read_weights
-from quorum.research.learning.card import CARD, Card, file_sha256, read_card, write_card
+from quorum.research.learning.card import CARD, Card, read_card, write_card
 from quorum.research.learning.lora.convert import Quantization, write_gguf
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError

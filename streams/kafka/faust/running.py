@@ -53,9 +53,6 @@ class CommittedThread(AIOKafkaConsumerThread):
 class CommittedConsumer(Consumer):
     """Reads only committed records."""
 
-    def _new_consumer_thread(self) -> AIOKafkaConsumerThread:
-        return CommittedThread(self, loop=self.loop, beacon=self.beacon)
-
     def on_buffer_full(self, tp: TP) -> None:
         """Keep fetching the partition. The consumer then waits for space in the queue; Faust would sleep for 1 s."""
 

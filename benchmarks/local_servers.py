@@ -54,7 +54,7 @@ class Counts(NamedTuple):
 def write_model(path: Path) -> None:
     """Download the model once, and write it as a GGUF file. Raises ArchiveError if it cannot be had."""
     from quorum.research.learning.lora.base import find_base  # noqa: PLC0415 - needs huggingface_hub
-    from quorum.research.learning.lora.convert import write_gguf  # noqa: PLC0415 - needs gguf
+    from quorum.research.learning.lora.serving import write_gguf  # noqa: PLC0415 - needs gguf
 
     write_gguf(find_base(MODEL).folder, path, "Q8_0")
 

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from quorum.cli.printing import fail, say
 from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
+from quorum.output import printable
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -124,7 +125,6 @@ def send(event: Command, wait_s: float) -> int:
     """
     from msgspec.structs import replace
 
-    from quorum.streams.monitoring.logs import printable
     from quorum.streams.ops.commands import command
 
     event_log = log_of(event.key)

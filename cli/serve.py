@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import getpass
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -14,8 +15,6 @@ from quorum.cli.printing import say, tell
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from quorum.api.security.access import Access
     from quorum.streams.eventlog import EventLog
 

@@ -42,6 +42,11 @@ def visible(text: str) -> str:
     return "".join(c if _is_shown(c) else json.dumps(c)[1:-1] for c in text)
 
 
+def printable(text: str) -> str:
+    """Return a text with unprintable characters escaped, so that none can control a terminal or end the line."""
+    return "".join(c if c.isprintable() or category(c) == "Zs" else c.encode("unicode_escape").decode() for c in text)
+
+
 def _is_shown(c: str) -> bool:
     return c in "\n\t" or (c.isprintable() and c not in _BLANK) or category(c) == "Zs"
 

@@ -24,8 +24,7 @@ from quorum.collector import gc_paused
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
-from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.cassette.voters import check_voters
+from quorum.replay.cassette.recorded import RecordedVerdicts, check_voters
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
 from quorum.replay.past import Past

@@ -17,7 +17,7 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA
-from quorum.connectors.models.mask.question import BASE, masked_close, scaled
+from quorum.connectors.models.mask import BASE, masked_close, scaled
 from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError

@@ -25,9 +25,8 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL, ORDERS
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.journal.clock import SteadyClock
-from quorum.streams.journal.pace import Pace
 from quorum.streams.journal.registry import FollowingPart, Registry
-from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.journal.sequencer import Pace, Sequencer
 from quorum.streams.journal.sharing import Readers
 from quorum.streams.kafka.faust.running import FaustPart
 from quorum.streams.kafka.lag import EVERY_S, JournalLag, why_unreachable

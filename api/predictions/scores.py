@@ -2,23 +2,33 @@
 
 from __future__ import annotations
 
+import csv
+import io
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from decimal import Decimal
-from typing import Literal
+from typing import Literal, NamedTuple
 
 import msgspec
 import numpy as np
+from msgspec.structs import asdict
 
+from quorum.agents.common.money import plain
 from quorum.agents.common.regime import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES
 from quorum.agents.voting.consensus import ACTIONS
-from quorum.api.predictions.columns import Columns, between, where
+from quorum.api.sharing import Derived
 from quorum.reports.measures.calibration import Calibration, calibration_of
-from quorum.reports.measures.scorecard import HitRate, Table, hit_rate
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
-from quorum.schemas.events.accounting import VOTE_NAME, Timeframe
+from quorum.reports.measures.scorecard import OUTCOME, HitRate, Table, hit_rate, outcome_row, table_of
+from quorum.reports.measures.trades import iso
+from quorum.reports.pages.tables import inert
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
+from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured, Timeframe
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
+from quorum.schemas.events.verdicts import NOTHING, VerdictFailed, VerdictGiven
 from quorum.schemas.fields import LATEST_NS, Regime
 
+_ANSWER = {"at": "i8", "symbol": "i2", "result": "i2", "latency_ms": "f8", "prompt": "f8", "reply": "f8", "cost": "O"}
 MAX_PERIODS = 60
 PERIODS_NS = (60 * NS_PER_MIN, 360 * NS_PER_MIN, *(days * NS_PER_DAY for days in (1, 7, 28, 91, 364, 3640)))
 METHOD = (
@@ -28,6 +38,57 @@ METHOD = (
     "The base rate is the accuracy of guessing with the same mix of BUY and SELL over the same horizons.",
     "Profit factor and excursions are before costs, and have no interval.",
 )
+
+
+class Columns(NamedTuple):
+    """Tables by model, the vote last. Each is sorted by `at`, the time of the answer.
+
+    As columns, a year of answers and outcomes is filtered in milliseconds.
+    """
+
+    symbols: list[str]
+    """Instruments, by their code in the column `symbol`."""
+    results: list[str]
+    """Actions and reasons of failure, by their code in the column `result`."""
+    answers: dict[str, Table]
+    outcomes: dict[str, Table]
+
+
+def columns_of(events: Sequence[Event]) -> Columns:
+    """Build the columns from verdicts, votes and outcomes."""
+    symbols: dict[str, int] = defaultdict(lambda: len(symbols))
+    results: dict[str, int] = defaultdict(lambda: len(results))
+    answers: dict[str, list[tuple[object, ...]]] = defaultdict(list)
+    outcomes: dict[str, list[tuple[object, ...]]] = defaultdict(list)
+    for event in events:
+        at = event.observed_at
+        if isinstance(event, VerdictGiven | VerdictFailed):
+            result = results[event.action if isinstance(event, VerdictGiven) else event.reason]
+            usage = (event.latency_ms, event.prompt_tokens, event.reply_tokens, event.cost_usd)
+            answers[event.model].append((at, symbols[event.instrument], result, *usage))
+        elif isinstance(event, ConsensusReached | ConsensusFailed):
+            result = results[event.action if isinstance(event, ConsensusReached) else event.reason]
+            answers[VOTE_NAME].append((at, symbols[event.instrument], result, 0, 0, 0, NOTHING))
+        elif isinstance(event, OutcomeMeasured):
+            outcomes[event.model].append(outcome_row(event, symbols[event.instrument]))
+    names = sorted({*answers, *outcomes}, key=lambda name: (name == VOTE_NAME, name))
+    tables = {name: table_of(outcomes[name], OUTCOME) for name in names}
+    return Columns(list(symbols), list(results), {name: table_of(answers[name], _ANSWER) for name in names}, tables)
+
+
+COLUMNS = Derived(columns_of, VerdictGiven, VerdictFailed, ConsensusReached, ConsensusFailed, OutcomeMeasured)
+
+
+def between(table: Table, start: int, end: int) -> Table:
+    """Return the rows from `start` to just before `end`, without copying them."""
+    rows = slice(*table["at"].searchsorted((start, end)))
+    return {name: column[rows] for name, column in table.items()}
+
+
+def where(table: Table, name: str, code: int) -> Table:
+    """Return the rows that have this code in a column."""
+    rows = table[name] == code
+    return table if rows.all() else {key: column[rows] for key, column in table.items()}
 
 
 class AccuracyPeriod(msgspec.Struct, kw_only=True):
@@ -194,3 +255,47 @@ def _score(model: str, answers: Table, outcomes: Table, results: Sequence[str], 
         reply_tokens=int(answers["reply"].sum(where=valid)),
         cost_usd=sum(filter(None, answers["cost"].tolist()), Decimal(0)),
     )
+
+
+HEADER = (
+    *("book", "symbol", "timeframe", "regime", "model", "row", "start", "end"),
+    *HitRate.__struct_fields__,
+    *("brier", "answers", "errors", "cost_usd"),
+    *(f"latency_{name}" for name in Latency.__struct_fields__),
+)
+
+
+def scores_csv(scores: ModelScores) -> str:
+    """Return for each model a row of totals, then one per period, with ISO times.
+
+    Names that a spreadsheet would run as a formula are quoted.
+    """
+    text, wanted = io.StringIO(), scores.filter
+    writer = csv.DictWriter(text, HEADER, lineterminator="\n")
+    writer.writeheader()
+    whole = _times(wanted.start or scores.options.start, wanted.end or scores.options.end)
+    for score in scores.models:
+        names = {"book": scores.book, "symbol": wanted.symbol, "timeframe": wanted.timeframe, "model": score.model}
+        names["regime"] = wanted.regime
+        labels = {column: inert(name or "all") for column, name in names.items()}
+        writer.writerow({**labels, "row": "total", **whole, **_totals(score)})
+        for period in score.over_time:
+            times = _times(period.start, period.start + scores.period_ns)
+            writer.writerow({**labels, "row": "period", **times, **asdict(period.accuracy)})
+    return text.getvalue()
+
+
+def _times(start: int | None, end: int | None) -> dict[str, str]:
+    return {"start": iso(start), "end": iso(end)} if start and end else {}
+
+
+def _totals(score: ModelScore) -> dict[str, object]:
+    latency = asdict(score.latency) if score.latency else {}
+    return {
+        **(asdict(score.accuracy) if score.accuracy else {}),
+        **{f"latency_{name}": value for name, value in latency.items()},
+        "brier": score.calibration.brier if score.calibration else None,
+        "answers": score.answers,
+        "errors": sum(score.errors.values()),
+        "cost_usd": format(plain(score.cost_usd), "f"),
+    }

@@ -11,12 +11,9 @@ import msgspec
 from fastapi import APIRouter, Depends, Path, Query, Response, WebSocket, WebSocketDisconnect, status
 from pydantic import BaseModel, Field
 
-from quorum.api.predictions.analysis import ActiveSignal, Analysis, analyze, cautions, moment, signals_of
-from quorum.api.predictions.columns import COLUMNS
-from quorum.api.predictions.export import scores_csv
+from quorum.api.predictions.analysis import ActiveSignal, Analysis, analyze, cautions, find_subject, moment, signals_of
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
-from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models
-from quorum.api.predictions.symbols import find_subject
+from quorum.api.predictions.scores import COLUMNS, ModelScores, ScoreFilter, score_models, scores_csv
 from quorum.api.sharing import Feed
 from quorum.api.sources import Sources
 from quorum.api.wire import Json, Served, Time, needs, returns

@@ -14,8 +14,7 @@ from pydantic import BaseModel, Field
 from quorum.api.commanding import Receipt
 from quorum.api.routes.overview import health_of
 from quorum.api.sources import Sources
-from quorum.api.trading.account import account_of
-from quorum.api.trading.orders import DETAILS, order_of
+from quorum.api.trading.account import DETAILS, account_of, order_of
 from quorum.api.trading.views import Account, Order
 from quorum.api.wire import BookId, Caller, Commands, Json, Opened, Reason, RetryKey, Served, needs, returns
 from quorum.reports.timeline.market import Candles

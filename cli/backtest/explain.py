@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.options import AsJson, one_of, refuse_options
-from quorum.cli.printing import emphasize, print_caveats, print_json, print_table, say
+from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
     from quorum.reports.pages.attribution import Attribution
+    from quorum.reports.pages.earnings import VoterEarnings
     from quorum.research.luck.verdict import Verdict
 
 BAR_CHARS = 10
@@ -49,13 +50,12 @@ def explain(
 
     Example: quorum explain runs/btc-sweep
     """
-    from quorum.cli.backtest import earnings
     from quorum.research.luck.choice import read_choice
     from quorum.storage.rundir import BOOK
 
     if orders:
         refuse_options(ctx, "--orders", "by", "other_trials", "workers", "keep")
-        earnings.print_orders(folder, orders, silent or [], archive, as_json)
+        _print_orders(folder, orders, silent or [], archive, as_json)
         return
     if silent:
         raise BookError("--silent selects the other voters for --orders; add --orders VOTER")
@@ -67,14 +67,14 @@ def explain(
         refuse_options(ctx, "an explanation without --voters", "archive", "workers", "keep")
     verdict = choice.verdict(other_trials)
     profit = _attribution(folder, by) if is_run else None
-    earned = earnings.compute(folder, archive, workers, keep) if voters else None
+    earned = _earnings(folder, archive, workers, keep) if voters else None
     if as_json:
         print_json({"judged": choice.chosen.name, "profit": profit, "voters": earned, "luck": verdict})
         return
     if profit:
         _print_profit(profit)
     if earned:
-        earnings.print_earnings(earned, folder if keep else None)
+        _print_earnings(earned, folder if keep else None)
     _print_luck(verdict, choice.chosen.name, profit.notes if profit else [])
 
 
@@ -118,3 +118,50 @@ def _print_luck(verdict: Verdict, judged: str, already_printed: list[str]) -> No
     if verdict.figures:
         print_table((), explained(verdict))
         say(LIMITS)
+
+
+def _earnings(run: Path, archive: str | None, workers: int, keep: bool) -> VoterEarnings:
+    """Replay every coalition of a run's voters with a progress bar. With `keep`, add the result to the run."""
+    from quorum.connectors.store.protocol import place_of
+    from quorum.console import fetch_progress
+    from quorum.reports.pages.compare import Finished
+    from quorum.reports.pages.earnings import keep_earnings
+    from quorum.research.earnings.shares import earnings_of
+
+    finished = Finished.read(run)
+    replays = 2 ** len(finished.book.analysts.models)
+    with fetch_progress(f"{replays:,} replays", replays) as advance:
+        found = earnings_of(finished, place_of(archive) if archive else None, workers, advance)
+    if keep:
+        keep_earnings(found, run)
+    return found
+
+
+def _print_earnings(found: VoterEarnings, kept_in: Path | None) -> None:
+    """Print each voter's share, bill and net, and where to find the orders behind them."""
+    from quorum.reports.pages.earnings import HEADINGS
+    from quorum.storage.rundir import EARNINGS, REPORT
+
+    *voters, total = ((each.label, *each.cells()) for each in (*found.rows, found.total))
+    print_table(HEADINGS, [*voters, (), total], f"What each voter earned, {found.currency}")
+    kept = f" or open {kept_in / (REPORT if (kept_in / REPORT).is_file() else EARNINGS)}" if kept_in else ""
+    say(*found.notes(), f"For the orders behind each share, use --orders VOTER{kept}", "")
+
+
+def _print_orders(run: Path, voter: str, silent: list[str], archive: str | None, as_json: bool) -> None:
+    """Print the orders that a voter changed."""
+    from quorum.connectors.store.protocol import place_of
+    from quorum.console import fetch_progress
+    from quorum.reports.pages.compare import Finished
+    from quorum.reports.pages.earnings import ORDER_HEADINGS
+    from quorum.research.earnings.shares import step_of
+
+    finished, replays = Finished.read(run), 2 + bool(silent)
+    with fetch_progress(f"{replays} replays", replays) as advance:
+        step = step_of(finished, voter, silent, place_of(archive) if archive else None, advance)
+    if as_json:
+        print_json(step)
+        return
+    if step.orders:
+        print_columns([ORDER_HEADINGS, *(order.cells() for order in step.orders)])
+    say(step.sentence)

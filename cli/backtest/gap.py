@@ -11,7 +11,7 @@ from quorum.console import fetch_progress
 from quorum.formats import moment
 from quorum.research.gap.chain import Gap, split_gap
 from quorum.research.gap.page import headline, remarks, rows, write_gap
-from quorum.research.gap.steps import Step
+from quorum.research.gap.session import Step
 
 
 def compare_with_backtest(run: Path, archive: str | None, code: list[Path], html: Path | None, as_json: bool) -> None:

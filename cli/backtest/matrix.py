@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+from loky import cpu_count
+
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
 from quorum.console import Bar
 from quorum.formats import measured, short_labels
@@ -86,8 +88,6 @@ def _pool(ray: str | None, workers: int | None) -> Pool:
         from quorum.research.matrix.cluster import RayPool
 
         return RayPool(ray)
-    from loky import cpu_count
-
     return LocalPool(workers or cpu_count())
 
 

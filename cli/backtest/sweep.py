@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -12,10 +13,9 @@ from quorum.cli.printing import emphasize, fail, print_caveats, print_table, say
 from quorum.interrupt import INTERRUPTED
 from quorum.schemas.errors import BookError
 from quorum.storage.book.overrides import check_not_varied, parse_vary
+from quorum.storage.span import parse_span
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from quorum.reports.measures.outcome import Outcome
     from quorum.research.luck.verdict import Verdict
 
@@ -63,7 +63,6 @@ def sweep(
     from quorum.research.sweeping import PAGE, run_sweep
     from quorum.storage.book.files import archive_of, build_book, read_settings
     from quorum.storage.book.reading import reading
-    from quorum.storage.span import parse_span
 
     with reading(file):
         written = read_yaml(file)

@@ -11,7 +11,9 @@ import typer
 
 from quorum.cli.options import AsJson, Overrides, refuse_options
 from quorum.cli.printing import say
+from quorum.output import printable
 from quorum.schemas.errors import ArchiveError, DivergedError
+from quorum.storage.span import parse_span
 
 if TYPE_CHECKING:
     import msgspec
@@ -60,7 +62,6 @@ def why(
         return
     from quorum.cli.backtest.why_not import answer
     from quorum.reports.explain.text import why_not_lines
-    from quorum.storage.span import parse_span
 
     refuse_options(ctx, "a book", "cassette")
     found = answer(target, *parse_span(since, at, ("--from", "--at")), archive, overrides, each=each)
@@ -91,7 +92,6 @@ def _explain_id(
 def _write(found: msgspec.Struct, as_json: bool, lines: Iterator[str]) -> None:
     from quorum.formats import NARROW
     from quorum.schemas.codec import encode
-    from quorum.streams.monitoring.logs import printable
 
     if as_json:
         say(encode(found).decode())

@@ -13,6 +13,7 @@ import typer
 from quorum.cli.data.check import describe_gaps
 from quorum.cli.printing import interruptible, print_table, tell
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
     from quorum.connectors.backfill.run import Outcome, Progress
@@ -68,7 +69,6 @@ def download(
     from quorum.connectors.backfill.state import BackfillRequest
     from quorum.connectors.importers.settings import check_instrument, parse_interval
     from quorum.schemas.base import NS_PER_MIN
-    from quorum.storage.span import parse_time
 
     now_ns = time.time_ns()
     since_ns, until_ns = parse_time(since), parse_time(until)

@@ -11,6 +11,7 @@ from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal, cast
 
+import msgspec
 import typer
 
 from quorum import formats
@@ -18,6 +19,7 @@ from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
     from quorum.connectors.importers.report import Report
@@ -92,7 +94,6 @@ def import_(
     many rows or mix symbols, or if an option has no effect.
     """
     from quorum.connectors.importers.settings import Settings, parse_interval
-    from quorum.storage.span import parse_time
 
     has_kind = len(paths) > 1 and str(paths[0]) in KINDS
     settings = Settings(
@@ -137,8 +138,6 @@ def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
 
 def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:
     """Import the files, and print each report as it is ready."""
-    import msgspec
-
     from quorum.connectors.importers.run import import_files
 
     reports: list[Report] = []

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
+from collections.abc import Sequence
 from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -14,11 +15,10 @@ from quorum.cli.cluster import is_kafka_chosen, loaded_registry, log_of, money, 
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say
 from quorum.envelope import envelope
+from quorum.output import data_output
 from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
     from quorum.streams.eventlog import EventLog
@@ -89,7 +89,6 @@ def show(
     import msgspec
     import yaml
 
-    from quorum.output import data_output
     from quorum.schemas.book.code import with_code_as
     from quorum.strategies.library import library
 

@@ -267,17 +267,17 @@ def learn(
       quorum control learn my
       quorum control learn examples/btc.yaml
     """
-    from quorum.cli.lessons import printing, sources
+    from quorum.cli import lessons
     from quorum.schemas.events.lessons import ReviewRequested
 
     of_backtest = ("overrides", "archive", "start", "end")
     if not is_path(book):
         refuse_options(ctx, "a live book", *of_backtest)
         seq = send(ReviewRequested(**envelope(book, "review", operator)), wait_s)
-        printing.print_review(sources.review_steps(book, seq))
+        lessons.print_review(lessons.review_steps(book, seq))
     elif Path(book).is_dir():
         refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s")
-        printing.print_search(sources.of_run(Path(book)))
+        lessons.print_search(lessons.of_run(Path(book)))
     else:
         refuse_options(ctx, "a BOOK.yaml", "operator", "wait_s")
-        printing.print_search(sources.of_backtest(Path(book), overrides, archive, start, end))
+        lessons.print_search(lessons.of_backtest(Path(book), overrides, archive, start, end))

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable, Sequence
 from functools import partial
+from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Literal
 
@@ -14,8 +16,6 @@ from quorum.cli.printing import say, tell
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
     from quorum.cli.live.service import Service
     from quorum.schemas.book.book import Book
     from quorum.streams.moving import Move
@@ -119,8 +119,6 @@ def live(
 
 def _moving(service: Service, books: Sequence[Book]) -> Move:
     """Return the move of the one book, which may be done. Raises BookError if the file is not the running book's."""
-    from getpass import getuser
-
     from quorum.agents.common.changes import differences, sharing_refusal
     from quorum.cli.cluster import loaded_registry, running_book
     from quorum.streams.embedded.log import EmbeddedLog
@@ -163,8 +161,6 @@ def _move(service: Service, move: Move, books: Sequence[Book]) -> None:
 
 def _apply(service: Service, books: Sequence[Book], *, yes: bool) -> None:
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
-    from getpass import getuser
-
     from quorum.cli.live.books import changes_of, confirm_changes
     from quorum.storage.book.files import trust_books
     from quorum.streams.ops.changes import request_changes

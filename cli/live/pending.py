@@ -17,15 +17,16 @@ from quorum.cli.cluster import loaded_registry, log_of, running_book
 from quorum.cli.printing import print_json, say
 from quorum.envelope import envelope
 from quorum.formats import moment
+from quorum.output import printable
+from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events import control, lessons
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
-from quorum.streams.monitoring.logs import printable
 from quorum.streams.ops.bookview import BookView, trade_of
 
 if TYPE_CHECKING:
-    from quorum.cli.lessons.sources import History
+    from quorum.cli.lessons import History
 
 
 class Answer(NamedTuple):
@@ -135,7 +136,7 @@ def _live_history(book: str, *, is_required: bool) -> History | None:
         each.name == book and each.lessons.learn for each in loaded_registry(log_of(book)).books
     ):
         return None
-    from quorum.cli.lessons.sources import of_live
+    from quorum.cli.lessons import of_live
 
     try:
         return of_live(book)
@@ -146,7 +147,7 @@ def _live_history(book: str, *, is_required: bool) -> History | None:
 
 def _run_history(folder: Path, *, is_required: bool) -> History | None:
     """Return a run's trades and lessons; None if its book did not learn, unless they are required."""
-    from quorum.cli.lessons.sources import of_run
+    from quorum.cli.lessons import of_run
     from quorum.storage.rundir import open_run
 
     return of_run(folder) if is_required or open_run(folder).book().lessons.learn else None
@@ -154,7 +155,6 @@ def _run_history(folder: Path, *, is_required: bool) -> History | None:
 
 def _undecided_texts(folder: Path) -> list[NewsFlagged]:
     """Return the texts of a run that nobody decided. Raises ArchiveError if the folder contains no run."""
-    from quorum.reports.projection import Projection
     from quorum.storage.rundir import RunDir
 
     projection = Projection()
@@ -190,7 +190,7 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
     if as_json:
         print_json({"trades": trades, "texts": texts, "lessons": [], "win_rates": []} | _document(history))
     elif history and (only_lessons or history.lessons):
-        from quorum.cli.lessons.printing import print_history
+        from quorum.cli.lessons import print_history
 
         print_history(history, with_rates=only_lessons)
     elif not (trades or texts):

@@ -14,7 +14,10 @@ from typing import TYPE_CHECKING, Self
 
 from quorum.cli.printing import tell
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import HistoryGiven
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.topics import TOPIC_OF
 from quorum.streams import shutdown
 from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import Registry
@@ -108,7 +111,6 @@ class Process:
         UnreachableError if a feed cannot start.
         """
         from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
-        from quorum.schemas.topics import TOPIC_OF
         from quorum.streams.processing.book_feeds import PART, BookFeeds, FeedPlan
 
         given = load_feeds(file) if file else {}
@@ -128,7 +130,6 @@ class Process:
     ) -> dict[str, Kind]:
         """Start the test venue if a book has instruments there, and return its feeds."""
         from quorum.connectors.feeds.implied import TEST_VENUE, unfed
-        from quorum.schemas.events.market import BarClosed
 
         ids = {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}
         if not ids:
@@ -152,7 +153,6 @@ class Process:
         from quorum.api.server import listen
         from quorum.cli.options import SERVE_PORT
         from quorum.cli.serve import access_of, announce
-        from quorum.schemas.errors import QuorumError
 
         access = access_of(host, urls)
         try:

@@ -13,10 +13,12 @@ from quorum.cli.live.process import Process
 from quorum.cli.options import one_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
+from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.topics import Role as User
 from quorum.streams.eventlog import EventLog
 from quorum.streams.kafka import admin
 from quorum.streams.kafka.denials import await_rights
+from quorum.streams.kafka.permissions import feed_roles
 from quorum.streams.kafka.settings import kafka_from
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.supervision import Part
@@ -95,8 +97,6 @@ class Service(Process):
 
     def feed_books(self, books: Sequence[Book], file: Path | None, moved_from: EventLog | None = None) -> None:
         """Add the feeds of a file and those that the books imply. They also warm the books up."""
-        from quorum.streams.kafka.permissions import feed_roles
-
         admin.create_topics(self.kafka)
         self.registry.load()
         topics = self.add_feeds(books, file, past=self.event_log, moved_from=moved_from)
@@ -132,8 +132,6 @@ class Service(Process):
 def feed_service(name: str, path: Path, worker: str, port: int, host: str) -> Service:
     """Return the process of a feed. Raises QuorumError unless the file defines it."""
     from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
-    from quorum.schemas.topics import TOPIC_OF
-    from quorum.streams.kafka.permissions import feed_roles
     from quorum.streams.processing.feeding import FeedHost
 
     feeds = load_feeds(path)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Annotated
 
@@ -11,8 +12,6 @@ import typer
 from quorum.cli.printing import print_json
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
-
     from quorum.streams.ops.bookview import BookView
     from quorum.streams.ops.overview import Overview, Watcher
 

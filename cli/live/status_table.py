@@ -10,11 +10,11 @@ from rich.table import Table
 from rich.text import Text
 
 from quorum.cli.cluster import money
+from quorum.output import printable
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.streams.monitoring.logs import printable
 from quorum.streams.ops.bookview import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 

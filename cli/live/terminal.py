@@ -21,6 +21,7 @@ from quorum.api.sources import Sources
 from quorum.cli.printing import say
 from quorum.console import Console
 from quorum.formats import moment
+from quorum.output import printable
 from quorum.reports.explain.describe import describe
 from quorum.reports.explain.why_not import Obstacle, Stage, why_not
 from quorum.reports.state import BookState
@@ -35,7 +36,6 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderFilled, OrderRejected
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
-from quorum.streams.monitoring.logs import printable
 
 NOTABLE: tuple[type[Event], ...] = (
     *(OrderFilled, OrderRejected, ConfirmationRequested),

@@ -5,15 +5,12 @@ from __future__ import annotations
 import typer
 
 from quorum.cli.models import (
-    boost,
     calibration,
     configured,
     dataset,
-    evaluate,
-    examples,
-    lora,
     memory_test,
     record,
+    train,
     versions,
 )
 
@@ -29,11 +26,4 @@ commands.command("accept")(versions.accept)
 commands.command("status")(versions.status)
 commands.command("promote")(versions.promote)
 commands.command("demote")(versions.demote)
-
-train = typer.Typer(help="Train a model of your own from the log, and measure it.", no_args_is_help=True)
-train.command("data")(examples.data)
-train.command("lora")(lora.lora)
-train.command("quantize")(lora.quantize)
-train.command("evaluate")(evaluate.evaluate)
-train.command("boost")(boost.boost)
-commands.add_typer(train, name="train")
+commands.add_typer(train.commands, name="train")

@@ -9,6 +9,7 @@ import typer
 
 from quorum.cli.printing import print_columns, say
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
     from quorum.reports.dataset import Manifest
@@ -46,7 +47,6 @@ def export(
     Example: quorum models dataset runs/btc --out data/btc --format openai --only correct
     """
     from quorum.reports.dataset import export as write
-    from quorum.storage.span import parse_time
 
     if share is not None and split_at is not None:
         raise ArchiveError("use --validation-share or --split-at, not both")

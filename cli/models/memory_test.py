@@ -18,8 +18,7 @@ from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span, parse_time
 
 if TYPE_CHECKING:
-    from quorum.research.recall.conclusion import Conclusion
-    from quorum.research.recall.measure import ClosedBook, Edges
+    from quorum.research.recall.measure import ClosedBook, Conclusion, Edges
     from quorum.schemas.book.book import Book
 
 
@@ -51,10 +50,8 @@ def memory_test(
     from quorum.replay.cassette.find import Span
     from quorum.replay.progress import asking_progress, replay_progress
     from quorum.research.recall import asking
-    from quorum.research.recall.arms import Design, plan_of
-    from quorum.research.recall.conclusion import conclude
-    from quorum.research.recall.history import read_history
-    from quorum.research.recall.measure import measure
+    from quorum.research.recall.arms import Design, plan_of, read_history
+    from quorum.research.recall.measure import conclude, measure
     from quorum.storage.book.files import archive_of, load_book
 
     read = load_book(book, overrides, archive)

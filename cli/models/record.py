@@ -14,6 +14,7 @@ from quorum.cli.printing import say
 from quorum.collector import gc_paused
 from quorum.interrupt import stopped_by_interrupt
 from quorum.schemas.errors import BookError
+from quorum.storage.span import parse_span
 
 
 def record(
@@ -41,7 +42,6 @@ def record(
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
     from quorum.storage.book.files import archive_of, load_book
-    from quorum.storage.span import parse_span
 
     read = load_book(book, overrides, archive)
     if not asked_outside(read):

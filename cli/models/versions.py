@@ -82,8 +82,7 @@ def accept(
 
     Example: quorum models accept smol-3fa9c2d1 btc.yaml --replaces finance
     """
-    from quorum.research.learning.candidate import add_candidate
-    from quorum.research.learning.registry import version
+    from quorum.research.learning.registry import add_candidate, version
 
     add_candidate(book, version(registry, name), replaces)
     say(

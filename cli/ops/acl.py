@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
 from itertools import groupby
 from shlex import join
 from typing import TYPE_CHECKING, Annotated
@@ -13,8 +14,6 @@ from quorum.cli.options import refuse_options
 from quorum.cli.printing import confirm, fail, say
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
     from confluent_kafka.admin import AclBinding
 
     from quorum.streams.kafka.acl import Differences

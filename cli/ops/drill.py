@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from typing import Annotated
 
@@ -50,7 +51,6 @@ def drill(
 
 def _ask(verb: str, services: list[str]) -> None:
     """Pass a request to the running drill, print its answer, and exit with its code."""
-    import json
     from urllib.request import ProxyHandler, build_opener
 
     if DRILL_ADDRESS not in os.environ:

@@ -6,6 +6,7 @@ import sys
 from collections.abc import Sequence
 from datetime import date
 from pathlib import Path
+from time import time_ns
 from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
@@ -13,6 +14,7 @@ import typer
 from quorum.cli.options import pairs, refuse_options
 from quorum.cli.printing import fail, interruptible, print_table, say
 from quorum.schemas.errors import StoreError
+from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
     from quorum.connectors.lake.chains import Partition
@@ -91,13 +93,10 @@ def compact(
 
     Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
     """
-    from time import time_ns
-
     from quorum.connectors.lake.chains import partitions_of, read_partition
     from quorum.connectors.lake.compact import compact as merge
     from quorum.connectors.store.opening import open_store
     from quorum.console import counted_progress
-    from quorum.storage.span import parse_time
 
     store = open_store(lake)
     until = min(parse_time(before) or time_ns(), time_ns())
@@ -255,7 +254,7 @@ def postgres(
 
     if runs:
         from quorum.storage.rundir import open_run
-        from quorum.streams.postgres.runs import project_run
+        from quorum.streams.postgres.tables import project_run
 
         refuse_options(ctx, "run folders", "once", "rebuild", "allow_gaps")
         for run in runs:

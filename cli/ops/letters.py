@@ -13,6 +13,7 @@ import typer
 
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import say
+from quorum.output import printable
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -77,15 +78,12 @@ def _show(position: str) -> None:
 def line_of(letter: RecordRefused) -> str:
     """Return one line with the time, position and reason of a refusal."""
     from quorum.formats import moment
-    from quorum.streams.monitoring.logs import printable
 
     return f"{moment(letter.observed_at)}  {printable(letter.position)}  {printable(letter.reason)}"
 
 
 def escaped(payload: bytes) -> str:
     """Return bytes as text with control characters escaped."""
-    from quorum.streams.monitoring.logs import printable
-
     return printable(payload.decode("utf-8", errors="backslashreplace"))
 
 

@@ -15,6 +15,7 @@ import typer
 
 from quorum.cli.options import AsJson, Overrides, amount, refuse_options
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
+from quorum.output import printable
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -125,8 +126,6 @@ def _call(command: Sequence[str], environment: dict[str, str]) -> None:
 def print_findings(findings: Sequence[Finding]) -> None:
     """Print a table of the requirements, then each breach with its record, escaped."""
     from rich.text import Text
-
-    from quorum.streams.monitoring.logs import printable
 
     styles = {"kept": "green", "broken": "bold red", "not shown": "yellow"}
     rows = ((each.requirement, Text(each.result, styles[each.result]), each.promise) for each in findings)

@@ -20,7 +20,7 @@ from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS
-from quorum.connectors.models.mask.question import scaled_back
+from quorum.connectors.models.mask import scaled_back
 from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import (

@@ -15,7 +15,7 @@ from hashlib import sha256
 from itertools import accumulate
 from typing import Any, NamedTuple
 
-from quorum.connectors.models.mask.question import as_shown
+from quorum.connectors.models.mask import as_shown
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
 from quorum.schemas.prompts import SLOT, TEXTS, parts_of, slot_of

@@ -12,7 +12,7 @@ import re
 from itertools import islice
 
 from quorum.connectors.models.answers import MAX_ANSWER_BYTES, UnfitError, parse
-from quorum.connectors.models.mask.question import as_shown
+from quorum.connectors.models.mask import as_shown
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
 

@@ -26,7 +26,7 @@ def apply_policy(where: str, policy: Policy) -> list[str]:
     if policy.kms_key and policy.encryption != "aws:kms":
         raise StoreError(f"{where}: a KMS key needs the encryption aws:kms")
     if where.startswith(S3_PREFIX):
-        from quorum.connectors.store.setup import BucketSetup  # noqa: PLC0415 - as above
+        from quorum.connectors.store.s3 import BucketSetup  # noqa: PLC0415 - as above
 
         return BucketSetup(where, policy).apply()
     if policy.lock:

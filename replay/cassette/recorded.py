@@ -16,14 +16,16 @@ import msgspec
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.files.unpacking import file_lines
 from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import UNREADABLE, decode
-from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.schemas.errors import ArchiveError, BookError, RefusedError
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.archive.ahead import prefetch
 from quorum.storage.archive.files import EVERYTHING, Place, tables
 from quorum.storage.archive.listing import ALWAYS
 from quorum.storage.archive.locate import find_files
 from quorum.storage.cassette import is_cassette, read_cassette
+from quorum.storage.rundir import BOOK, RunDir
 
 Verdict: TypeAlias = VerdictGiven | VerdictFailed
 Key = tuple[str, str, str]
@@ -197,3 +199,28 @@ def _verdict(place: str, payload: bytes) -> Verdict | None:
         raise ArchiveError(f"{place}: invalid event: {error}; restore the file from a backup") from None
     assert isinstance(event, VerdictGiven | VerdictFailed)  # noqa: S101
     return event
+
+
+def check_voters(run: Place | None, book: Book) -> list[str]:
+    """Return a warning for each voter whose latency the record overrules. Raises BookError if its kind differs.
+
+    The verdicts of a run's offline voters are matched by name and prompt alone.
+    """
+    if not isinstance(run, Path) or not (run / BOOK).is_file():  # a cassette or an archive has no book
+        return []
+    recorded, warnings = RunDir(run).book().models, []
+    for name in book.asked:
+        now, then = book.models[name], recorded.get(name)
+        if then is None or now.is_outside or then.is_outside:  # an outside model's verdicts name its parameters
+            continue
+        if now.kind != then.kind:
+            raise BookError(
+                f"{run}: its model {name!r} is of kind {then.kind}, but the book's is {now.kind};"
+                " rename it in the book, or omit --verdicts"
+            )
+        if now.latency_ms != then.latency_ms:
+            warnings.append(
+                f"models.{name}.latency_ms is {now.latency_ms:,}, but its recorded verdicts arrive after"
+                f" {then.latency_ms:,} ms; omit --verdicts to see the effect"
+            )
+    return warnings

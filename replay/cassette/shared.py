@@ -13,8 +13,7 @@ import msgspec
 from quorum.agents.voting.prompt import instruction_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked
-from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
-from quorum.replay.cassette.voters import check_voters
+from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, check_voters
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.archive.files import Place

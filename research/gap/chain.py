@@ -17,8 +17,7 @@ from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.research.gap.account import Account, Changed, changes
 from quorum.research.gap.host import Host
 from quorum.research.gap.inputs import Inputs, Voters
-from quorum.research.gap.session import Compared, Session
-from quorum.research.gap.steps import PARTS, Step
+from quorum.research.gap.session import PARTS, Compared, Session, Step
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_of

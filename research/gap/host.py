@@ -21,8 +21,7 @@ from quorum.agents.series.evaluate import Runtime
 from quorum.replay.engine import CLOCK_RANK, FILLS_RANK
 from quorum.research.gap.account import Account
 from quorum.research.gap.inputs import Inputs, Voters
-from quorum.research.gap.session import FRAME_ROWS, Market, Session, Timed
-from quorum.research.gap.steps import Step
+from quorum.research.gap.session import FRAME_ROWS, Market, Session, Step, Timed
 from quorum.research.gap.venue import Reports, Venue
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied

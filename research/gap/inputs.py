@@ -21,12 +21,12 @@ from quorum.research.gap.session import (
     Counterparts,
     Market,
     Session,
+    Step,
     Timed,
     live_rank,
     on_time,
     ranked,
 )
-from quorum.research.gap.steps import Step
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError

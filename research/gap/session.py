@@ -5,6 +5,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum, auto
 from operator import attrgetter
 from pathlib import Path
 from typing import Generic, NamedTuple
@@ -28,6 +29,45 @@ from quorum.storage.log import JOURNAL, matches_sums
 from quorum.storage.rundir import RunDir
 
 FRAME_ROWS = 65_536
+
+
+class Step(IntEnum):
+    """A replay in the chain from a backtest to its session. Each takes one more thing from the session."""
+
+    BACKTEST = auto()
+    DATA = auto()
+    COMMANDS = auto()
+    VERDICTS = auto()
+    INPUT_DELAYS = auto()
+    VERDICT_DELAYS = auto()
+    ORDER_DELAYS = auto()
+    FEE_RATES = auto()
+    FUNDING = auto()
+    PRICES = auto()
+    REJECTIONS = auto()
+    REPORTS = auto()
+
+
+PARTS: dict[str, dict[Step, str]] = {
+    "data": {Step.DATA: "missing, extra and different data"},
+    "decisions": {
+        Step.COMMANDS: "commands and changes of the book",
+        Step.VERDICTS: "failed and different verdicts",
+    },
+    "latency": {
+        Step.INPUT_DELAYS: "late data, clock and backlogs",
+        Step.VERDICT_DELAYS: "late verdicts and predictions",
+        Step.ORDER_DELAYS: "late orders, cancels and reports",
+    },
+    "fees": {Step.FEE_RATES: "fee rates", Step.FUNDING: "funding"},
+    "fills": {
+        Step.PRICES: "fill prices",
+        Step.REJECTIONS: "rejected orders",
+        Step.REPORTS: "all else in the venue's reports",
+    },
+}
+"""Fees come before fills: a fee changes the size of later orders, which the recorded fills could not follow.
+Prices come before rejections: a worse price moves a stop, after which the venue rejects the exit."""
 
 
 class Market(NamedTuple):

@@ -15,8 +15,7 @@ from quorum.replay.exchange.listing import WOULD_TAKE, Listing
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.exchange.state import Working
-from quorum.research.gap.session import ORDER_KIND, Counterparts, Session, Timed, live_rank, nearest
-from quorum.research.gap.steps import Step
+from quorum.research.gap.session import ORDER_KIND, Counterparts, Session, Step, Timed, live_rank, nearest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.accounting import PositionChanged

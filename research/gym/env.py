@@ -13,9 +13,7 @@ from gymnasium.vector import SyncVectorEnv
 
 from quorum.research.backtest import sources_of
 from quorum.research.books import BookLike, Location, changed_settings
-from quorum.research.gym.episode import POLICY, Episode, Info, Step
-from quorum.research.gym.market import Market
-from quorum.research.gym.observation import Observation, observation_space
+from quorum.research.gym.episode import POLICY, Episode, Info, Market, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import with_values

@@ -6,16 +6,23 @@ The card contains the digest of the weights, so the name covers both.
 from __future__ import annotations
 
 import re
+from io import StringIO
+from os.path import relpath
 from pathlib import Path
-from shutil import copyfile
+from shutil import copyfile, copymode
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
+from ruamel.yaml import YAML
+
 from quorum.connectors.files.code import copy_verified
 from quorum.connectors.files.plain import file_sha256
+from quorum.connectors.files.strictyaml import read_yaml
+from quorum.connectors.files.wholefile import atomic_write
 from quorum.research.learning.card import CARD, Card, read_card
 from quorum.schemas.book.weights import Weights
-from quorum.schemas.errors import ArchiveError
+from quorum.schemas.errors import ArchiveError, BookError
+from quorum.storage.book.files import build_book, load_book
 
 DIGITS = 8
 READ_ONLY = 0o444
@@ -83,3 +90,29 @@ def names(registry: Path) -> list[str]:
     """Return the names of all versions, oldest first."""
     cards = [each for each in registry.glob(f"*/{CARD}") if re.search(rf"-[0-9a-f]{{{DIGITS}}}$", each.parent.name)]
     return [each.parent.name for each in sorted(cards, key=lambda each: (each.stat().st_mtime_ns, each))]
+
+
+def add_candidate(path: Path, version: Version, replaces: str) -> None:
+    """Add a version to a book's file as a candidate to replace a voter, and keep the file's comments.
+
+    Raises BookError, and changes nothing, if that is invalid.
+    """
+    before = load_book(path)
+    if path.suffix == ".json":
+        raise BookError(f"{path}: cannot be edited; name a BOOK.yaml")
+    if version.name in before.models:
+        raise BookError(f"{path}: has a model {version.name} already")
+    yaml, text = YAML(), StringIO()
+    yaml.preserve_quotes, yaml.width = True, 120
+    yaml.indent(sequence=4, offset=2)
+    settings = yaml.load(path.read_text("utf-8"))
+    weights = {"path": relpath(version.file, path.parent), "sha256": version.card.sha256}
+    settings.setdefault("models", {})[version.name] = {"kind": "local", "weights": weights}
+    settings.setdefault("rollout", {}).setdefault("candidates", []).append(
+        {"model": version.name, "replaces": replaces}
+    )
+    yaml.dump(settings, text)
+    with atomic_write(path.resolve()) as part:
+        part.write_text(text.getvalue(), "utf-8")
+        copymode(path, part)
+        build_book(read_yaml(part), path)

@@ -6,21 +6,21 @@ Of several workers, the one with the partition of `notices` delivers, and its tr
 from __future__ import annotations
 
 import time
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Collection, Generator, Iterator, Mapping, Sequence
 from functools import partial
 from logging import getLogger
 
-from confluent_kafka import ConsumerGroupState, KafkaException, Message
+from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, KafkaException, Message
 
-from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.notices import NoticeQueued, Severity
-from quorum.schemas.topics import BOOKS, JOURNAL
-from quorum.streams.alerts import lake
+from quorum.schemas.topics import BOOKS, JOURNAL, TOPICS
 from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting, Sentinel
 from quorum.streams.alerts.conditions import Problem
 from quorum.streams.alerts.courier import Dispatch
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox
-from quorum.streams.kafka.cluster import Cluster
+from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of, why_unreachable
 from quorum.streams.kafka.membership import Membership
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP, WATCHED_GROUPS
@@ -35,6 +35,8 @@ from quorum.streams.monitoring.health import Health
 
 LAKE_S = 30.0
 _PLACES = places_of(READ)
+INCIDENT = "lake"
+MAX_NAMED = 5
 log = getLogger("quorum.alerts")
 
 
@@ -62,7 +64,7 @@ class Alerter(Alerting):
         kafka, routes = self._kafka, self._dispatch.routes
         self._producer, self._cluster = open_transactions(kafka, "alerts-0"), Cluster(kafka)
         outbox = Outbox(routes, self._record, map(_change_of, read_back(kafka, NOTICES, 0, 0)))
-        self._lake = lake.LakeLag(routes.lake_lag_min, is_late=lake.INCIDENT in outbox.open_incidents())
+        self._lake = LakeLag(routes.lake_lag_min, is_late=INCIDENT in outbox.open_incidents())
         return outbox
 
     def _scan(self, outbox: Outbox) -> Generator[bool, None, None]:
@@ -139,10 +141,54 @@ class Alerter(Alerting):
 
     def _lake_lag(self, cluster: Cluster, assigned: Sequence[Place]) -> list[Problem]:
         if time.monotonic() >= self._lake_due_at:
-            self._lake_problems = self._lake.problems(lake.progress_of(self._kafka, cluster, assigned), time.time_ns())
+            self._lake_problems = self._lake.problems(progress_of(self._kafka, cluster, assigned), time.time_ns())
             self._lake_due_at = time.monotonic() + LAKE_S
         return self._lake_problems
 
 
 def _change_of(message: Message) -> Change | None:
     return (message.key() or b"").decode(errors="replace") if message.value() is None else read_own(message, Event)
+
+
+class LakeLag:
+    """Notes where the partitions end, and measures how long the archivers take to get there."""
+
+    def __init__(self, limit_min: int, *, is_late: bool) -> None:
+        """`is_late` is whether the incident is open. It then lasts until the archivers are in time again."""
+        self._limit_min, self._is_late = limit_min, is_late
+        self._goals: dict[Place, int] = {}
+        self._set_at = 0
+
+    def problems(self, progress: Mapping[Place, tuple[int, int]], now: int) -> list[Problem]:
+        """Return the problem, if there is one. `progress` has each partition's archived offset and its end."""
+        behind = [place for place, (at, end) in progress.items() if at < min(end, self._goals.get(place, 0))]
+        is_overdue = now - self._set_at > self._limit_min * NS_PER_MIN
+        if behind:
+            self._is_late |= is_overdue
+        elif progress:  # it is empty while an archiver restarts
+            if self._goals:
+                self._is_late &= is_overdue
+            self._goals, self._set_at = {place: end for place, (_, end) in progress.items()}, now
+        if not self._is_late:
+            return []
+        names = ", ".join(f"{topic}/{n}" for topic, n in sorted(behind)[:MAX_NAMED]) or "some partitions"
+        more = f" and {len(behind) - MAX_NAMED} more" if len(behind) > MAX_NAMED else ""
+        text = f"records of {names}{more} have waited over {self._limit_min} minutes for the archiver; read its log"
+        return [Problem(INCIDENT, "lake", "warning", text)]
+
+
+def progress_of(kafka: Kafka, cluster: Cluster, assigned: Collection[Place]) -> dict[Place, tuple[int, int]]:
+    """Return the archived offset and the end of the archivers' partitions, which are named as on the cluster."""
+    topics = {kafka.name(topic.name): topic.name for topic in TOPICS}
+    places = [(topics[name], n) for name, n in assigned if name in topics]
+    if not places:
+        return {}
+    query = ConsumerGroupTopicPartitions(kafka.name(ARCHIVER_GROUP))
+    try:
+        (answer,) = cluster.admin.list_consumer_group_offsets([query], request_timeout=REQUEST_TIMEOUT_S).values()
+        committed = {(topics.get(at.topic), at.partition): at.offset for at in answer.result().topic_partitions}
+        bounds = bounds_of(kafka, places)
+    except (KafkaError, KafkaException) as error:  # one unreachable partition must not stop all other alerts
+        log.warning("the lake's lag is unknown", extra={"error": str(error)})
+        return {}
+    return {place: (committed.get(place, low), high) for place, (low, high) in bounds.items()}

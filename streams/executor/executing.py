@@ -21,6 +21,7 @@ from quorum.agents.common.authority import MAX_AGE_NS, Authority
 from quorum.agents.executor.messages import Kill
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
+from quorum.output import printable
 from quorum.schemas.base import NS_PER_S, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
@@ -36,7 +37,6 @@ from quorum.streams.executor.driver import Driver, Log
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import POLL_S, Registry
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.logs import printable
 from quorum.streams.monitoring.metrics import Gauge
 from quorum.streams.ops.bookview import SILENT_NS
 from quorum.streams.shutdown import end_process

@@ -9,8 +9,11 @@ differ, so a sequencer that finds a record of its own books in the future refuse
 
 from __future__ import annotations
 
+import threading
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
+from statistics import median_low
 from typing import Literal
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
@@ -22,7 +25,6 @@ from quorum.schemas.topics import CONTROL, FILL_TOPICS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
-from quorum.streams.journal.pace import TRANSACTION_S, Pace
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
@@ -35,12 +37,48 @@ from quorum.streams.monitoring.metrics import SequencerMeter
 from quorum.streams.records import Record
 from quorum.streams.supervision import Part, Turns
 
+TRANSACTION_S = 0.005
+"""Seconds that a transaction reserves at least."""
+BOOK_S = 0.000_25
+"""Seconds that it reserves for each book with new inputs."""
+MAX_WAIT_S = 0.25
+"""Maximum time from the start of one transaction to the sequencer's next turn, in seconds."""
+RECENT = 8
+"""Number of transactions that show how busy the machine is."""
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
 COMMANDS = tuple(topic for topic in INPUTS if topic.name == CONTROL)
 SAVE_S = 60.0
 """Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
 WAIT_S = 0.5
 NEVER = 1 << 63
+
+
+class Pace:
+    """The schedule of a worker's transactions. Any thread may use it.
+
+    Broker, desk and executor pay for each transaction, and for each book in it, however few entries it has. So each
+    transaction reserves time on a schedule that the sequencers share, and its sequencer gathers inputs until that time
+    is over. One busy book gets 200 transactions a second; 200 books in eight partitions get 11 each.
+    """
+
+    def __init__(self) -> None:
+        """Start with nothing reserved."""
+        self._free_at_s = 0.0
+        self._took_s = deque[float](maxlen=RECENT)
+        self._lock = threading.Lock()
+
+    def reserve(self, began_s: float, took_s: float, books: int) -> float:
+        """Reserve time for a transaction with inputs of `books` books, and return when that time is over.
+
+        If it is as slow as most recent ones, it reserves nearly twice what they took, so a busy machine gets fewer and
+        larger ones. A single slow one, as when the broker pauses, reserves no more than usual.
+        """
+        with self._lock:
+            self._took_s.append(took_s)
+            usual_s = min(took_s, median_low(self._took_s))
+            cost_s = max(2 * usual_s - TRANSACTION_S, TRANSACTION_S + BOOK_S * books)
+            self._free_at_s = min(max(self._free_at_s, began_s) + cost_s, began_s + MAX_WAIT_S)
+            return self._free_at_s
 
 
 class Sequencer(Part):

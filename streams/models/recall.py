@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.connectors.models.mask.question import masked_close
+from quorum.connectors.models.mask import masked_close
 from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.replay.cassette.gateway import as_answer_to, parameters_of
 from quorum.replay.cassette.recorded import Verdict

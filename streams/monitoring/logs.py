@@ -15,7 +15,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TextIO
-from unicodedata import category
+
+from quorum.output import printable
 
 CLIENT_LOG = logging.getLogger("librdkafka")
 """Logger for messages of the Kafka clients, which otherwise write to standard error directly."""
@@ -164,8 +165,3 @@ def extra_fields(record: logging.LogRecord) -> Mapping[str, object]:
 
 def _shown(value: object) -> str:
     return str(value) if isinstance(value, int | float) else json.dumps(str(value))
-
-
-def printable(text: str) -> str:
-    """Return a text with unprintable characters escaped, so that none can control a terminal or end the line."""
-    return "".join(c if c.isprintable() or category(c) == "Zs" else c.encode("unicode_escape").decode() for c in text)

@@ -24,6 +24,7 @@ from msgspec.structs import astuple, replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame
+from quorum.output import printable
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -46,7 +47,6 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.progress import part_key, processed
-from quorum.streams.monitoring.logs import printable
 from quorum.streams.paper.rebuild import exchange_of
 
 Order = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied

@@ -1,6 +1,7 @@
 """Which event becomes a row of which table, and how the rows of one source are written.
 
 A source is a run or a Kafka namespace. Rows are keyed by source, book and event id, so writing one twice is harmless.
+Projecting a run needs no Kafka client.
 """
 
 from __future__ import annotations
@@ -9,16 +10,20 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
+from itertools import islice
 from logging import getLogger
+from pathlib import Path
 
 import msgspec
 import psycopg
 from psycopg.sql import SQL, Identifier
 
 from quorum.schemas.base import Event
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events import accounting, control, decisions, verdicts
 from quorum.schemas.topics import TOPICS
+from quorum.storage.log import log_sha256_of, matches_sums
+from quorum.storage.rundir import RunDir
 
 TABLES: dict[str, tuple[type[Event], ...]] = {
     "llm_predictions": (verdicts.VerdictGiven, verdicts.VerdictFailed),
@@ -148,3 +153,22 @@ class Tables:
             for (count,) in self._connection.execute(query.format(Identifier("ml", table)), [self.source])
         )
         return f"{self.source}: {', '.join(counts)}"
+
+
+def project_run(connection: psycopg.Connection, folder: Path) -> str:
+    """Replace the rows of a run in one transaction, and return a summary. Raises ArchiveError for an incomplete log.
+
+    The source is named after the folder, because two runs of one book share their event ids.
+    """
+    run = RunDir(folder)
+    if run.log_mode() != "full":
+        raise ArchiveError(f"{folder}: not a run with a full log; replay it with --log full")
+    if not matches_sums(folder):
+        raise ArchiveError(f"{folder}: the log does not match log/SHA256SUMS; copy or replay the run again")
+    tables = Tables(connection, f"run:{folder.resolve()}", log_sha256_of(folder))
+    with tables.transaction(replace=True):
+        for topic in PROJECTED_TOPICS:
+            events = run.events(topic, *(kind for kind, name in READ_FROM.items() if name == topic))
+            while batch := list(islice(events, BATCH_SIZE)):
+                tables.insert(batch)
+    return tables.summary()

@@ -22,7 +22,7 @@ from mcp.client.streamable_http import streamable_http_client
 from msgspec.structs import replace
 
 from quorum.api.mcp.hosting import Kind, Login
-from quorum.api.mcp.routing import Direction, rank
+from quorum.api.mcp.orchestrator import Direction, rank
 from quorum.api.security.credentials import Scope
 from quorum.api.trading.views import Account, Quote
 from quorum.schemas.base import NS_PER_S

@@ -16,8 +16,7 @@ from quorum.connectors.store import s3
 from quorum.connectors.store.opening import apply_policy, open_store
 from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, Policy, load_policy
 from quorum.connectors.store.protocol import FolderStore, Store
-from quorum.connectors.store.s3 import S3Store
-from quorum.connectors.store.setup import NO_CONDITIONS, NO_DIGESTS, BucketSetup
+from quorum.connectors.store.s3 import NO_CONDITIONS, NO_DIGESTS, BucketSetup, S3Store
 from quorum.schemas.errors import StoreError
 from tests.conftest import new_lake, on_servers, s3_client
 from tests.faultproxy import Fault, FaultProxy

@@ -121,8 +121,8 @@ def test_an_archiver_that_cannot_write_is_reported_and_old_notices_are_deleted(
     monkeypatch.setattr(archiver, "COMMIT_S", 0.2)
     TextPublisher(kafka, Random(1)).transactions()  # the partitions end with markers, which no segment contains
     routes = write_routes(tmp_path, grace_s=1, routes=[{"to": ["a", "b"], "kinds": ["lake"]}])
-    hasty = "from quorum.streams.alerts import lake, outbox, worker; worker.LAKE_S = worker.CHECK_S = 0; "
-    hasty += "outbox.KEEP_NS = outbox.SWEEP_NS = 0; lake.NS_PER_MIN = 3 * 10**8"
+    hasty = "from quorum.streams.alerts import outbox, worker; worker.LAKE_S = worker.CHECK_S = 0; "
+    hasty += "outbox.KEEP_NS = outbox.SWEEP_NS = 0; worker.NS_PER_MIN = 3 * 10**8"
     with (
         archiving(kafka, FolderStore(tmp_path / "lake"), topics=("ticks",)),
         closing(Session(kafka, tmp_path, hasty)) as session,

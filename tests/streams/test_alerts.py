@@ -46,10 +46,9 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.streams.alerts.conditions import Conditions, Incidents, misrouted
 from quorum.streams.alerts.courier import Courier, Dispatch
 from quorum.streams.alerts.events import kind_of, report
-from quorum.streams.alerts.lake import LakeLag
 from quorum.streams.alerts.links import Links
 from quorum.streams.alerts.outbox import KEEP_NS, Change, Outbox, notice_of
-from quorum.streams.alerts.worker import Alerter
+from quorum.streams.alerts.worker import Alerter, LakeLag
 from quorum.streams.journal.intake import alert_about
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafkalog import KafkaLog

@@ -11,6 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.output import printable
 from quorum.streams.monitoring.logs import (
     CLIENT_LOG,
     MAX_MESSAGES,
@@ -20,7 +21,6 @@ from quorum.streams.monitoring.logs import (
     configure,
     configure_command,
     extra_fields,
-    printable,
 )
 
 HOSTILE = 'a\n{"level":"error"}\x1b[2J\u2028\x85 "quoted" \\ é'

@@ -21,7 +21,7 @@ from typing import cast
 from msgspec.structs import replace
 
 from quorum.connectors.models.client import MIN_CALL_S, SPARE_S
-from quorum.connectors.models.mask.question import as_shown, scaled_back
+from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.voters.protocol import Answer, Opinion, no_opinion
 from quorum.importpath import safe_variables
 from quorum.schemas.book.book import ModelSettings

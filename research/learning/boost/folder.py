@@ -13,7 +13,7 @@ from quorum.connectors.files.code import read_source
 from quorum.connectors.files.plain import file_sha256
 from quorum.research.learning.boost.train import Examples, Period, hit_rate
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
-from quorum.research.learning.data.votes import round_trip_bps
+from quorum.research.learning.data.runs import round_trip_bps
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

@@ -13,10 +13,9 @@ from quorum.connectors.files.plain import file_sha256
 from quorum.connectors.store.protocol import S3_PREFIX, place_of
 from quorum.research.learning.data.concepts import concept_examples
 from quorum.research.learning.data.examples import SPLITS, Example, Manifest, write_examples
-from quorum.research.learning.data.explanations import explanation_examples
 from quorum.research.learning.data.headlines import headline_examples
+from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
 from quorum.research.learning.data.splitting import default_starts, split_examples
-from quorum.research.learning.data.votes import outcome_examples, teacher_examples
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.sources import open_archive

@@ -15,16 +15,15 @@ import torch
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.models.own.short import FORM
+from quorum.reports.pages.page import write_page
 from quorum.research.learning.card import CARD, Card, Metric, training_software, write_card
 from quorum.research.learning.data.examples import KINDS, VOTING, Example, read_manifest, read_split, sample
 from quorum.research.learning.evaluation.metrics import Draws
 from quorum.research.learning.lora.base import find_base
-from quorum.research.learning.lora.convert import Quantization, is_convertible
-from quorum.research.learning.lora.curves import write_curves
 from quorum.research.learning.lora.loop import Progress, fit
 from quorum.research.learning.lora.network import Network
-from quorum.research.learning.lora.serving import GGUF, MERGED, write_served
-from quorum.research.learning.lora.settings import Check, Settings
+from quorum.research.learning.lora.serving import GGUF, MERGED, Quantization, is_convertible, write_served
+from quorum.research.learning.lora.settings import Check, Settings, best_of
 from quorum.schemas.book.weights import Trained
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.newfolder import check_new
@@ -35,6 +34,7 @@ VALIDATION_EXAMPLES = 256
 """About so many are read at each check, in the proportions of the training examples."""
 FEWEST_OF_A_KIND = 4
 PERPLEXITY_EXAMPLES = 40
+CURVES = "curves.html"
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -127,3 +127,15 @@ def _perplexities(network: Network, test: Sequence[Example], batch: int) -> dict
             losses = np.array(network.measured(examples, batch))
             found[f"{kind}.perplexity"] = Draws(len(losses)).perplexity(losses).metric()
     return found
+
+
+def write_curves(folder: Path, checks: Sequence[Check]) -> None:
+    """Write `curves.html` and `curves.json`."""
+    lines = {
+        "training": [check.train_loss for check in checks],
+        "validation": [check.validation_loss for check in checks],
+    }
+    kinds = {kind: [check.by_kind[kind] for check in checks] for kind in checks[0].by_kind}
+    chart = {"steps": [check.step for check in checks], "lines": lines, "kinds": kinds, "best": best_of(checks).step}
+    write_page("curves", folder / CURVES, chart, {"name": folder.resolve().name, "best": best_of(checks)})
+    (folder / CURVES).with_suffix(".json").write_bytes(msgspec.json.format(msgspec.json.encode(checks)) + b"\n")

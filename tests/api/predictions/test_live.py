@@ -14,8 +14,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from msgspec.structs import replace
 
-from quorum.api.predictions.analysis import analyze
-from quorum.api.predictions.symbols import find_subject
+from quorum.api.predictions.analysis import analyze, find_subject
 from quorum.api.routes import overview, predictions
 from quorum.api.sharing import Derived, Feed
 from quorum.api.sources import Sources

@@ -10,9 +10,7 @@ import numpy as np
 import pytest
 from msgspec.structs import replace
 
-from quorum.api.predictions.columns import columns_of
-from quorum.api.predictions.export import scores_csv
-from quorum.api.predictions.scores import ModelScores, ScoreFilter, score_models
+from quorum.api.predictions.scores import ModelScores, ScoreFilter, columns_of, score_models, scores_csv
 from quorum.reports.measures.intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.events.accounting import OutcomeMeasured

@@ -13,10 +13,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.connectors.lake import kept, rebuild
+from quorum.connectors.lake import kept
 from quorum.connectors.lake import records as lake_records
 from quorum.connectors.lake.chains import read_partition
-from quorum.connectors.lake.columns import form_of, kind_of
+from quorum.connectors.lake.columns import form_of, kind_of, of_events
 from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.kept import KafkaRecord, packed
 from quorum.connectors.lake.layout import raw_table, table_of
@@ -114,7 +114,7 @@ def test_ticks_that_are_rebuilt_from_columns_equal_the_encoded_events(kind: Any)
         events.append(kind(id=f"{key}/{mark}/{n - 1}", key=key, occurred_at=n, observed_at=10**n, **fields))
     form = form_of(kind_of(kind, "ticks"))
     assert form is not None
-    assert form.to_records(table_of(form.to_columns(events).columns, form.schema)) == rebuild.of_events(events)
+    assert form.to_records(table_of(form.to_columns(events).columns, form.schema)) == of_events(events)
 
 
 def event_of(topic: str, record: KafkaRecord) -> object:

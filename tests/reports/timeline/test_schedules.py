@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
-from quorum.api.trading.orders import order_of
+from quorum.api.trading.account import order_of
 from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.timeline import Timeline

@@ -9,10 +9,9 @@ import pytest
 
 from quorum.connectors.models.own.short import short_prompt, shown
 from quorum.research.learning.data.examples import SPLITS, Example, read_manifest, read_split, sample
-from quorum.research.learning.data.explanations import explanation_examples
 from quorum.research.learning.data.headlines import is_held_out
+from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
 from quorum.research.learning.data.splitting import split_examples
-from quorum.research.learning.data.votes import outcome_examples, teacher_examples
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import TradeProposed

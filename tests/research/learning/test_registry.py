@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from quorum.connectors.files.plain import file_sha256
 from quorum.replay.software import Software
 from quorum.research.learning.card import Card, Metric, read_card, write_card
+from quorum.research.learning.evaluation.scores import objection
 from quorum.research.learning.lora.settings import Settings, settings_of
-from quorum.research.learning.proposal import objection
 from quorum.schemas.book.rollout import Candidate
 from quorum.storage.book.files import load_book
 from tests.cli.commands import EXAMPLES, quorum, refusal

@@ -11,12 +11,12 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.stubmodel import stub_model
-from quorum.connectors.models.mask.question import as_shown, scaled_back
+from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.models.own.process import ProcessVoter
 from quorum.connectors.models.prompts import render
 from quorum.connectors.voters.protocol import Opinion
 from quorum.reports.dataset import read_examples
-from quorum.research.recall.history import close_of
+from quorum.research.recall.arms import close_of
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictGiven, VerdictRequested
 from quorum.storage.rundir import RunDir

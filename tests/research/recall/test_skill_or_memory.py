@@ -16,11 +16,9 @@ from benchmarks import skill_or_memory as planted
 from benchmarks.stubmodel import StubModel, answer_to, stub_model
 from quorum.replay.cassette.ask import InterruptedRecordingError
 from quorum.replay.cassette.find import Span
-from quorum.research.recall.arms import Design, plan_of
+from quorum.research.recall.arms import Design, plan_of, read_history
 from quorum.research.recall.asking import ask
-from quorum.research.recall.conclusion import conclude
-from quorum.research.recall.history import read_history
-from quorum.research.recall.measure import Figure, Finding, measure
+from quorum.research.recall.measure import Figure, Finding, conclude, measure
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal

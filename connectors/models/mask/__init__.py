@@ -1,1 +1,0 @@
-"""Masked questions: they hide from a model which instrument and which time it is asked about."""

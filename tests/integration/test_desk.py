@@ -47,7 +47,7 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.wire import JOURNAL
+from quorum.schemas.topics import JOURNAL
 from tests.replay.market import book_of
 
 arguments = json.loads(sys.argv[1])

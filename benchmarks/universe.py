@@ -1,0 +1,137 @@
+"""Rebalance a large universe every month, beside bt: `python -m benchmarks.universe --stocks 500 3000`.
+
+The case `all` holds every stock at the same weight, and `tenth` the tenth that has risen most in half a year. Each
+figure is that of a whole process, which reads Parquet: `quorum replay` with its full log and its report, once its
+kernels are cached, and a script that runs bt. bt trades at a close and Quorum at the next open, so each bar opens at
+the close before. bt runs only for the first number of stocks, and needs `make .venv-ports/.ready`.
+"""
+
+from __future__ import annotations
+
+import argparse
+import csv
+import json
+import os
+import subprocess
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from quorum.agents.common.calendar import calendar_of
+from quorum.connectors.archive.folders import SCHEMAS, encoded
+from quorum.connectors.archive.shared import shared_file
+from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.book.hours import TradingHours
+from quorum.storage.book.calendars import stored
+
+HERE = Path(__file__).parent
+PEER = HERE.parent / ".venv-ports/bin/python", HERE / "peers/ports_universe.py"
+CASES = {"tenth": ("roc(126)", "top(values, len(values) // 10)"), "all": ("close", "values")}
+RULE = """\
+from quorum import portfolio
+from quorum.indicators import across, close, roc
+from quorum.portfolios import equal, top
+
+@portfolio(every="month")
+def weights(day, values=across({})):
+    return equal({})
+"""
+METER = """\
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL)
+used = resource.getrusage(resource.RUSAGE_CHILDREN)
+print(used.ru_utime + used.ru_stime, used.ru_maxrss)
+"""
+BOOK = {
+    "name": "universe",
+    "archive": "archive",
+    "cash": 10**9,
+    "periods_per_year": 252,
+    "mark_every_min": 1440,
+    "instruments": [{"id": "*/USD@us", "lot_size": 1, "tick_size": 0.0001, "min_notional": 0, "calendar": "XNYS"}],
+    "features": {"bar_s": 86_400},
+    "risk": {"max_position_pct": 100, "max_exposure_pct": 200, "max_orders_per_day": 10**4, "max_price_age_s": 172_800},
+    "venue": {"latency_ms": 0, "slippage_bps": 0, "maker_bps": 0, "taker_bps": 0},
+}
+
+
+def write_market(folder: Path, stocks: int, years: int) -> None:
+    """Write random walks on the NYSE's days from 2004 on, as `quorum import` stores them and for bt, and the books."""
+    days = calendar_of(msgspec.convert(stored("XNYS"), TradingHours)).days
+    days = days[days >= np.datetime64("2004", "ns").astype(np.int64)][: 252 * years]
+    closes = (100 * np.exp(np.random.default_rng(0).normal(0, 0.015, (len(days), stocks)).cumsum(axis=0))).round(4)
+    opens, symbols = np.vstack([closes[:1], closes[:-1]]), [f"S{n:04}" for n in range(stocks)]
+    ends_in = (days + NS_PER_DAY).astype("datetime64[ns]").astype("datetime64[Y]")
+    for year in np.unique(ends_in):
+        at, first, last = days[ends_in == year].repeat(stocks), opens[ends_in == year], closes[ends_in == year]
+        bars = {"open": first, "high": np.maximum(first, last), "low": np.minimum(first, last), "close": last}
+        bars |= {"number": at, "occurred_at": at + NS_PER_DAY, "observed_at": at + NS_PER_DAY}
+        bars |= {"volume": np.full(len(at), 1e12), "interval_ns": np.full(len(at), NS_PER_DAY)}
+        keys = [f"{each}/USD@us" for each in symbols] * len(first)
+        table = pa.table({"key": keys} | {name: each.ravel() for name, each in bars.items()}, SCHEMAS["bars"])
+        (part := folder / f"archive/bars/year={year}").mkdir(parents=True)
+        (part / shared_file("bars")).write_bytes(encoded(table))
+    pq.write_table(pa.table([days.astype("datetime64[ns]"), *closes.T], ["date", *symbols]), folder / "closes.parquet")
+    for case, parts in CASES.items():
+        (folder / f"{case}.py").write_text(RULE.format(*parts))
+        (folder / f"{case}.yaml").write_text(json.dumps(BOOK | {"strategy": {"rule": f"{case}.py"}}))
+
+
+def measured(*command: object) -> tuple[float, float]:
+    """Run a command, and return its processor time in s and its peak memory in MB.
+
+    On Linux, a process inherits the peak of its parent, so a small one stands between.
+    """
+    done = subprocess.run([sys.executable, "-c", METER, *map(str, command)], check=True, stdout=subprocess.PIPE)  # noqa: S603
+    seconds, peak = map(float, done.stdout.split())
+    return seconds, peak / (2**20 if sys.platform == "darwin" else 2**10)
+
+
+def replayed(folder: Path, case: str) -> tuple[float, float]:
+    """Measure `quorum replay`."""
+    return measured(sys.executable, "-m", "quorum.cli", "replay", folder / f"{case}.yaml", "--out", folder / case)
+
+
+def fills_of(run: Path) -> set[tuple[str, str, float]]:
+    """Return the date, the symbol and the signed quantity of a run's fills."""
+    with (run / "trades.csv").open() as file:
+        return {
+            (x["time"][:10], x["instrument"].partition("/")[0], float(x["quantity"]) * (1 if x["side"] == "buy" else -1))
+            for x in csv.DictReader(file)
+        }
+
+
+def main() -> None:
+    """Print a line for each run. Exit with 1 if the fills differ from bt's."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--stocks", type=int, nargs="+", default=[500, 3_000])
+    parser.add_argument("--years", type=int, default=20)
+    parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
+    arguments, differing = parser.parse_args(), 0
+    with TemporaryDirectory(prefix="quorum-universe-") as root:
+        os.environ["XDG_STATE_HOME"] = root
+        write_market(warm_up := Path(root, "warm-up"), 100, 8)
+        for stocks in arguments.stocks:
+            write_market(Path(root, str(stocks)), stocks, arguments.years)
+        for case in arguments.cases:
+            replayed(warm_up, case)
+            for stocks in arguments.stocks:
+                seconds, mb = replayed(folder := Path(root, str(stocks)), case)
+                ours = fills_of(folder / case)
+                print(f"{case}, {stocks:,} stocks: Quorum {seconds:.1f} s, {mb:,.0f} MB, {len(ours):,} fills")
+                if stocks == arguments.stocks[0]:
+                    seconds, mb = measured(*PEER, folder, case)
+                    found = pq.read_table(folder / "bt.parquet").to_pylist()
+                    other = ours ^ {(str(x["date"])[:10], x["symbol"], x["quantity"]) for x in found}
+                    differing += len(other)
+                    print(f"{case}, {stocks:,} stocks: bt {seconds:.1f} s, {mb:,.0f} MB, {len(other):,} fills differ")
+    sys.exit(bool(differing))
+
+
+if __name__ == "__main__":
+    main()

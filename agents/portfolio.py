@@ -13,7 +13,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.actions import book_action
-from quorum.agents.common.money import CONTEXT, ZERO, add, multiply, negative, plain, subtract
+from quorum.agents.common.money import CONTEXT, ZERO, add, multiply, negative, plain, subtract, total
 from quorum.agents.common.position import OpenTrade, Position, change_position
 from quorum.agents.common.rates import converted
 from quorum.agents.common.snapshot import NEVER, Reindex
@@ -180,11 +180,12 @@ class Portfolio(Agent[PortfolioState]):
         """Schedule the mark after the one at `now`, and return the accounts to be marked."""
         self.state.due = self._boundary(now)
         state, instruments = self.state, self.book.instruments
-        positions = [(k, state.positions[k]) for k in sorted(state.held)]
-        held = [(k, each.quantity, each.cost, instruments[k].multiplier) for k, each in positions]
+        held, foreign = sorted(state.held), self.view.rates.foreign
+        units = [multiply(state.positions[k].quantity, instruments[k].multiplier) for k in held]
+        cost = total([state.positions[k].cost for k in held if k not in foreign])
         totals = plain(state.cash), plain(state.realised), plain(state.fees)
         rates = self.view.rates if state.balances else None
-        return Accounts(self.book.name, self.author, *totals, held, rates, tuple(state.balances.items()))
+        return Accounts(self.book.name, self.author, *totals, held, units, cost, rates, tuple(state.balances.items()))
 
     def on_trade_closed(self, event: TradeClosed) -> tuple[Event, ...]:
         """Count a win or a loss."""

@@ -101,7 +101,11 @@ def fills_of(run: Path) -> set[tuple[str, str, float]]:
     """Return the date, the symbol and the signed quantity of a run's fills."""
     with (run / "trades.csv").open() as file:
         return {
-            (x["time"][:10], x["instrument"].partition("/")[0], float(x["quantity"]) * (1 if x["side"] == "buy" else -1))
+            (
+                x["timestamp"][:10],
+                x["instrument"].partition("/")[0],
+                float(x["quantity"]) * (1 if x["action"] == "BUY" else -1),
+            )
             for x in csv.DictReader(file)
         }
 
@@ -114,7 +118,7 @@ def main() -> None:
     parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
     arguments, differing = parser.parse_args(), 0
     with TemporaryDirectory(prefix="quorum-universe-") as root:
-        os.environ["XDG_STATE_HOME"] = root
+        os.environ["QUORUM_TRIAL_LOG"] = f"{root}/trials.sqlite"
         write_market(warm_up := Path(root, "warm-up"), 100, 8)
         for stocks in arguments.stocks:
             write_market(Path(root, str(stocks)), stocks, arguments.years)

@@ -11,7 +11,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from functools import reduce
-from itertools import chain
+from itertools import chain, pairwise
 from operator import or_
 from pathlib import Path
 from typing import Any, TypeVar, cast
@@ -151,18 +151,19 @@ class RunDir:
         """Return the last price of each instrument in each mark interval."""
         path = self.root / "prices.parquet"
         try:
-            table = read_parquet(path.read_bytes(), path, ["instrument", "time", "price"])
-        except (OSError, pa.ArrowException) as error:
+            table = read_parquet(path.read_bytes(), path, ["instrument", "time", "price"], ["instrument"])
+        except (OSError, KeyError, pa.ArrowException) as error:
             raise ArchiveError(f"{path}: not a valid price file: {error}") from None
-        names = table["instrument"].to_numpy()
-        times = table["time"].to_numpy()
-        values = table["price"].to_numpy()
-        order = np.lexsort((times, names))
-        names, times, values = names[order], times[order], values[order]
-        unique, starts = np.unique(names, return_index=True)
-        ends = [*starts[1:].tolist(), len(names)][: len(unique)]
+        names = table["instrument"].dictionary_encode().combine_chunks()
+        codes, times, values = names.indices.to_numpy(), table["time"].to_numpy(), table["price"].to_numpy()
+        if ((codes[1:] < codes[:-1]) | ((codes[1:] == codes[:-1]) & (times[1:] < times[:-1]))).any():
+            order = np.lexsort((times, codes))
+            codes, times, values = codes[order], times[order], values[order]
+        spans = pairwise(codes.searchsorted(np.arange(len(names.dictionary) + 1, dtype=codes.dtype)))
         return {
-            str(name): (times[lo:hi], values[lo:hi]) for name, lo, hi in zip(unique, starts.tolist(), ends, strict=True)
+            name: (times[lo:hi], values[lo:hi])
+            for name, (lo, hi) in sorted(zip(names.dictionary.to_pylist(), spans, strict=True))
+            if lo < hi
         }
 
     def _lines(self, topic: str) -> Iterator[bytes]:

@@ -5,9 +5,9 @@ Times are in ns. A date is the midnight UTC at which that date begins. A session
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
-from typing import TypeVar
+from typing import TypeVar, cast
 
 import msgspec
 import numpy as np
@@ -24,6 +24,12 @@ THURSDAY, SATURDAY, SUNDAY = 3, 5, 6
 _DAYS = LATEST_NS // NS_PER_DAY + 14
 """Number of days in a calendar. A session follows the latest time that an event can have."""
 IntOrInts = TypeVar("IntOrInts", int, Ints)
+F = TypeVar("F", bound=Callable[..., object])
+
+
+def _remembered(method: F) -> F:
+    """Cache a method's latest results. All orders of a rebalance ask about the same few times."""
+    return cast("F", lru_cache(64)(method))
 
 
 class Calendar:
@@ -45,10 +51,12 @@ class Calendar:
         """Trading time in an ordinary day of the present hours."""
         self._pauses = self.closes[np.append(self.opens[1:] > self.closes[:-1], True)]
 
+    @_remembered
     def opens_at(self, now: int) -> int:
         """Return the first time from `now` on at which the market is open."""
         return max(now, int(self.opens[_first_after(self.closes, now)]))
 
+    @_remembered
     def closes_at(self, now: int) -> int:
         """Return when the market closes, or 0 if it is closed. Sessions that touch count as one."""
         return min(int(self._pauses[_first_after(self._pauses, now)]), LATEST_NS) if self.opens_at(now) == now else 0
@@ -60,6 +68,12 @@ class Calendar:
     def next_close(self, now: int) -> int:
         """Return the first end of a trading day after `now`."""
         return int(self.day_closes[_first_after(self.day_closes, now)])
+
+    @_remembered
+    def span_of_bar(self, start: int, end: int, length: int) -> tuple[int, int]:
+        """Return the `trading_span` of one bar."""
+        opens, closes = self.trading_span(*np.array([[start], [end], [length]]))
+        return opens.item(), closes.item()
 
     def trading_span(self, starts: Ints, ends: Ints, lengths: Ints) -> tuple[Ints, Ints]:
         """Return when trading began and ended in each bar. In a bar without a session, the end is not later.
@@ -108,6 +122,7 @@ class SessionClock(Clock):
         """See `Clock.age`."""
         return self._elapsed(now) - self._elapsed(since)
 
+    @_remembered
     def after(self, at: int, duration: int) -> int:
         """See `Clock.after`."""
         total = self._elapsed(at) + duration
@@ -121,6 +136,7 @@ class SessionClock(Clock):
         minutes: Ints = before + np.maximum(0, times // NS_PER_MIN - opens) * counts // length
         return minutes
 
+    @_remembered
     def _elapsed(self, now: int) -> int:
         opens, length, before, counts = self._sessions[_first_after(self._closes, now)].tolist()
         return int(before + max(0, now - opens) * counts // length)

@@ -53,6 +53,15 @@ def are_all_priced(k: int, now: int, seen: Ints, exposures: Floats) -> bool:
 
 
 @inlined
+def keeps_equity(k: int, now: int, before: int, exposures: Floats, foreign: Floats) -> bool:
+    """Return whether a row leaves equity and `are_all_priced` as the row before did, which was observed at `before`.
+
+    Both take a pass over all instruments, which most rows of a large universe then do not need.
+    """
+    return bool(now == before and exposures[k] == 0.0 and len(foreign) == 0)
+
+
+@inlined
 def is_later(now: int, seen: Ints, last_at: int) -> bool:
     """Return whether `now` is later than every known price. `last_at` is the time of this instrument's last price."""
     for j in range(len(seen)):

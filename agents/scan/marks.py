@@ -8,7 +8,7 @@ from itertools import repeat
 
 import msgspec
 
-from quorum.agents.common.money import ONE, add, exact, multiply
+from quorum.agents.common.money import ZERO, add, all_exact, multiply
 from quorum.agents.frame import Floats
 from quorum.agents.state.portfolio import Accounts
 from quorum.schemas.events.accounting import EquityMarked
@@ -43,9 +43,7 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
         """Return the equity of each mark, without building its event."""
         if self.accounts.rates:
             return (marked.equity for _, marked in self.events())
-        equities: Iterator[Decimal] = repeat(self.accounts.cash, len(self.times))
-        for k, quantity, _, multiplier in self.accounts.held:
-            prices = map(exact, self.prices[:, k].tolist())
-            units = prices if multiplier == ONE else map(multiply, prices, repeat(multiplier))
-            equities = map(add, equities, map(multiply, repeat(quantity), units))
-        return equities
+        values = [ZERO] * len(self.times)
+        for k, units in zip(self.accounts.held, self.accounts.units, strict=True):
+            values = [*map(add, values, map(multiply, repeat(units), all_exact(self.prices[:, k].tolist())))]
+        return map(add, repeat(self.accounts.cash), values)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from quorum.agents.common.indicators import ema_side, step
 from quorum.agents.common.kernels import in_place, inlined
-from quorum.agents.common.limits import are_all_priced, equity_with, is_later, is_limited, losses
+from quorum.agents.common.limits import are_all_priced, equity_with, is_later, is_limited, keeps_equity, losses
 from quorum.agents.common.periods import rows_of
 from quorum.agents.common.records import (
     DAY_START,
@@ -34,7 +34,7 @@ def weigh(
     row: Row,
     k: int,
     now: int,
-    last: tuple[float, int],
+    last: tuple[float, int, int],
     peak: float,
     terms: Terms,
     prices: Floats,
@@ -45,11 +45,12 @@ def weigh(
 ) -> tuple[float, float, int]:
     """Return the highest equity up to a row, the equity that was checked, and the bits of broken limits.
 
-    `last` is the instrument's price before the row, and its time. Equity is checked once every instrument held has a
-    price of the same time. If one of them gets none, the equity so far is checked when time moves on.
+    `last` is the instrument's price before the row, its time, and that of the row which this scan has just passed, or
+    0. Equity is checked once every instrument held has a price of the same time. If one of them gets none, the equity
+    so far is checked when time moves on.
     """
     equity, is_judged = 0.0, False
-    if is_limited(terms.limits):
+    if is_limited(terms.limits) and not keeps_equity(k, now, last[2], exposures, foreign):
         if are_all_priced(k, now, seen, exposures):
             equity, is_judged = equity_with(k, row.price, prices, exposures, cash, foreign), True
         elif is_later(now, seen, last[1]):
@@ -79,7 +80,7 @@ def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[i
     k = instrument[i]
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings), sessions)
-    now, last = observed_at[i], (prices[k], seen[k, 0])
+    now, last = observed_at[i], (prices[k], seen[k, 0], 0)
     peak, equity, broken = weigh(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash, foreign)
     store_row(rows, k, row)
     store_seen(seen, k, observed_at[i], kind[i], number[i], int(values[i, 5]), occurred_at[i])
@@ -92,7 +93,7 @@ def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[i
 
 @inlined
 def skip_rows(
-    frame: Columns, state: Arrays, cash: float, watch: Watch, lo: int, hi: int, before: int
+    frame: Columns, state: Arrays, cash: float, watch: Watch, lo: int, hi: int, before: int, passed_at: int
 ) -> tuple[int, bool]:
     """Apply rows of one instrument from `lo` on, as long as they need no decision and are observed before `before`.
 
@@ -103,14 +104,14 @@ def skip_rows(
     fixed, i, k, needs_answer = settings_of(settings), lo, instrument[lo], False
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row, peak, wake, bound = row_of(rows, k), marks[HIGHEST], watch.wake_at[k], bounds_of(watch.bounds, k)
-    last = prices[k], seen[k, 0]
+    last = prices[k], seen[k, 0], passed_at
     while i < hi and instrument[i] == k and observed_at[i] < before:
         after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
         high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
             break
-        row, peak, last = after, high, (after.price, observed_at[i])
+        row, peak, last = after, high, (after.price, observed_at[i], 0)
         i += 1
         # Most ticks close no bar. Their own loop carries no indicators, so what it changes stays in registers.
         while i < hi and kind[i] != BAR and instrument[i] == k and observed_at[i] < before:
@@ -120,7 +121,7 @@ def skip_rows(
             high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
             if broken:
                 break
-            row, peak, last = Row(after.price, 0.0, row.closed, after.forming), high, (after.price, observed_at[i])
+            row, peak, last = Row(after.price, 0.0, row.closed, after.forming), high, (after.price, observed_at[i], 0)
             i += 1
     if i > lo:
         store_row(rows, k, row)
@@ -168,7 +169,8 @@ def scan(
             if i == answered:
                 break
             before = until if mark_at >= until else mark_at + 1
-            i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, answered), before)
+            passed_at = observed_at[i - 1] if i > lo else 0
+            i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, answered), before, passed_at)
             if needs_answer:
                 break
             continue

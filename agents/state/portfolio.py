@@ -9,7 +9,7 @@ from functools import cached_property
 import msgspec
 import numpy as np
 
-from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, plain, subtract, total
+from quorum.agents.common.money import ZERO, add, all_exact, magnitude, multiply, plain, subtract, total
 from quorum.agents.common.position import OpenTrade, Position
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import Timed
@@ -86,30 +86,30 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
     cash: Decimal
     realised: Decimal
     fees: Decimal
-    held: list[tuple[int, Decimal, Decimal, Decimal]]
-    """Index, quantity, cost and multiplier of each open position."""
+    held: list[int]
+    """Index of each open position."""
+    units: list[Decimal]
+    """Its quantity times its multiplier."""
+    cost: Decimal
+    """Of those in the book's currency, together."""
     rates: Rates | None = None
     """None if the book has one currency."""
     balances: tuple[tuple[str, Balance], ...] = ()
 
     def marked(self, tick: ClockTicked, prices: Sequence[float]) -> EquityMarked:
         """Return the book's equity at a clock tick, given the last prices by then. It is the tick's only answer."""
-        cash, unrealised, gross, rates = self.cash, ZERO, ZERO, self.rates
-        if rates:
+        cash, cost = self.cash, self.cost
+        notionals = [*map(multiply, self.units, all_exact([*map(prices.__getitem__, self.held)]))]
+        if rates := self.rates:
             cash = plain(add(cash, rates.worth({currency: each.cash for currency, each in self.balances}, prices)))
             # With the value of the foreign positions, this is all that these currencies have gained beyond `booked`.
-            unrealised = subtract(subtract(cash, self.cash), total(each.booked for _, each in self.balances))
-        equity = cash
-        for k, quantity, cost, multiplier in self.held:
-            notional = multiply(quantity, multiply(exact(prices[k]), multiplier))
-            if rates and k in rates.foreign:
-                gain = notional = converted(notional, rates.at(k, prices))
-            else:
-                gain = subtract(notional, cost)
-            size = magnitude(notional)
-            equity = add(equity, notional)
-            unrealised = add(unrealised, gain) if unrealised else gain
-            gross = add(gross, size) if gross else size
+            cost = subtract(cost, subtract(subtract(cash, self.cash), total(each.booked for _, each in self.balances)))
+            notionals = [
+                converted(notional, rates.at(k, prices)) if k in rates.foreign else notional
+                for k, notional in zip(self.held, notionals, strict=True)
+            ]
+        value = total(notionals)
+        gross = total(map(magnitude, notionals)) if notionals and min(notionals) < ZERO else value
         return EquityMarked(
             id=derived_id(tick.id, self.author, 0),
             key=self.book,
@@ -118,9 +118,9 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
             book=self.book,
             seq=tick.seq,
             cause=tick.id,
-            equity=plain(equity),
+            equity=plain(add(cash, value)),
             cash=cash,
-            unrealised_pnl=plain(unrealised),
+            unrealised_pnl=plain(subtract(value, cost)),
             realised_pnl=self.realised,
             fees=self.fees,
             gross_exposure=plain(gross),

@@ -156,6 +156,8 @@ class Ahead:
             self._span = min(2 * self._span, MOST_ROWS)
         values, forming = self.rewind()
         self._frame, self._lo, self._at, self._hi = frame, lo, lo, min(lo + self._span, len(frame))
+        if (due := self._view.strategy.weights.due) < NEVER:  # a portfolio reads the state then
+            self._hi = min(self._hi, max(int(frame.observed_at.searchsorted(due, "right")), lo + 1))
         values, forming = self._after = values.copy(), forming.copy()
         bars, waits = self._closed(frame, lo, self._hi, forming)
         self._series = frame.series

@@ -15,13 +15,18 @@ from quorum.connectors.files.unpacking import FREE_BYTES, check_unpacked
 _NUMBER_BYTES = 8
 
 
-def read_parquet(data: bytes, place: object, columns: Sequence[str] | None = None) -> pa.Table:
-    """Return a file's rows. Raises ArchiveError, naming `place`, if it expands beyond the limit of `check_unpacked`."""
+def read_parquet(
+    data: bytes, place: object, columns: Sequence[str] | None = None, coded: Sequence[str] = ()
+) -> pa.Table:
+    """Return a file's rows. Raises ArchiveError, naming `place`, if it expands beyond the limit of `check_unpacked`.
+
+    The text columns `coded` are returned as dictionaries.
+    """
     metadata = pq.read_metadata(pa.BufferReader(data))
     numbers = metadata.num_rows * metadata.num_columns * _NUMBER_BYTES
     check_unpacked(place, max(numbers, _stored_bytes(metadata)), len(data))
-    texts = repeated_texts(metadata)
-    file = pq.ParquetFile(pa.BufferReader(data), metadata=metadata, read_dictionary=texts)
+    texts = [name for name in repeated_texts(metadata) if name not in coded]
+    file = pq.ParquetFile(pa.BufferReader(data), metadata=metadata, read_dictionary=[*texts, *coded])
     return decode_dictionaries(file.read(columns=columns), texts, place, len(data))
 
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Literal
 
 import msgspec
-import numpy as np
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.frame import BAR, Frame
@@ -59,8 +58,8 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
     if calendar and kind != BAR and calendar.opens_at(occurred_at) > occurred_at:
         return None
     if calendar and kind == BAR:
-        opens, closes = calendar.trading_span(*np.array([[frame.number.item(row)], [occurred_at], [int(values[5])]]))
-        starts_at, occurred_at = opens.item(), min(closes.item(), occurred_at)
+        starts_at, closes_at = calendar.span_of_bar(frame.number.item(row), occurred_at, int(values[5]))
+        occurred_at = min(closes_at, occurred_at)
         if starts_at > (last_at := occurred_at - 1):
             return None
         previous_at = seen.last_at.item(index)

@@ -44,8 +44,10 @@ class Priced(NamedTuple):
     def at(cls, times: Sequence[Ints]) -> Priced:
         """Summarize the times of prices, which come in ascending parts."""
         first, last = min((int(at[0]) for at in times), default=0), max((int(at[-1]) for at in times), default=0)
-        days = [np.unique((at[at > first] - 1) // NS_PER_DAY) for at in times]
-        return cls(np.unique(np.concatenate(days)) if days else np.empty(0, np.int64), first, last)
+        is_priced = np.zeros(last // NS_PER_DAY + 1, np.bool_)
+        for at in times:
+            is_priced[(at[at > first] - 1) // NS_PER_DAY] = True
+        return cls(np.flatnonzero(is_priced), first, last)
 
 
 def marks_of(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from pathlib import Path
 
 import numpy as np
@@ -19,7 +20,6 @@ State = tuple[Ints, Ints, Floats, Floats]
 """By instrument: end of the current interval (0 before the first row), last time, last price, and latest bar."""
 Samples = tuple[Ints, Ints, Floats]
 """Instrument, time and price of each sample."""
-SCHEMA = pa.schema([("instrument", pa.string()), ("time", pa.int64()), ("price", pa.float64())])
 
 
 class PriceSampler:
@@ -30,7 +30,7 @@ class PriceSampler:
         self._instruments = [instrument.id for instrument in book.instruments]
         self._every = book.mark_every_min * NS_PER_MIN
         self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
-        self._samples: list[list[tuple[int, float]]] = [[] for _ in self._instruments]
+        self._samples: list[tuple[np.ndarray, Ints, Floats]] = []
         self._rows = 0
         count = len(self._instruments)
         bars = np.zeros((count, len(Forming._fields)))
@@ -42,32 +42,33 @@ class PriceSampler:
         instruments, times, prices = np.empty(rows, np.int64), np.empty(rows, np.int64), np.empty(rows)
         samples = instruments, times, prices
         found = sample(frame.columns, rows, self._every, self._bar_s, self._periods, self._state, samples)
-        columns = (instruments[:found], times[:found], prices[:found])
-        for k, *sampled in zip(*(column.tolist() for column in columns), strict=True):
-            self._add(k, *sampled)
+        if found:
+            self._samples.append((instruments[:found].astype(np.int16), times[:found].copy(), prices[:found].copy()))
 
-    def _add(self, k: int, time: int, price: float) -> None:
-        """Store a sample unless it repeats the last one: a first price may also be the last of its interval."""
-        samples = self._samples[k]
-        if not samples or samples[-1] != (time, price):
-            samples.append((time, price))
+    def _sorted(self) -> Samples:
+        """Return all samples by instrument. A first price that is also the last of its interval is there once."""
+        ends, last_times, last_prices, _ = self._state
+        seen = np.flatnonzero(ends).astype(np.int16)
+        k, times, prices = map(
+            np.concatenate, zip(*self._samples, (seen, last_times[seen], last_prices[seen]), strict=True)
+        )
+        order = k.argsort(kind="stable")
+        k, times, prices, is_new = k[order], times[order], prices[order], np.ones(len(k), np.bool_)
+        is_new[1:] = (k[1:] != k[:-1]) | (times[1:] != times[:-1]) | (prices[1:] != prices[:-1])
+        return k[is_new], times[is_new], prices[is_new]
 
     def prices(self) -> dict[str, tuple[Ints, Floats]]:
         """Return the times and prices of the samples, by instrument."""
-        ends, last_times, last_prices, _ = self._state
-        for k in np.flatnonzero(ends).tolist():
-            self._add(k, last_times.item(k), last_prices.item(k))
-        return {
-            instrument: (np.array([time for time, _ in samples], np.int64), np.array([price for _, price in samples]))
-            for instrument, samples in zip(self._instruments, self._samples, strict=True)
-        }
+        k, times, prices = self._sorted()
+        spans = zip(self._instruments, pairwise(k.searchsorted(np.arange(len(self._instruments) + 1))), strict=True)
+        return {name: (times[lo:hi], prices[lo:hi]) for name, (lo, hi) in spans}
 
     def write(self, path: Path) -> None:
         """Write the samples as Parquet: instrument, time (ns), price."""
-        prices = self.prices()
-        names = [name for name, (times, _) in prices.items() for _ in times]
-        arrays = [names, *map(np.concatenate, zip(*prices.values(), strict=True))]
-        pq.write_table(pa.table(arrays, schema=SCHEMA), path, compression="zstd")
+        k, times, prices = self._sorted()
+        names = pa.DictionaryArray.from_arrays(k, self._instruments)  # without the stored schema, they are read as text
+        table = pa.table({"instrument": names, "time": times, "price": prices})
+        pq.write_table(table, path, compression="zstd", use_dictionary=["instrument", "time"], store_schema=False)
 
 
 @in_place

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from decimal import Decimal
-from functools import reduce
+from functools import lru_cache, reduce
 from operator import attrgetter
 from typing import Literal, NamedTuple, get_args
 
@@ -149,6 +149,7 @@ class Activity(NamedTuple):
     stop_slippage: float = 0.0
 
 
+@lru_cache
 def iso(ns: int) -> str:
     """Format a time as ISO 8601 in UTC, with milliseconds, or with nanoseconds if it needs them."""
     unit: Literal["ms", "ns"] = "ns" if ns % NS_PER_MS else "ms"
@@ -232,17 +233,26 @@ class Trading:
             reached[position.instrument] = max(event.occurred_at, reached.get(position.instrument, 0))
             times.append(reached[position.instrument])
         cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, tuple[int, Decimal]]()
+        values, worth, valued_at = dict[str, Decimal](), ZERO, 0
         for n in sorted(range(len(booked)), key=times.__getitem__):
-            (event, position), before, after = booked[n], balances[n], balances[n + 1]
+            (event, position), before, after, at = booked[n], balances[n], balances[n + 1], times[n]
+            name = position.instrument
             for currency in before | after:
                 cash[currency] += after.get(currency, ZERO) - before.get(currency, ZERO)
             if position.reason != "interest":
-                held[position.instrument] = position.quantity
-                priced.setdefault(position.instrument, (0, position.average_price))
+                held[name] = position.quantity
+                priced.setdefault(name, (0, position.average_price))
             if isinstance(event, OrderFilled | ActionApplied):
-                priced[position.instrument] = times[n], event.price
-                if isinstance(event, OrderFilled) or event.action == "delisting":
-                    yield Fill(event, position, self._equity(times[n], cash, held, priced, prices))
+                priced[name] = at, event.price
+            if at == valued_at and name in held:  # a rebalance has thousands of fills at one time
+                value = self._value(name, at, held[name], priced[name], prices)
+                worth, values[name] = worth - values.get(name, ZERO) + value, value
+            if isinstance(event, OrderFilled) or (isinstance(event, ActionApplied) and event.action == "delisting"):
+                if at != valued_at:
+                    values = {each: self._value(each, at, x, priced[each], prices) for each, x in held.items() if x}
+                    worth, valued_at = sum(values.values(), ZERO), at
+                money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[self._rates.home]
+                yield Fill(event, position, (money + worth).quantize(EQUITY_STEP))
 
     def add(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
         """Add a booking."""
@@ -345,23 +355,14 @@ class Trading:
     def _pairs_at(self, prices: Prices, at: int) -> dict[int, float]:
         return {k: _sample(prices, self._names[k], at) or 0.0 for k in self._rates.converted_by}
 
-    def _equity(
-        self,
-        at: int,
-        cash: dict[str, Decimal],
-        held: dict[str, Decimal],
-        priced: dict[str, tuple[int, Decimal]],
-        prices: Prices,
-    ) -> Decimal:
-        """`priced` has the time and price of each instrument's last booking, which counts until the next sample."""
-        equity = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[self._rates.home]
-        for name in filter(held.get, held):
-            since, price = priced[name]
-            booked, sampled = prices[name][0].searchsorted((since, at), "right") if name in prices else (0, 0)
-            price = exact(float(prices[name][1][sampled - 1])) if sampled > booked else price
-            rate = self.rate(name, prices, at) if name in self._currency else 1
-            equity += price * held[name] * self.multiplier[name] * rate
-        return equity.quantize(EQUITY_STEP)
+    def _value(self, name: str, at: int, quantity: Decimal, priced: tuple[int, Decimal], prices: Prices) -> Decimal:
+        """`priced` is the time and price of the instrument's last booking, which counts until the next sample."""
+        since, price = priced
+        if since < at and name in prices:
+            times, sampled = prices[name]
+            if (count := int(times.searchsorted(at, "right"))) and times.item(count - 1) > since:
+                price = exact(sampled.item(count - 1))
+        return price * quantity * self.multiplier[name] * (self.rate(name, prices, at) if name in self._currency else 1)
 
     def open(self) -> list[RoundTrip]:
         """Return the round trips that are still open."""

@@ -48,6 +48,8 @@ TRADES_LISTED = 75
 """Number of first, of last and of largest round trips that a report lists."""
 TRADES_MARKED = 1_000
 """Maximum number of round trips that the chart marks. If there are more, it marks only the listed ones."""
+ORDERS_LISTED = 1_000
+"""Maximum number of entries, and of exits, whose evidence is shown. The listed round trips share them equally."""
 FILLS_LISTED = 10
 """Maximum number of fills listed per order."""
 FEW_DAYS = 30
@@ -181,7 +183,8 @@ def _policy(*scripts: bytes) -> str:
 
 
 def _explained(results: Results, trades: Sequence[Listed]) -> list[Explained]:
-    orders = [id for trade in trades for id in (*trade.trip.entries.orders, *trade.trip.exits.orders)]
+    most = ORDERS_LISTED // max(len(trades), 1)
+    orders = [id for trade in trades for id in (*trade.trip.entries.orders[:most], *trade.trip.exits.orders[-most:])]
     evidence = gather(results.run, results.reasons, orders)
 
     def of(ids: Sequence[str]) -> list[Evidence]:

@@ -40,7 +40,7 @@ class Valuation:
         self._peak, self._peak_seq = float(book.cash), 0
         self._midnight, self._cost_usd = 0, ZERO
         self._balances: dict[str, Decimal] = {}
-        self._follow_currencies()
+        self._follow_instruments()
         self._actions: dict[str, ActionApplied] = {}
         self._limits: dict[str, float] = {}
         self._questions: dict[str, OpenQuestion] = {}
@@ -67,9 +67,13 @@ class Valuation:
             self._balances = dict(event.balances or {})
         self._projection.apply(event)
 
-    def _follow_currencies(self) -> None:
+    def _follow_instruments(self) -> None:
         rates, names = Rates(self.book), [each.id for each in self.book.instruments]
         self._rates, self._currency = rates, {names[k]: currency for k, currency in rates.foreign.items()}
+        self._clocks, self._multipliers = (
+            clocks(self.book),
+            {each.id: each.multiplier for each in self.book.instruments},
+        )
         self._pairs = {name: tuple((names[k], way) for k, way in legs) for name, legs in rates.legs.items()}
 
     def _pairs_at(self, seq: int) -> dict[int, float]:
@@ -117,8 +121,7 @@ class Valuation:
         return self._market.price(instrument, seq)
 
     def _units(self, instrument: str) -> Decimal:
-        multiplier = next((each.multiplier for each in self.book.instruments if each.id == instrument), Decimal(1))
-        return multiply(self._projection.positions[instrument].quantity, multiplier)
+        return multiply(self._projection.positions[instrument].quantity, self._multipliers.get(instrument, ONE))
 
     def _equity(self, seq: int) -> Decimal:
         equity = self._cash(seq)
@@ -163,7 +166,7 @@ class Valuation:
             model_budget_today_usd=book.budget.per_day_usd,
             max_price_age_ns=max_age_ns,
             changed_limits=self._limits,
-            instruments=[self._instrument(name, seq, clock, max_age_ns) for name, clock in clocks(book).items()],
+            instruments=[self._instrument(name, seq, clock, max_age_ns) for name, clock in self._clocks.items()],
             orders=projection.working_orders(self.book.instruments),
             breakers=list(projection.breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
@@ -174,7 +177,7 @@ class Valuation:
 
     def _expire_signals(self, now: int) -> None:
         lifetime = self.book.strategy.bias_ttl_min * NS_PER_MIN
-        for name, clock in clocks(self.book).items() if self._signals else ():
+        for name, clock in self._clocks.items() if self._signals else ():
             if name in self._signals and clock.age(self._signals[name].observed_at, now) >= lifetime:
                 del self._signals[name]
 
@@ -229,7 +232,7 @@ class Valuation:
         before, equity = self.book, float(self._equity(event.seq))
         self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
         self.book = decoded_book(event.settings)
-        self._follow_currencies()
+        self._follow_instruments()
         self._expire_signals(event.observed_at)
         paid = subtract(self.book.cash, before.cash)
         self._projection.cash, self._marked = add(self._cash(event.seq), paid), add(self._marked, paid)

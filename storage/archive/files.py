@@ -10,7 +10,7 @@ from __future__ import annotations
 import io
 import os
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
@@ -128,6 +128,12 @@ def keys(file: SourceFile) -> set[str]:
     bounds = zones(metadata(file), "key") if file.form == "parquet" else [None]
     if all(pair is not None and pair[0] == pair[1] for pair in bounds):
         return {str(pair[0]) for pair in bounds if pair is not None}
+    if file.form == "parquet" and not (file.mirror or file.refused):
+        with suppress(OSError, KeyError, ValueError, pa.ArrowException):  # reading all columns says what is wrong
+            batches = pq.ParquetFile(file.path, read_dictionary=["key"]).iter_batches(READ_ROWS, columns=["key"])
+            found = {key for each in batches for key in each["key"].unique().to_pylist()}
+            if all(type(key) is str for key in found):
+                return found
     return {key for table in tables(file) for key in table["key"].unique().to_pylist()}
 
 

@@ -5,10 +5,12 @@ The sequence of rows does not depend on the batch size of the streams or on the 
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from heapq import heapify, heappop, heapreplace
 from typing import NamedTuple
 
+import msgspec
 import numpy as np
 
 from quorum.agents.frame import BAR, Ints, row_id
@@ -89,6 +91,14 @@ def _by_series(rows: Rows) -> Iterable[tuple[int, Ints]]:
     return ((codes.item(which[0]), which) for which in np.split(order, np.flatnonzero(np.diff(codes[order])) + 1))
 
 
+class _Recent(msgspec.Struct):
+    """The latest rows of a series, how many they are, and the highest `number` so far."""
+
+    parts: list[Rows] = []
+    count: int = 0
+    highest: int = -1
+
+
 class Deduplicator:
     """Drops duplicates: rows that repeat the id, time and values of a recent row. Batches must come in order.
 
@@ -100,20 +110,21 @@ class Deduplicator:
         self.instruments, self._of_lake = instruments, of_lake
         self.dropped = self.contradicting = 0
         self._distance = min(NEIGHBOURHOOD_ROWS, REMEMBERED_ROWS // len(instruments))
-        self._recent: dict[int, Rows] = {}
+        self._recent: dict[int, _Recent] = defaultdict(_Recent)
 
     def distinct(self, rows: Rows) -> Rows:
         """Return the rows without duplicates. Raises ArchiveError if two rows with the same id differ."""
         doubles = []
         for code, which in _by_series(rows):
-            numbers, recent = rows.number if rows.run >= 0 else rows.number[which], self._recent.get(code)
+            numbers, recent = rows.number if rows.run >= 0 else rows.number[which], self._recent[code]
             is_rising = rows.run >= 0 or (numbers[1:] > numbers[:-1]).all()
-            if not is_rising or (recent and numbers[0] <= recent.number.max()):
-                doubles += self._compare(rows, which, recent).tolist()
-            last = rows.at(which[-self._distance :])  # a copy: a view would keep a whole batch in memory
-            if recent and len(last) < self._distance:
-                last = concat([recent.at(slice(len(last) - self._distance, None)), last])
-            self._recent[code] = last
+            if not is_rising or numbers[0] <= recent.highest:
+                doubles += self._compare(rows, which, concat(recent.parts) if recent.parts else None).tolist()
+            recent.highest = max(recent.highest, int(numbers[-1] if is_rising else numbers.max()))
+            recent.parts.append(rows.at(which[-self._distance :]))  # a copy: a view would keep a whole batch in memory
+            recent.count += len(recent.parts[-1])
+            while recent.count - len(recent.parts[0]) >= self._distance:
+                recent.count -= len(recent.parts.pop(0))
         self.dropped += len(doubles)
         return rows.at(np.delete(np.arange(len(rows)), doubles)) if doubles else rows
 

@@ -19,10 +19,10 @@ from tests.schemas.samples import sparse
 BOOK = make_book()
 INSTRUMENT = BOOK.instruments[0].id
 AMOUNTS = st.decimals(-(10**9), 10**9, places=8)
-HELD = st.tuples(st.integers(0, 1), AMOUNTS, AMOUNTS, st.sampled_from([Decimal(1), Decimal("0.1"), Decimal(50)]))
+HELD = st.dictionaries(st.integers(0, 1), AMOUNTS)
 PRICES = st.lists(st.tuples(st.floats(1e-8, 1e7), st.floats(1e-8, 1e7)), min_size=1, max_size=4)
-SPANS = st.lists(st.tuples(AMOUNTS, st.lists(HELD, max_size=2), PRICES, st.booleans(), st.booleans()), max_size=5)
-Span = tuple[Decimal, list[tuple[int, Decimal, Decimal, Decimal]], list[tuple[float, float]], bool, bool]
+SPANS = st.lists(st.tuples(AMOUNTS, HELD, PRICES, st.booleans(), st.booleans()), max_size=5)
+Span = tuple[Decimal, dict[int, Decimal], list[tuple[float, float]], bool, bool]
 
 
 @given(SPANS, st.integers(0, 40), st.integers(0, 200))
@@ -32,7 +32,8 @@ def test_spans_give_the_equity_of_their_events(spans: list[Span], first: int, le
     now = 10
     for cash, held, prices, is_scanned, has_fill in spans:
         times = list(range(now, now := now + 10 * len(prices), 10))
-        span = MarkedSpan(Accounts("b", "b/portfolio", cash, cash, cash, held), times, times, np.array(prices))
+        accounts = Accounts("b", "b/portfolio", cash, cash, cash, [*held], [*held.values()], cash)
+        span = MarkedSpan(accounts, times, times, np.array(prices))
         marks = [mark for _, mark in span.events()]
         fills = [replace(sparse(PositionChanged), instrument=INSTRUMENT, quantity=cash, cash=cash)] * has_fill
         events += [*marks, *fills]

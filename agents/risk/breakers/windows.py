@@ -13,7 +13,7 @@ import numpy as np
 from numpy import full
 
 from quorum.agents.common.kernels import Specialized, inlined, kernel
-from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later
+from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later, keeps_equity
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
@@ -128,7 +128,7 @@ def measure(
     exposures, cash, foreign = held
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
     bounds = full((len(prices), 3), inf)  # the slot from which they hold, the high and the low
-    peak_from, peak = NEVER, inf
+    peak_from, peak, whole, equity = NEVER, inf, False, 0.0
     for i in range(lo, hi):
         k, now, trips = instrument[i], observed_at[i], False
         began = ended = min(occurred_at[i], now)  # a time in the future would block its slot
@@ -150,9 +150,11 @@ def measure(
             bounds[k, 1], bounds[k, 2] = max(top, high), min(bottom, low)
             remember(moves, k, began // slot_ns, high, low)
             remember(moves, k, slot, close, close)
-        whole = max_loss < inf and are_all_priced(k, now, seen, exposures)
-        if max_loss < inf and (whole or is_later(now, seen, seen[k, 0])):
-            equity = equity_with(k, price if whole else prices[k], prices, exposures, cash, foreign)
+        is_same = i > lo and keeps_equity(k, now, observed_at[i - 1], exposures, foreign)
+        whole = whole if is_same else max_loss < inf and are_all_priced(k, now, seen, exposures)
+        if max_loss < inf and (whole or (not is_same and is_later(now, seen, seen[k, 0]))):
+            own = price if whole else prices[k]
+            equity = equity if is_same else equity_with(k, own, prices, exposures, cash, foreign)
             priced_at = now if whole else latest(seen)
             if not whole and are_all_priced(-1, priced_at, seen, exposures):
                 last[0] = max(last[0], equity)  # these prices were checked, but fills may have come since

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from hashlib import sha256
+from itertools import compress
 
 import numpy as np
 
@@ -25,7 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
-from quorum.storage.history import SETTLED, bars_in
+from quorum.storage.history import SETTLED, bar_tables
 from quorum.storage.replayed import WarmUp
 
 
@@ -35,6 +36,7 @@ class Past:
     def __init__(self, archive: Place, book: Book, start_ns: int | None, from_ns: int = 0) -> None:
         """Find where the data begins. There may be none."""
         self._archive, self._book, self._end = archive, book, start_ns or 0
+        self._members = np.array([each.is_member(self._end) for each in book.instruments])
         whole = self._open(from_ns)
         self._first: int = next((frame.observed_at.item(0) for frame in (whole.frames() if whole else ())), self._end)
         self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
@@ -71,7 +73,7 @@ class Past:
             if len(bars):
                 learn(market.state.rows, k, bars, market.settings)
         needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
-        is_enough = bool(market.state.rows[:, BARS].min() >= needed)
+        is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
         if ahead := desk.strategy.ahead:
             graph, evaluate = ahead.graph, Compiled(without_rule(ahead.graph))
             try:
@@ -81,11 +83,11 @@ class Past:
             if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past
                 evaluate(graph.overdue_bars(self._end, {}, forming), values)
             ahead.restart(values, forming)
-            is_enough &= is_warm(graph, values)
+            is_enough &= is_warm(graph, values, self._members)
         if isinstance(predictor, BatchPredictor):
             for frame in self.frames(predictor.features.graph):
                 predictor.features.advance(frame)
-            is_enough &= is_warm(predictor.features.graph, predictor.features.values)
+            is_enough &= is_warm(predictor.features.graph, predictor.features.values, self._members)
         return is_enough
 
     def frames(self, graph: Graph) -> Iterable[Frame]:
@@ -101,11 +103,11 @@ class Past:
         while (bar_s, count) not in self._found:
             start = max(self._first, self._end - length)
             source = self._open(start)
-            found = bars_in(source.unsplit_frames(in_latest_shares=True), self._book, bar_s) if source else []
-            is_enough = min(map(len, found), default=0) >= count
+            found = bar_tables(source.unsplit_frames(in_latest_shares=True), self._book, bar_s) if source else []
+            is_enough = min(map(len, compress(found, self._members)), default=0) >= count
             if start == self._first or is_enough:
                 self._wanted_from = min(self._wanted_from, max(0, self._end - length) if is_enough else 0)
-                self._found[bar_s, count] = source, [np.array([bars[n] for n in sorted(bars)]) for bars in found]
+                self._found[bar_s, count] = source, [bars[:, 1:].copy() for bars in found]
             length *= 2
         return self._found[bar_s, count]
 

@@ -12,7 +12,7 @@ from quorum import jit
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.periods import periods_of
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
+from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import bars_until_warm, learned
 from quorum.agents.state.market import bars_needed
@@ -90,10 +90,21 @@ def end_of(history: HistoryGiven) -> int:
 
 def bars_in(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Bars]:
     """Return each instrument's closed bars, as a book that ran on this data would have built them."""
-    found: list[Bars] = [{} for _ in book.instruments]
-    forming, periods, rows = np.zeros((len(found), b.FORMING_WIDTH)), periods_of(calendars(book), bar_s), 0
+    return [
+        {int(n): (high, low, close) for n, high, low, close in own.tolist()} for own in bar_tables(frames, book, bar_s)
+    ]
+
+
+def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
+    """Return the same as float64[bars, 4]: number, high, low and close, in order of time."""
+    count, periods, rows = len(book.instruments), periods_of(calendars(book), bar_s), 0
+    forming, parts = np.zeros((count, b.FORMING_WIDTH)), [np.empty((0, 5))]
     for frame in frames:
         jit.expect(rows := rows + len(frame))
-        for bar in b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods).tolist():
-            found[int(bar[b.INSTRUMENT])][int(bar[b.TIME]) // bar_s] = bar[b.HIGH], bar[b.LOW], bar[b.CLOSE]
-    return found
+        closed = b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods)
+        parts.append(closed[:, (b.INSTRUMENT, b.TIME, b.HIGH, b.LOW, b.CLOSE)])
+    bars = np.concatenate(parts)
+    bars[:, 1] //= bar_s
+    bars = bars[np.lexsort((bars[:, 1], bars[:, 0]))]
+    bars = bars[np.diff(bars[:, :2], axis=0, append=-1).any(axis=1)]  # the last of each number
+    return np.split(bars[:, 1:], bars[:, 0].searchsorted(np.arange(1, count)))

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from types import EllipsisType
 
 import msgspec
 import numpy as np
@@ -35,9 +36,9 @@ class _Learned(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     forming: list[float]
 
 
-def is_warm(graph: Graph, values: Floats) -> bool:
-    """Return whether all inputs of the rule have a value, for every instrument."""
-    return not _latest(graph, graph.nodes[-1], np.isnan(values[:, graph.offsets[:-2]]).astype(np.int64)).any()
+def is_warm(graph: Graph, values: Floats, among: np.ndarray | EllipsisType = ...) -> bool:
+    """Return whether all inputs of the rule have a value, for every instrument or for those `among`."""
+    return not _latest(graph, graph.nodes[-1], np.isnan(values[:, graph.offsets[:-2]]).astype(np.int64))[among].any()
 
 
 def bars_until_warm(graph: Graph, values: Floats, forming: Floats, now_s: int) -> Ints:

@@ -13,7 +13,7 @@ import numpy as np
 
 from quorum.agents.common.rates import Rates
 from quorum.agents.frame import Floats, Ints
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied
 
@@ -144,15 +144,18 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
 
     Each instrument is bought at its first price with one taker fee, and its share stays in cash until then. Its value
     is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, a
-    foreign currency is borrowed, so its rate acts on the gain only.
+    foreign currency is borrowed, so its rate acts on the gain only. Of a dated universe, only the first members are
+    bought: later ones joined because they had risen.
     """
     cash = float(book.cash)
-    share, rates = cash / sum(each.traded for each in book.instruments), Rates(book)
-    worth = np.zeros(len(times))
-    for k, instrument in enumerate(book.instruments):
-        if not instrument.traded:
-            continue
+    start = max([*times[:1].tolist(), min(each.member_times[0] for each in book.instruments if each.traded) * NS_PER_S])
+    bought = [(k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start)]
+    share, rates = cash / max(len(bought), 1), Rates(book)
+    worth = np.full(len(times), 0.0 if bought else cash)
+    for k, instrument in bought:
         at, price = prices.get(instrument.id, (np.empty(0, np.int64), np.empty(0)))
+        first = at.searchsorted(instrument.member_times[0] * NS_PER_S)
+        at, price = at[first:], price[first:]
         if len(at) == 0 or price[0] <= 0:
             worth += share
             continue

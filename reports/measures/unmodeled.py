@@ -39,7 +39,7 @@ SPLIT_TOLERANCE = 0.06
 """How far the ordinary move of a day may take a price from the ratio of a split."""
 LARGEST_USUAL_MOVE = 1.75
 """Ratio of prices up to which the move of a week or a month is no sign of a split."""
-MAX_NAMED = 3
+MAX_NAMED, MAX_LISTED = 3, 20
 _DAYS_OR_WEEKS = re.compile(r"""["']\d+[dw]["']""")
 _NO_PRICES = np.empty(0, np.int64), np.empty(0)
 
@@ -171,6 +171,10 @@ _CONSEQUENCES = {
         "positions were paid with a loan in their own currency, which cost no interest, so exchange rates acted on"
         " their gains only; set venue.interest or swaps"
     ),
+    "unpriced": (
+        "members of the universe had no prices, so they could not be chosen; if they are the ones that failed, the"
+        " result has survivorship bias; import their prices"
+    ),
     "untraded": "never traded, although buy and hold has an equal share of the cash in it",
     "expired": "entries expired while the market was closed; give the instrument its `calendar`",
     "early": "a position stayed open over an early close; set a `calendar` and strategy.flat_before_close_min",
@@ -184,15 +188,16 @@ _CONSEQUENCES = {
 
 
 def _listed(details: Mapping[str, str]) -> str:
-    """Name every instrument, the first few with their details."""
-    return ", ".join(
-        f"{name} ({detail})" if detail and n < MAX_NAMED else name for n, (name, detail) in enumerate(details.items())
-    )
+    """Name the instruments, the first few with their details. Of a large universe, count the rest."""
+    names = [f"{name} ({text})" if text and n < MAX_NAMED else name for n, (name, text) in enumerate(details.items())]
+    return ", ".join(names[:MAX_LISTED]) + f" and {len(names) - MAX_LISTED:,} more" * (len(names) > MAX_LISTED)
 
 
 def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield the kinds of fault of one instrument, each with a detail."""
-    if len(market.book.instruments) > 1 and not market.holdings.held and (why := _why_untraded(market)):
+    if market.instrument.member:
+        yield from _of_membership(market)
+    elif len(market.book.instruments) > 1 and not market.holdings.held and (why := _why_untraded(market)):
         yield "untraded", why
     if not len(market.at):
         return
@@ -224,6 +229,17 @@ def _of_currencies(
             continue
         if book.instruments[k].kind == "spot" and any(each.cost > 0 for each in watch.holdings[name].held):
             yield "loan", name, currency
+
+
+def _of_membership(market: _Market) -> Iterator[tuple[str, str]]:
+    """Yield the times at which a member's prices should have begun, and did not."""
+    times = [each * NS_PER_S for each in market.instrument.member_times]
+    for joined, left in zip(times[::2], times[1::2], strict=True):
+        since = max(joined, int(market.most_at[0]))
+        until = min(left, market.end, since + LONGEST_CLOSE_NS + market.step_ns)
+        own, others = (((since < at) & (at <= until)).any() for at in (market.at, market.most_at))
+        if others and not own:
+            yield "unpriced", f"from {_days([since + 1])}"
 
 
 def _why_untraded(market: _Market) -> str:

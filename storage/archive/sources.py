@@ -116,10 +116,10 @@ class Archive:
         """Records of a lake that are skipped because the live system refused them, counted by reason."""
         self.has_session = False
         """Whether the lake contains the journal of the book's own live session for this time span."""
-        places = sorted(range(len(self.instruments)), key=self.instruments.__getitem__)
+        places = sorted(range(len(self.instruments)), key=lambda k: (book.instruments[k].traded, self.instruments[k]))
         self._places = None if places == sorted(places) else np.array(places)
         self._book = book = replace(book, instruments=tuple(book.instruments[k] for k in places))
-        """The book with its instruments sorted by id. Rows of one moment come in that order, whatever the book's is."""
+        """The book with its instruments as the rows of one moment come: those that it only reads first, then by id."""
         self._start_ns, self._end_ns, self._closes = start_ns, end_ns, SessionCloses(book)
         has_actions = not self._root.single_file and "actions" in self._root.folders
         known = find_files(self._root, *ALWAYS) if has_actions else files
@@ -145,7 +145,9 @@ class Archive:
 
         The sequence of rows does not depend on `batch_rows`. Raises ArchiveError at an invalid row.
         """
-        dedup = Deduplicator(tuple(sorted(self.instruments)), of_lake=any(file.of_lake for file in self.files))
+        dedup = Deduplicator(
+            tuple(each.id for each in self._book.instruments), of_lake=any(file.of_lake for file in self.files)
+        )
         read = 0
         with ThreadPoolExecutor(2, "archive") as pool:
             for merged in merge(self._streams(pool)):

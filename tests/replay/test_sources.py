@@ -113,7 +113,7 @@ def test_merges_hundreds_of_instruments_with_one_source_each(tmp_path: Path) -> 
         )
     write(tmp_path, "bars", table("bars", [bar(names[100], 1)]), "again")
     source = open_archive(tmp_path, book(*names))
-    assert [row[1] for row in sequence(source)] == names * 4
+    assert [row[1] for row in sequence(source)] == sorted(names) * 4
     assert source.dropped == 1
 
 

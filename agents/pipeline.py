@@ -141,20 +141,20 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
 LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake)
 """Each runs until it answers nothing, once all else has followed from a journal entry that changed an instrument."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
-    weights.adapt,
-    custom.adapt, Risk.adapt, rule.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt, Portfolio.adapt)
+    custom.adapt, Risk.adapt, rule.adapt, weights.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
+    Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: book.strategy.code and not model_of(book), (model,): model_of,
-    (ladders,): lambda book: book.strategy.code, (exits, stops): lambda book: book.exits.in_use or book.strategy.code,
+    (ladders,): lambda book: book.strategy.code and not book.has_portfolio, (weights,): lambda book: book.has_portfolio,
+    (exits, stops): lambda book: book.exits.in_use or (book.strategy.code and not book.has_portfolio),
     (waits, recheck, cancels): lambda book: len(book.instruments) > 1 or book.strategy.code,
     (expiry, rolls): lambda book: any(each.expiry for each in book.instruments),
     (universe, order_universe, strategy_universe): lambda book: book.has_members,
     (closes, daytrading): lambda book: book.strategy.flat_before_close_min,
     (schedules,): lambda book: book.execution.style != "market", (trades,): lambda book: book.keeps_trades,
-    (weights,): lambda book: book.has_portfolio,
     (custom,): lambda book: book.risk.code, (rolling,): lambda book: book.breakers.uses(windows.ROLLING),
 }
 """Modules that a book may have no use for. They then cost nothing, and forget their state."""

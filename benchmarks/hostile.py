@@ -33,6 +33,7 @@ from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
+from tests.simulation.portfolios import with_portfolio
 from tests.simulation.pretrade import with_checks
 from tests.simulation.sessions import with_calendar
 
@@ -89,6 +90,7 @@ def check_seed(
     breakers: bool = False,
     exits: bool = False,
     money: bool = False,
+    portfolios: bool = False,
     actions: bool = False,
     calendar: bool = False,
 ) -> tuple[Run, list[Violation]]:
@@ -103,6 +105,7 @@ def check_seed(
     scenario = with_checks(scenario) if checks else scenario
     scenario = with_calendar(scenario) if calendar else scenario
     scenario = with_actions(scenario) if actions else scenario
+    scenario = with_portfolio(scenario) if portfolios else scenario
     try:
         if edits:
             simulated = run_with_changes(seed, every=4)
@@ -143,6 +146,7 @@ def main() -> None:
     parser.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
     parser.add_argument("--actions", action="store_true", help="add splits, dividends and delistings")
+    parser.add_argument("--portfolios", action="store_true", help="trade towards the weights of a portfolio")
     parser.add_argument("--calendar", action="store_true", help="close the market for a part of every hour")
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")
     parser.add_argument("--checks", action="store_true", help="add random pre-trade checks")

@@ -50,6 +50,11 @@ class Port(NamedTuple):
 PORTS = [
     Port("sma_reversal", "backtesting", "backtesting.py", DAY, {}, STOCK),
     Port("sma_cross", "backtrader", "backtrader", DAY, {}, STOCK),
+    Port("sixty_forty", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
+    Port("momentum_rotation", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
+    Port("dual_momentum", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
+    Port("risk_parity", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
+    Port("pairs", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
 ]
 
 

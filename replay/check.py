@@ -30,6 +30,7 @@ from quorum.schemas.book.model import model_of
 from quorum.schemas.errors import BookError, DivergedError, QuorumError, StoppedError
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.weights import WeightsWanted
 from quorum.strategies.compile import Compiled
 from quorum.strategies.confined import TOO_SLOW, bounded
 from quorum.strategies.guards import TOO_LONG, TOO_LONG_NESTED
@@ -45,7 +46,7 @@ SINGLE_ROWS = 200
 FIRST_EVENTS = FUTURE_EVENTS = 1_000
 MAX_CPU_S, MAX_CPU_S_PER_BAR = 3.0, 0.002
 MAX_MODEL_CPU_S = 30.0
-"""Replaces MAX_CPU_S for a model, whose libraries may take long to import."""
+"""Replaces MAX_CPU_S for a model, whose libraries may take long to import, and for one call of a portfolio."""
 MAX_MEMORY = 1 << 30
 Finding = tuple[str, str]
 """A check that passed, and what it found."""
@@ -68,11 +69,11 @@ def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) ->
     plain = _Trial(book, texts, Interpreter)
     whole = plain.replayed([market])
     plain_rate = plain.bars_per_s()
-    turns = [event for event in whole if type(event) is PositionWanted]
+    turns = [event for event in whole if isinstance(event, PositionWanted | WeightsWanted)]
     if not turns:
         raise _never_called(code, market)
     yield from _behavior(whole, turns, market)
-    entries = [turn for turn in turns if turn.position] or turns
+    entries = [turn for turn in turns if any(_sides(turn))] or turns
     times = sorted({entries[i].observed_at for i in (0, len(entries) // 4, len(entries) // 2)})
     cuts = np.searchsorted(market.observed_at, times, "right").tolist()
     for at, cut in zip(times, cuts, strict=True):
@@ -91,7 +92,7 @@ def check_rule(book: Book, code: Code, market: Frame, texts: Sequence[Event]) ->
         _compare(code, whole, compiled.replayed([market]), "when compiled")
         yield "compiled", "yes, with the same results"
         speed += f", {compiled.bars_per_s():,.0f} compiled"
-    yield "speed", f"{speed} (the rule and its indicators alone)"
+    yield "speed", f"{speed} ({'the' if book.has_portfolio else 'the rule and its'} indicators alone)"
 
 
 def check_model(book: Book, code: Code, market: Frame) -> Iterator[Finding]:
@@ -129,8 +130,14 @@ def _never_called(code: Code, market: Frame) -> DivergedError:
     )
 
 
-def _behavior(events: Sequence[Event], turns: Sequence[PositionWanted], market: Frame) -> Iterator[Finding]:
-    first, sides = turns[0].observed_at, Counter(sign(turn.position) for turn in turns)
+def _sides(turn: PositionWanted | WeightsWanted) -> Iterable[int]:
+    return map(sign, turn.weights.values() if isinstance(turn, WeightsWanted) else [turn.position])
+
+
+def _behavior(
+    events: Sequence[Event], turns: Sequence[PositionWanted | WeightsWanted], market: Frame
+) -> Iterator[Finding]:
+    first, sides = turns[0].observed_at, Counter(side for turn in turns for side in _sides(turn))
     warm_up = int(np.searchsorted(market.observed_at, first, "right"))
     entries = sum(type(event) is OrderRequested and event.role == "entry" for event in events)
     yield "warm-up", f"first answer at {moment(first)} UTC, after {warm_up:,} of {len(market):,} market events"
@@ -152,6 +159,8 @@ class _Trial:
         book, self._events = self._book, []
         runtime = Runtime(_with_bounded_checks, self._measured)
         run = Backtest(book, Data(frames, self._texts), sink=self, runtime=runtime, predictor=lambda _: predictor)
+        if portfolio := run.desk.strategy.portfolio:
+            portfolio[0].function = bounded(MAX_MODEL_CPU_S, MAX_MEMORY)(portfolio[0].function)
         try:
             with gc_paused():
                 for _ in run:

@@ -262,7 +262,6 @@ TOPICS: tuple[Topic, ...] = (
             decisions.ConsensusFailed,
             decisions.QuestionScreened,
             decisions.PositionWanted,
-            weights.WeightsWanted,
             decisions.RuleFailed,
             predictions.PredictionExpired,
             rollout.CandidateScored,
@@ -272,7 +271,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="proposals",
-        events=(decisions.TradeProposed, weights.IncreasesProposed, decisions.StopProposed),
+        events=(decisions.TradeProposed, weights.WeightsWanted, weights.IncreasesProposed, decisions.StopProposed),
         written_by=("desk",),
     ),
     Topic(

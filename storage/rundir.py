@@ -44,11 +44,11 @@ SUMMARY = "summary.json"
 """Only written when a run completes."""
 FAILED = "failed"
 """Subfolder for the log of a failed run, if the folder already has a completed run."""
-TRIPS = "round_trips.csv"
+TRIPS, WEIGHTS = "round_trips.csv", "weights.csv"
 REPORT = "report.html"
 EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
-FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", REPORT, EARNINGS)
+FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
 """Files that are computed from a completed run."""
 
 _TYPE = b'{"type":"'

@@ -123,6 +123,8 @@ def _lead(book: Book, instrument: str) -> str:
 def _reads_places(book: Book) -> bool:
     """Return whether the order of a book's instruments may mean something to its rule."""
     rule = book.strategy.rule
+    if not isinstance(rule, str) and rule.has_portfolio:
+        return not rule.sees_symbols
     return not isinstance(rule, str) and (".instrument" in rule.source or "across(" in rule.source)
 
 

@@ -90,6 +90,7 @@ class Allocation:
     def __init__(self, book: Book, definition: PortfolioDefinition, graph: Graph) -> None:
         """Name each instrument by its base, such as `SPY`, or by its id if that is ambiguous."""
         self.definition, self._book, self._graph = definition, book, graph
+        self.function = definition.function
         names = [dict.fromkeys((base_of(each.id), each.id.partition("@")[0], each.id)) for each in book.instruments]
         counts = Counter(name for own in names for name in own)
         self._index_of = {name: k for k, own in enumerate(names) for name in own if counts[name] == 1}
@@ -97,8 +98,9 @@ class Allocation:
         self.order = sorted(range(len(names)), key=self.symbols.__getitem__)
         """The instruments in alphabetical order."""
         self._inputs = graph.awaited(graph.nodes[-1])
-        reads_symbols = re.search(r"\bday\.(symbols|held)\b", cast("Code", book.strategy.rule).source)
-        self._sees_symbols = bool(reads_symbols) or any(each.instrument == ALL for each in self._inputs)
+        self._sees_symbols = cast("Code", book.strategy.rule).sees_symbols or any(
+            each.instrument == ALL for each in self._inputs
+        )
 
     def with_values(self, values: Floats) -> list[int]:
         """Return the instruments for which all inputs have a value, in alphabetical order."""
@@ -114,7 +116,7 @@ class Allocation:
         Raises AnswerError if they are invalid, or whatever the function raises.
         """
         arguments = [self._argument(each, members, values) for each in self._graph.nodes[-1].arguments]
-        returned: Returned | None = self.definition.function(day, *arguments)
+        returned: Returned | None = self.function(day, *arguments)
         if returned is None or returned.value is None:
             return None
         try:

@@ -283,6 +283,8 @@ class WeightsState(Timed, kw_only=True):
     """As risk has scaled them."""
     unchecked: dict[str, None] = {}
     """Instruments that have yet to be compared with their weights."""
+    unreduced: dict[str, None] = {}
+    """Instruments that the venue has failed to reduce. They are compared again with the next bar."""
     reducing: dict[str, None] = {}
     """Instruments whose working orders may make room."""
     goals: dict[str, Decimal] = {}
@@ -290,12 +292,13 @@ class WeightsState(Timed, kw_only=True):
     increases: dict[str, Decimal] = {}
     """The signed quantities that risk is judging."""
     is_waiting: bool = False
-    """Whether they wait for the reductions, which they do for at most `bars_to_wait` more bars."""
+    """Whether they need the room of the reductions. After `bars_to_wait` more bars, they take what there is."""
     bars_to_wait: int = 0
 
     def forget(self) -> None:
         """Drop the weights, and all that is left to do."""
-        self.weights, self.unchecked, self.reducing, self.goals, self.is_waiting = {}, {}, {}, {}, False
+        self.weights, self.unchecked, self.unreduced, self.reducing, self.goals = {}, {}, {}, {}, {}
+        self.is_waiting = False
 
 
 class StrategyState(Timed, kw_only=True):

@@ -96,6 +96,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
         if not has_bars:
             return ()
         state.arrived, state.bars_to_wait = 0, max(state.bars_to_wait - 1, 0)
+        state.unchecked, state.unreduced = dict.fromkeys(sorted(state.unchecked | state.unreduced)), {}
         if timetable.priced_at.max() >= state.period_ends_at:
             answers = _end_period(strategy, event)
     answers = answers or _advance(strategy, event)
@@ -121,7 +122,7 @@ def _plan(strategy: Strategy, now: int) -> None:
     state.bars_at = state.period_ends_at
     if state.bars_at <= timetable.priced_at.max():
         state.bars_at = timetable.next_end(timetable.bar_s)
-    elif state.unchecked or state.goals:
+    elif state.unchecked or state.unreduced or state.goals:
         state.bars_at = min(state.bars_at, timetable.next_end(timetable.bar_s))
     state.due = max(state.bars_at, now + 1)
 
@@ -157,6 +158,7 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
         return [strategy.emit(RuleFailed, tick, file=strategy.file, error=printable(described(error)))]
     if weights is None:
         return []
+    state.bars_to_wait = 0 if state.is_waiting else EXIT_BARS  # else new weights with each bar would wait for ever
     state.forget()
     state.weights = weights
     before = {view.instruments[k]: round(weight, 6) for k, weight in held.items()}
@@ -167,12 +169,11 @@ def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[
     """Trade what risk has left of the weights, or of the increases."""
     state, view = strategy.state.weights, strategy.view
     if event.of == "increases":
-        state.is_waiting = event.waits
+        state.is_waiting = bool(event.limit and state.reducing)
         return () if event.waits else list(_increase(strategy, event))
     busy = (*view.portfolio.held, *view.orders.working_in, *(each.index for each in view.orders.schedules.values()))
     state.weights = {key: weight * event.scale for key, weight in state.weights.items()}
     state.unchecked = dict.fromkeys(sorted({*state.weights, *(view.instruments[k] for k in busy)}))
-    state.bars_to_wait = EXIT_BARS
     answers = _advance(strategy, event)
     _plan(strategy, event.observed_at)
     return answers
@@ -232,7 +233,7 @@ def _increases(strategy: Strategy, equity: Decimal) -> Iterator[tuple[str, Decim
         k, weight = strategy.index_of[key], state.weights[key]
         side, orders = sign(weight), view.orders.under_way(k)
         held = view.open_on(k, side)
-        if (orders and held) or (view.orders.sides[k] == -side and key not in state.reducing):
+        if (orders and held) or (view.orders.sides[k] == -side and not view.is_manual(k)):
             continue
         if UNSIZED < goal <= held or view.is_manual(k) or not _is_member(view, k):
             del state.goals[key]
@@ -317,7 +318,9 @@ def on_order_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
     state = strategy.state.weights
     if event.key in state.reducing and not strategy.view.orders.under_way(strategy.index_of[event.key]):
         del state.reducing[event.key]
-        if event.key in state.unchecked or (state.goals and not state.reducing):
+        if type(event) is not PositionChanged and event.key not in state.unchecked:
+            state.unreduced[event.key] = None
+        if event.key in state.unchecked or state.unreduced or (state.goals and not state.reducing):
             _tick_soon(strategy, event)
     return ()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -56,12 +57,13 @@ def new(
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [])
-    text = book_yaml(name, fitted, mode, _seen_from(book, archive), file=book.name, rule=rule, full=full)
-    instruments = build_book(parse_yaml(text), book).instruments if rule else ()
+    write = partial(book_yaml, name, fitted, mode, _seen_from(book, archive), file=book.name, rule=rule, full=full)
+    built = build_book(parse_yaml(write()), book) if rule else None
+    text = write(has_portfolio=bool(built and built.has_portfolio))
     files = {book: text} if full else shortened(book, text)
     write_book(files, force=force)
     say(*(f"{path}" for path in files))
-    if not all(each.shortable for each in instruments):
+    if built and not built.has_portfolio and not all(each.shortable for each in built.instruments):
         tell(
             "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
             f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}."

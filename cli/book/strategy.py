@@ -108,6 +108,7 @@ def check(
     if is_alone and (archive or overrides):
         raise BookError(f"{file}: {'--archive' if archive else '--set'} needs a book; check a BOOK.yaml instead")
     sample: dict[str, Any] = {"name": "check", "instruments": [{"id": each} for each in SYNTHETIC]}
+    sample["risk"] = {"max_position_pct": 1_000, "max_exposure_pct": 1_000}  # a portfolio may ask for any weights
     book = (
         parse_settings(sample | {"strategy": {"rule": file.name}}, file)
         if is_alone

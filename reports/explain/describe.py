@@ -28,6 +28,7 @@ from quorum.schemas.events import (
 )
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
 
 MAX_CHARS = 400
 STAGES: dict[rollout.Stage, str] = {
@@ -173,6 +174,18 @@ def _wanted(e: decisions.PositionWanted) -> str:
     return _with(f"The rule wants {e.instrument} {side}", e.reason)
 
 
+def _weights(e: WeightsWanted) -> str:
+    largest = sorted(e.weights, key=lambda name: -abs(e.weights[name]))[:5]
+    listed, more = ", ".join(f"{100 * e.weights[x]:.4g} % in {x}" for x in largest), len(e.weights) - len(largest)
+    return f"The portfolio wants {listed or 'only cash'}{f', and {more:,} more' if more else ''}"
+
+
+def _scaled(e: PortfolioScaled) -> str:
+    if e.waits:
+        return f"The increases wait until the reductions have made room under {e.limit}"
+    return f"Risk scaled the {e.of} to {100 * e.scale:.4g} % for {e.limit}" if e.limit else f"The {e.of} fit all limits"
+
+
 _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     market.BarClosed: lambda e: f"{e.key} closed at {price(e.close)} (low {price(e.low)}, high {price(e.high)})",
     market.TradeTicked: lambda e: f"{e.key} traded at {price(e.price)}",
@@ -200,6 +213,9 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     ),
     rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
     decisions.PositionWanted: _wanted,
+    WeightsWanted: _weights,
+    IncreasesProposed: lambda e: f"Proposal to open or enlarge {len(e.quantities):,} of the portfolio's positions",
+    PortfolioScaled: _scaled,
     decisions.TradeProposed: _proposal,
     decisions.TradeApproved: _approval,
     decisions.StopProposed: lambda e: f"The rule wanted a wider stop for {e.instrument}: {e.stop_price or 'none'}.",

@@ -37,6 +37,7 @@ from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 
 Stage = Literal["halt", "breaker", "data", "position", "confirmation", "vote", "rule", "risk", "venue"]
 _SIDE = {"BUY": 1, "SELL": -1, "HOLD": 0}
@@ -75,7 +76,9 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
     found = {}
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
         obstacles = [*_halts(book, state, instrument), *_data(timeline, state, held)]
-        if busy := [trade for k in listings for trade in _busy(timeline, state, state.instruments[k])]:
+        if book.has_portfolio:
+            obstacles += [*_busy(timeline, state, held), *_weights(timeline, book, state, held)]
+        elif busy := [trade for k in listings for trade in _busy(timeline, state, state.instruments[k])]:
             obstacles += busy
         elif (lead := book.instruments[listings[0]].id) != instrument.id:
             obstacles.append(Obstacle("venue", f"It is traded on the signal of {lead}.", setting="execution.route"))
@@ -156,7 +159,7 @@ def _busy(timeline: Timeline, state: BookState, held: InstrumentState) -> Iterat
         if working.order.instrument == held.instrument and working.order.role in ("entry", "exit"):
             then = "It waits for a fill." if working.is_accepted else "The venue has not accepted it yet."
             yield _shown_by("venue", working.order, then)
-    if held.quantity:
+    if held.quantity and not timeline.book_at(state.seq).has_portfolio:
         side = "long" if held.quantity > 0 else "short"
         book = timeline.book_at(state.seq)
         adds = (
@@ -196,6 +199,33 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
     source = wanted if strategy.mode == "advisory" else signal
     if source and (ruled if source is wanted else voted) < 0 and not instrument.shortable:
         yield _shown_by("risk", source, "The instrument cannot be sold short.", "instruments.shortable")
+
+
+def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
+    """Yield an instrument's weight, and what has stood in its way since the portfolio asked for it."""
+    calls = timeline.up_to(state.seq, 1, (WeightsWanted,))
+    if not calls:
+        yield Obstacle("rule", "The portfolio has returned no weights yet, or is warming up.", setting="strategy.rule")
+        return
+    call, weight = calls[0], calls[0].weights.get(held.instrument, 0.0)
+    sentence = (
+        f"The portfolio gave it {100 * weight:.4g} % of equity at {moment(call.observed_at)} UTC, and the book holds"
+        f" {held.quantity:f}. It trades towards a weight once, in whole lots, and not within its tolerance."
+    )
+    yield Obstacle("rule", sentence, call.id, "strategy.rule")
+    if _is_manual(timeline, timeline.get(held.position_event)):
+        yield Obstacle("position", "This is a manual trade, which the portfolio leaves alone.", held.position_event)
+    if not weight:
+        return
+    scaled = timeline.after(call.seq - 1, 1, (PortfolioScaled,)) + timeline.up_to(state.seq, 1, (PortfolioScaled,))
+    yield from (_shown_by("risk", each, setting=setting_of(each.limit)) for each in dict.fromkeys(scaled) if each.limit)
+    voted = _SIDE[held.signal.action] if held.signal else 0
+    if held.signal and voted * weight < 0:
+        yield _shown_by("vote", held.signal, "That vetoes an increase.", "strategy.mode")
+    elif not voted and book.strategy.mode != "advisory" and timeline.has_votes:
+        yield _no_vote(book, held)
+    if held.refusal and held.refusal.seq >= call.seq:
+        yield _shown_by("risk", held.refusal, "That was the last attempt.", setting_of(held.refusal.limit))
 
 
 def _no_vote(book: Book, held: InstrumentState) -> Obstacle:

@@ -46,6 +46,7 @@ def of_trading(
     yield from watch.unfunded(book, end).values()
     if not isinstance(book.strategy.rule, str):
         yield from _of_own_rule(book, watch, start, end)
+    yield from _of_portfolio(watch)
     yield from _of_execution(book)
     yield from _of_trained(book, start)
     if book.lessons.avoid:
@@ -67,6 +68,22 @@ def of_intervals(book: Book) -> Iterator[str]:
         yield (
             f"mark_every_min {book.mark_every_min} does not divide a day, which distorts daily returns and the Sharpe"
             " ratio; use a divisor of 1440."
+        )
+
+
+def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
+    """Yield where a run differs from the weights of its portfolio."""
+    for limit, count in sorted(watch.scaled.items()):
+        yield f"Times that {setting_of(limit)} scaled the portfolio or its purchases down: {count:,}."
+    if watch.waited:
+        yield (
+            f"Rebalances whose purchases waited for the sales that pay for them: {watch.waited:,}. On bars, the money"
+            " is idle for one bar. If your account may buy first, raise risk.max_exposure_pct."
+        )
+    if watch.unheld:
+        yield (
+            f"Weights that had no position at the next rebalance: {watch.unheld:,}. They were less than a lot, refused,"
+            " voted down, not filled yet or not listed; see weights.csv and `quorum why-not`."
         )
 
 
@@ -226,7 +243,8 @@ def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> 
         )
     if strategy.mode == "advisory":
         hint = "features" if isinstance(strategy.rule, str) else "its warm-up (`quorum strategy check BOOK.yaml`)"
-        return f"the rule never signaled a position that the book may take; check instruments.shortable and {hint}"
+        setting = "cash, which must pay for a whole lot," if book.has_portfolio else "instruments.shortable"
+        return f"the rule never signaled a position that the book may take; check {setting} and {hint}"
     if questions is None:
         return "the strategy never proposed a position; replay with --log full to see the votes"
     buys, sells = (questions.consensus.get(action, 0) for action in ("BUY", "SELL"))

@@ -38,6 +38,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import PASSED, PAYMENTS, OrderCanceled, OrderExpired, forced_by
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import LATEST_NS
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
@@ -160,6 +161,11 @@ class TradingWatch:
         """Numbers of entries that the position limit cut, and of shorts that the rule wanted and could not have."""
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
+        self.scaled: Counter[str] = Counter()
+        """Number of times that a limit has taken over 1 % from a portfolio's weights, or 10 % from its increases."""
+        self.waited = self.unheld = 0
+        """Numbers of rebalances whose increases waited, and of weights that had no position by the next rebalance."""
+        self._weights: dict[str, float] = {}
         self.holdings: dict[str, Holdings] = defaultdict(Holdings)
         self.actions: dict[str, list[ActionApplied]] = {}
         """Corporate actions by instrument."""
@@ -185,7 +191,10 @@ class TradingWatch:
             run.events("portfolio", PositionChanged),
             run.events("risk-decisions", TradeApproved, TradeRejected, BreakerTripped, BreakerReset),
         )
-        if run.log_mode() == "full" and not isinstance(run.book().strategy.rule, str):
+        book = run.book()
+        if book.has_portfolio:
+            topics += run.events("proposals", WeightsWanted), run.events("risk-decisions", PortfolioScaled)
+        elif run.log_mode() == "full" and not isinstance(book.strategy.rule, str):
             topics += (run.events("signals", PositionWanted),)
         for event in merge(*topics, key=lambda event: event.seq):
             watch.apply(event)
@@ -230,6 +239,16 @@ class TradingWatch:
     def on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at
         self.not_shorted += NOT_SHORTABLE in event.reason
+
+    def on_weights_wanted(self, event: WeightsWanted) -> None:
+        self.answered_at = self.answered_at or event.observed_at
+        self.unheld += len(self._weights.keys() - event.held.keys())
+        self._weights = event.weights
+
+    def on_portfolio_scaled(self, event: PortfolioScaled) -> None:
+        self.waited += event.waits
+        if not event.waits and event.scale < {"weights": 0.99, "increases": 0.9}[event.of]:
+            self.scaled[event.limit] += 1
 
     def on_alert_raised(self, event: AlertRaised) -> None:
         if NOT_APPLIED in event.text and event.key in event.text:

@@ -6,6 +6,7 @@ It only reads the log: a second run writes the same bytes, except for the host's
 from __future__ import annotations
 
 from decimal import localcontext
+from itertools import chain
 from pathlib import Path
 
 import msgspec
@@ -18,8 +19,9 @@ from quorum.reports.pages.figures import numbered_trades
 from quorum.reports.pages.page import write_report
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
 from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, write_csv
+from quorum.reports.pages.weights import WEIGHT_COLUMNS, read_weights
 from quorum.schemas.codec import encode
-from quorum.storage.rundir import TRIPS, RunDir
+from quorum.storage.rundir import TRIPS, WEIGHTS, RunDir
 
 
 def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> Summary:
@@ -32,6 +34,8 @@ def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> S
         results = read_results(RunDir(run_dir, is_trusted=True), facts)
         write_csv(run_dir / "trades.csv", fill_columns(results.reasons), results.fills)
         write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results))
+        if results.book.has_portfolio:
+            write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(read_weights(results)))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
         write_summary(results.summary, run_dir)
         if report:

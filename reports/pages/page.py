@@ -34,6 +34,7 @@ from quorum.reports.pages.figures import Listed, figure, numbered_trades, reliab
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
+from quorum.reports.pages.weights import weights_section
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.events.decisions import TradeProposed
@@ -228,7 +229,8 @@ def _context(results: Results) -> dict[str, Any]:
         "texts": texts,
         "lessons": lessons_section(run, results.book),
         "candidates": rollout_section(run, results.book),
-        "attribution": attribute(results),
+        "attribution": (attribution := attribute(results)),
+        "weights": weights_section(results, attribution),
         "attribution_titles": TITLES,
         "alerts": read_alerts(run),
         "commands": read_commands(run),

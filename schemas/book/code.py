@@ -39,6 +39,11 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
         """Whether it marks a function with `@portfolio`. That is known without running it."""
         return re.search(r"^@(quorum\.)?portfolio\b", self.source, re.MULTILINE) is not None
 
+    @property
+    def sees_symbols(self) -> bool:
+        """Whether its portfolio reads instruments by symbol. It may then not return weights by their places."""
+        return re.search(r"\bacross\(|\.(symbols|held)\b", self.source) is not None
+
     @classmethod
     def of(cls, file: str, source: str) -> Code:
         """Return a file's text with its digest."""

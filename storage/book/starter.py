@@ -57,6 +57,7 @@ def book_yaml(
     rule: str = "",
     title: str = "",
     full: bool = False,
+    has_portfolio: bool = False,
     schema: str = SCHEMA_FILE,
 ) -> str:
     """Return the YAML of a book. Raises BookError if the arguments make no valid book; `rule` is not checked.
@@ -70,7 +71,7 @@ def book_yaml(
         *_account(name, fitted, archive),
         *_strategy((mode or "consensus") if votes else "", rule),
         *(_voters(has_texts=fitted.has_texts) if votes else ()),
-        *_limits(fitted),
+        *_limits(fitted, has_portfolio=has_portfolio),
     )
     with reading(Path(file)):  # it may have too many instruments
         written = parse_yaml(text)
@@ -159,11 +160,14 @@ def _voters(*, has_texts: bool) -> Iterator[Line]:
     yield f"consensus: {{agree: {len(asked) // 2 + 1}}}", "votes needed for a signal"
 
 
-def _limits(fitted: Fitted) -> Iterator[Line]:
+def _limits(fitted: Fitted, *, has_portfolio: bool) -> Iterator[Line]:
     yield "risk:", "in percent of equity"
-    yield "  order_pct: 20.0", "size of a trade with full conviction"
-    yield "  max_position_pct: 25.0", "per instrument"
-    yield "  max_exposure_pct: 50.0", "all positions together"
+    if has_portfolio:
+        yield f"  max_orders_per_day: {max(100, 2 * len(fitted.instruments))}", "entries; enough for two rebalances"
+    else:
+        yield "  order_pct: 20.0", "size of a trade with full conviction"
+    yield f"  max_position_pct: {100.0 if has_portfolio else 25.0}", "per instrument"
+    yield f"  max_exposure_pct: {100.0 if has_portfolio else 50.0}", "all positions together"
     breakers = {"max_drawdown_pct": 20.0, "max_daily_loss_pct": 2.0, "flash_move_pct": fitted.flash_move_pct}
     yield f"breakers: {_flow(breakers)}", "block entries; null is off"
     costs = {"maker_bps": 2.0, "taker_bps": 5.0, "slippage_bps": 1.0}

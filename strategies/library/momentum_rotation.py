@@ -1,18 +1,11 @@
-"""Each hour, hold the instruments that have risen most."""
+"""Each month, hold the three instruments that have risen most in half a year."""
 
-from typing import Any
-
-from quorum import FLAT, LONG, Bar, formula, rule
-from quorum.indicators import rank, roc, sign
-
-
-@formula
-def rising_rank(hours: int = 24) -> Any:
-    """Rank by return, from 1; not above 0 for an instrument that has not risen."""
-    return rank(roc(hours)) * sign(roc(hours))
+from quorum import portfolio
+from quorum.indicators import across, roc
+from quorum.portfolios import equal, top
 
 
-@rule(every="1h")
-def momentum_rotation(bar: Bar, last: float, place: float = rising_rank(), hold: int = 1) -> float:
-    """Be long the best `hold` instruments, if they have risen."""
-    return LONG if 1 <= place <= hold else FLAT
+@portfolio(every="month")
+def momentum_rotation(day, gain=across(roc(126)), hold=3):
+    """Split the equity equally among the best `hold`."""
+    return equal(top(gain, hold))

@@ -1,24 +1,19 @@
-"""Buy the cheap instrument of a pair and sell the dear one, until their ratio returns to its mean.
+"""Of two `shortable` instruments, buy the cheap one and sell the dear one, by a rolling hedge ratio."""
 
-The book needs two instruments, both `shortable`. The legs are separate trades of equal value: if a stop or a limit ends
-or refuses one, the other is unhedged.
-"""
-
-import math
-
-from quorum import FLAT, LONG, SHORT, Bar, indicator, rule
-from quorum.indicators import close, other, zscore
+from quorum import portfolio
+from quorum.indicators import across, window
+from quorum.portfolios import covariance, mean, normalized, volatility
 
 
-@indicator
-def spread(bar: Bar, last: float, partner: float = other(close)) -> float:
-    """Logarithm of the price ratio. As a difference, it is exactly opposite for the two legs."""
-    return math.log(bar.close) - math.log(partner)
-
-
-@rule
-def pairs(bar: Bar, last: float, z: float = zscore(240, spread()), enter: float = 2.0, leave: float = 0.5) -> float:
-    """Enter beyond `enter` standard deviations, and leave once the spread is back to `leave`."""
-    if abs(z) > enter:
-        return SHORT if z > 0 else LONG
-    return FLAT if last * z > -leave else last
+@portfolio(every="bar", tolerance_pct=2)
+def pairs(day, closes=across(window(60)), enter=2.0, leave=0.5, gross=0.5):
+    """Regress the first symbol on the second. Enter beyond `enter` deviations of the residual; leave at `leave`."""
+    if len(closes) == 1:
+        return {}
+    (y, x), matrix = day.symbols, covariance(closes)
+    shares = {y: 1.0, x: -matrix[y][x] / matrix[x][x] if matrix[x][x] else 0.0}
+    spread = sum(shares[each] * (closes[each][-1] - mean(closes[each])) for each in shares)
+    z = spread / (volatility(shares, matrix) or 1.0)
+    if abs(z) <= (leave if day.held.get(y, 0.0) * z < 0 else enter):
+        return {}
+    return normalized({each: -z * shares[each] * closes[each][-1] for each in shares}, gross)

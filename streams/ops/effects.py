@@ -63,7 +63,10 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
 def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
     """Yield lines that describe how a book's rule continues under new settings."""
     new = continued(desk, after, live(after.code))
-    if after.strategy.rule != desk.book.strategy.rule:
+    if new.strategy.portfolio:
+        if not new.view.strategy.weights.period_ends_at:
+            yield "  the portfolio rebalances with the next bar, and closes positions that it does not want"
+    elif after.strategy.rule != desk.book.strategy.rule:
         if new.strategy.ahead is None:
             yield "  the new rule takes over open positions; they keep their stops and targets"
         elif any(side is not None for side in new.view.strategy.rule.sides):

@@ -161,12 +161,12 @@ def test_a_log_of_decisions_is_compared_as_far_as_it_goes(run: Path, tmp_path: P
 
 
 def test_a_form_that_is_sent_back_untouched_changes_nothing() -> None:
-    book = changed_book(BTC, Change(rule="pairs", settings={"strategy.with.enter": 3}))
+    book = changed_book(BTC, Change(rule="rsi_reversion", settings={"strategy.with.buy": 3}))
     form = changeable(book)
     models = [model.name for model in form.models if model.votes]
     settings = {each.setting: each.value for each in form.settings}
     assert changed_book(book, Change(settings=settings, models=models, rule=form.rule)) == book
     assert all(each.description for each in form.settings)
     parameters = {x.setting: x.value for rule in form.rules if rule.name == form.rule for x in rule.parameters}
-    assert (parameters["strategy.with.enter"], parameters["strategy.with.leave"]) == (3, 0.5)
+    assert (parameters["strategy.with.buy"], parameters["strategy.with.leave"]) == (3, 55)
     assert changed_book(book, Change(rule="ema_cross")) == BTC

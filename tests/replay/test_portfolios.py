@@ -82,7 +82,7 @@ def test_a_period_ends_with_its_last_session(tmp_path: Path, every: str, calls: 
     days = [each for each in dates("2024-03-25", 11, weekdays=True) if each != "2024-03-29"]  # Good Friday
     code = portfolio_file("return [day.month / 10 + day.day / 1000]", terms=f"every={every!r}")
     summary_of(book_with(tmp_path, code, {"A": [10] * 10}, days, "NYSE"))
-    wanted = list(RunDir(tmp_path / "run").events("signals", WeightsWanted))
+    wanted = list(RunDir(tmp_path / "run").events("proposals", WeightsWanted))
     assert [day_of(each.observed_at) for each in wanted] == calls
     assert [round(1000 * each.weights["A/USD@x"]) for each in wanted] == [int(x.replace("-", "")) for x in calls]
 

@@ -51,6 +51,7 @@ from tests.simulation.exits import mismanaged
 from tests.simulation.freshness import Freshness
 from tests.simulation.intents import Intents
 from tests.simulation.orders import Decision, End, Order
+from tests.simulation.portfolios import Weights
 from tests.simulation.pretrade import faults
 from tests.simulation.protection import unprotected
 
@@ -98,6 +99,7 @@ class Checker:
         self._intents = Intents(book)
         self._freshness = Freshness()
         self._entries = Entries(book)
+        self._weights = Weights(self) if book.has_portfolio else None
         self._shortable = {instrument.id: instrument.shortable for instrument in book.instruments}
         self.limits: dict[str, Decimal | None] = {
             name: None if value is None else Decimal(repr(float(value)))
@@ -155,6 +157,8 @@ class Checker:
         self._freshness.process(event, self)
         self._entries.process(event, self)
         self.found += [Violation("pre-trade", self._now, event.key, text) for text in faults(event, self)]
+        for text in self._weights.faults(event) if self._weights else ():
+            self._report("weights", event, event.key, text)
         for text in mismanaged(event, self):
             self._report("exits", event, event.key, text)
 

@@ -30,7 +30,7 @@ def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
         held = abs(checker.accounts.quantity[event.instrument])
         if event.exit_kind in PARTIAL_EXITS and event.quantity >= held:
             yield f"a partial exit closes {event.quantity} of {held}"
-        if event.adds_to and (event.adds_to != held or event.stop_price is None):
+        if event.adds_to and (event.adds_to != held or (event.stop_price is None and not checker.book.has_portfolio)):
             yield f"an add has no stop, or counts {event.adds_to} where {held} is held"
         resting = (each for each in checker.orders.values() if each.request.key == event.key and each.left)
         approvals = {each.request.approval for each in resting if each.cancel_at is None} if event.adds_to else ()

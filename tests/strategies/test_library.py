@@ -130,17 +130,6 @@ def test_a_rule_does_what_it_says(name: str, settings: Any, closes: list[float],
     assert wanted(name, settings, chart(*closes))[-len(positions) :] == positions
 
 
-def test_the_legs_of_a_pair_are_opposite() -> None:
-    moving, still = chart(*[10] * 20, 12, 11, 10), chart(*[7] * 23)
-    assert wanted("pairs", {"z.period": 20}, moving, still)[-4:] == [0, -1, -1, 0]
-    assert wanted("pairs", {"z.period": 20}, still, moving)[-4:] == [0, 1, 1, 0]
-
-
-def test_a_rotation_holds_the_leader_only_if_it_has_risen() -> None:
-    charts = chart(10, 12, 13, 12), chart(10, 11, 15, 5)
-    assert wanted("momentum_rotation", {"place.hours": 1}, *charts, bar_s=3_600) == [0, 1, 0, 0]
-
-
 def test_the_log_explains_a_score_with_the_weights_of_the_book() -> None:
     strategy = {"rule": library()["smart_money"], "with": {"score.structure.weight": 4}}
     book, log = parse_book({"name": "test", "instruments": [{"id": IDS[0]}], "strategy": strategy}), MemoryLog()

@@ -1,0 +1,87 @@
+"""What a portfolio wanted and what it held: every rebalance for `weights.csv`, and each instrument for the report."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from math import fsum
+from typing import Any, NamedTuple
+
+from quorum.agents.common.snapshot import NEVER
+from quorum.reports.pages.attribution import Attribution
+from quorum.reports.pages.results import Results
+from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, attributes
+from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
+
+LISTED = 30
+"""Maximum number of instruments in the report's table."""
+WEIGHT_COLUMNS = attributes(time=TIME, instrument=TEXT, before=AMOUNT, wanted=AMOUNT, allowed=AMOUNT, held=AMOUNT)
+
+
+class Weight(NamedTuple):
+    """An instrument's shares of equity around one rebalance."""
+
+    time: int
+    instrument: str
+    before: float
+    wanted: float
+    allowed: float
+    """What risk has left of it."""
+    held: float
+    """At the next rebalance, or at the end of the run."""
+
+
+def read_weights(results: Results) -> list[list[Weight]]:
+    """Return, for each rebalance, the instruments that were wanted or held."""
+    calls = list(results.run.events("proposals", WeightsWanted))
+    scales = {each.cause: each.scale for each in results.run.events("risk-decisions", PortfolioScaled)}
+    rebalances = []
+    for call, after in zip(calls, [*(each.held for each in calls[1:]), _held_at_end(results)], strict=False):
+        at, scale = call.observed_at, scales[call.id]
+        wanted = sorted((dict.fromkeys(call.held | after, 0.0) | call.weights).items())
+        rebalances.append(
+            [Weight(at, key, call.held.get(key, 0.0), x, x * scale, after.get(key, 0.0)) for key, x in wanted]
+        )
+    return rebalances
+
+
+def _held_at_end(results: Results) -> dict[str, float]:
+    trading, equity, held = results.trading, abs(results.summary.end_equity) or 1.0, {}
+    for name, position in trading.positions.items():
+        if position.quantity:
+            units = position.quantity * trading.multiplier[name] * trading.rate(name, results.prices, NEVER)
+            held[name] = round(float(units) * float(results.prices[name][1][-1]) / equity, 6)
+    return held
+
+
+def weights_section(results: Results, attribution: Attribution) -> dict[str, Any] | None:
+    """Return the means over all rebalances, in percent of equity; None if there was none."""
+    rebalances = read_weights(results) if results.book.has_portfolio else []
+    if not rebalances:
+        return None
+    own, traded, per_rebalance = defaultdict(list), defaultdict[str, float](float), 100 / len(rebalances)
+    for weight in (each for rebalance in rebalances for each in rebalance):
+        own[weight.instrument].append(weight)
+    for fill in (each for each in results.fills if each.order and each.equity > 0):
+        name = fill.position.instrument
+        notional = fill.bought * fill.event.price * results.trading.multiplier[name] * (fill.position.rate or 1)
+        traded[name] += abs(float(notional / fill.equity))
+    pnl = {part.name: part.pnl for part in attribution.by["instrument"]}
+    rows = [
+        {
+            "name": name,
+            "wanted": per_rebalance * fsum(each.wanted for each in own[name]),
+            "held": per_rebalance * fsum(each.held for each in own[name]),
+            "gap": 100 * max(abs(each.held - each.wanted) for each in own[name]),
+            "turnover": per_rebalance * traded[name],
+            "contribution": 100 * float(pnl.get(name, 0) / results.book.cash),
+        }
+        for name in sorted(own, key=lambda name: (-abs(pnl.get(name, 0)), name))[:LISTED]
+    ]
+    return {
+        "count": len(rebalances),
+        "instruments": len(own),
+        "wanted": per_rebalance * fsum(abs(each.wanted) for rebalance in rebalances for each in rebalance),
+        "held": per_rebalance * fsum(abs(each.held) for rebalance in rebalances for each in rebalance),
+        "turnover": per_rebalance * fsum(traded.values()),
+        "rows": rows,
+    }

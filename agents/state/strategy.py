@@ -295,6 +295,11 @@ class WeightsState(Timed, kw_only=True):
     """Whether they need the room of the reductions. After `bars_to_wait` more bars, they take what there is."""
     bars_to_wait: int = 0
 
+    @property
+    def expects_room(self) -> bool:
+        """Whether a reduction is still to come."""
+        return bool(self.reducing or self.unreduced)
+
     def forget(self) -> None:
         """Drop the weights, and all that is left to do."""
         self.weights, self.unchecked, self.unreduced, self.reducing, self.goals = {}, {}, {}, {}, {}

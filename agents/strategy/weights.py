@@ -16,6 +16,7 @@ from typing import cast
 
 import numpy as np
 
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import weekday_of
 from quorum.agents.common.money import (
     ZERO,
@@ -112,6 +113,10 @@ def _have_bars_arrived(strategy: Strategy, now: int) -> bool:
     if arrived > state.arrived:
         state.arrived, state.patient_until = arrived, now + min(MOST_PATIENCE_NS, timetable.bar_s * NS_PER_S // 20)
     state.due = state.patient_until if arrived else NEVER
+    step_due = cast("Ahead", strategy.ahead).due
+    if arrived and step_due <= state.patient_until + LATE_BAR_S * NS_PER_S:  # its windows still wait for a bar
+        state.due = max(step_due, now + 1)
+        return False
     missing = np.flatnonzero(~has_closed & (timetable.is_alive(state.bars_at) | (not state.period_ends_at))).tolist()
     return bool(arrived) and (now >= state.due or not any(_is_member(strategy.view, k) for k in missing))
 
@@ -169,7 +174,7 @@ def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[
     """Trade what risk has left of the weights, or of the increases."""
     state, view = strategy.state.weights, strategy.view
     if event.of == "increases":
-        state.is_waiting = bool(event.limit and state.reducing)
+        state.is_waiting = bool(event.limit and state.expects_room)
         return () if event.waits else list(_increase(strategy, event))
     busy = (*view.portfolio.held, *view.orders.working_in, *(each.index for each in view.orders.schedules.values()))
     state.weights = {key: weight * event.scale for key, weight in state.weights.items()}
@@ -188,7 +193,7 @@ def _advance(strategy: Strategy, cause: Event) -> list[Event]:
     equity = max(view.equity(), ZERO)
     state.reducing = {key: None for key in state.reducing if view.orders.under_way(index_of[key])}
     answers = [proposal for key in list(state.unchecked) for proposal in _compare(strategy, cause, key, equity)]
-    can_wait = bool(state.reducing and state.bars_to_wait)
+    can_wait = bool(state.expects_room and state.bars_to_wait)
     state.increases = {} if state.is_waiting and can_wait else dict(_increases(strategy, equity))
     if state.increases:
         answers.append(strategy.emit(IncreasesProposed, cause, quantities=state.increases, can_wait=can_wait))
@@ -267,7 +272,7 @@ def _increase(strategy: Strategy, scaled: PortfolioScaled) -> Iterator[Event]:
     for key, asked in increases.items():
         k, side, weight = strategy.index_of[key], sign(asked), state.weights[key]
         more = floor_to_step(multiply(magnitude(asked), scale), strategy.book.instruments[k].lot_size)
-        is_final, is_dust = scaled.limit != "max_net_exposure_pct" and not state.reducing, _is_dust(view, k, more)
+        is_final, is_dust = scaled.limit != "max_net_exposure_pct" and not state.expects_room, _is_dust(view, k, more)
         if not is_dust:
             goal = add(view.open_on(k, side), more)
             state.goals[key] = goal if is_final or not scaled.limit else UNSIZED

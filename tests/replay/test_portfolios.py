@@ -91,3 +91,56 @@ def test_an_instrument_without_bars_delays_nobody(tmp_path: Path) -> None:
     code = portfolio_file('return {"A": 0.11} if day.day == 4 else None', "prices=across(close)")
     book = book_with(tmp_path, code, {"A": [10, 10, 10, 10, 11, 12], "DEAD": [5, 5], "NEW": [0, 0, 0, 0, 7, 7]})
     assert fills_of(book) == ["03-05 buy 110 A"]
+
+
+def test_invalid_weights_end_a_replay_with_the_date_and_the_line(tmp_path: Path) -> None:
+    book = book_with(tmp_path, portfolio_file('return {"A": math.nan} if day.day == 3 else {}'), ROTATED)
+    result = quorum("replay", book, "--out", tmp_path / "run")
+    assert result.code
+    assert "rule.py at 2024-03-04 00:00:00 UTC: line 7: the weight of A is nan" in " ".join(result.err.split())
+
+
+def test_only_members_are_shown_and_held(tmp_path: Path) -> None:
+    code, members = portfolio_file("return equal(day.symbols, 0.5)"), [{"id": "*/USD@x", "members": "members.csv"}]
+    (tmp_path / "members.csv").write_text("symbol,joined,left\nA,2024-03-01,2024-03-04\nB,2024-03-04,\n")
+    book = book_with(tmp_path, code, {"A": [10] * 8, "B": [10] * 8}, instruments=members)
+    assert [each[6:] for each in fills_of(book)] == ["buy 500 A", "sell 500 A", "buy 500 B"]
+
+
+def test_a_later_start_has_warm_indicators(tmp_path: Path) -> None:
+    code = portfolio_file("return {each: x[each][0] / 1000 for each in x}", "x=across(window(4))", 'every="year"')
+    summary_of(book_with(tmp_path, code, {"A": range(10, 20), "B": range(20, 30)}), "--from", "2024-03-07")
+    [wanted] = RunDir(tmp_path / "run").events("proposals", WeightsWanted)
+    assert day_of(wanted.observed_at) <= "03-08"
+
+
+@pytest.mark.slow
+def test_a_run_is_reported_explained_and_audited(tmp_path: Path) -> None:
+    book, run = book_with(tmp_path, ROTATION, ROTATED), tmp_path / "run"
+    assert "purchases waited for the sales" in printed("replay", book, "--out", run)
+    assert [line.partition(",")[2] for line in (run / "weights.csv").read_text().splitlines()] == [
+        "instrument,before,wanted,allowed,held",
+        "A/USD@x,0.0,0.98,0.98,0.9797",
+        "A/USD@x,0.9797,0.0,0.0,0.0",
+        "B/USD@x,0.0,0.98,0.98,0.983278",
+    ]
+    assert "<td>49.00</td><td>49.16</td><td>0.33</td><td>49.00</td><td>+19.60</td>" in (run / "report.html").read_text()
+    assert "rebalances to 98 % of equity" in printed("why", run, "--trade", "2")
+    assert "wait until the reductions have made room" in printed("why-not", run, "--at", "2024-03-04T12:00")
+    printed("audit", run, "--code", tmp_path / "rule.py")
+    (run / "weights.csv").write_text("")
+    assert "weights.csv does not match" in quorum("audit", run, "--code", tmp_path / "rule.py").err
+
+
+@pytest.mark.slow
+def test_a_new_book_can_be_checked_and_swept(tmp_path: Path) -> None:
+    book = book_with(tmp_path, ROTATION, ROTATED)
+    printed("new", book, "--force", "--rule", "sixty_forty", "--archive", tmp_path / "archive")
+    assert "2 long and 0 short, which led to 2 entry orders" in printed("strategy", "check", book)
+    assert "0.2" in printed("sweep", book, "--vary", "strategy.with.first=0.2,0.8", "--out", tmp_path / "sweep")
+
+
+def printed(*arguments: str | Path) -> str:
+    result = quorum(*arguments)
+    assert result.code == 0, result
+    return " ".join((result.out + result.err).split())

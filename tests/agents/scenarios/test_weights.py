@@ -1,0 +1,278 @@
+"""What a desk does with the weights of a portfolio, one event at a time. The book has 100,000, and prices are 100."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import pytest
+
+from quorum.agents.running import continued
+from quorum.agents.series.evaluate import Runtime
+from quorum.schemas.base import Event, base_of
+from quorum.schemas.book.code import Code
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.decisions import ConfirmationRequested, RuleFailed, TradeRejected
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
+from quorum.strategies.load import load
+from tests.agents.answers import canceled, expired, filled, rejected, vote
+from tests.agents.builders import BTC, ETH, bar, clock, confirm, decline, kill, make_input, pause, resume, rules
+from tests.agents.scene import Scene, all_of, cancels, only
+from tests.agents.trading import fill_all
+from tests.strategies.portfolios import portfolio_file
+from tests.strategies.rules import rule_book
+
+FIXED, MONTHLY = 'return {"BTC": 0.6, "ETH": 0.4}', 'every="month"'
+BOUGHT = ["buy 600 BTC", "buy 400 ETH"]
+SWITCH = 'return {"ETH": 1} if day.held else {"BTC": 1}'
+
+
+def scene_of(body: str | Code = FIXED, inputs: str = "", terms: str = MONTHLY, **sections: Any) -> Scene:
+    code = portfolio_file(body, inputs, terms) if isinstance(body, str) else body
+    sections = {"instruments": (ETH, BTC), **sections, "risk": {"max_position_pct": 100, **sections.get("risk", {})}}
+    scene = Scene(rule_book(code, **sections), Runtime(load))
+    scene.send(clock(0))
+    return scene
+
+
+def step(scene: Scene, minute: float, btc: float = 100.0, eth: float = 100.0) -> list[Event]:
+    """Restart the desk, and close a bar of both instruments."""
+    scene.restart()
+    return scene.send(bar(minute, eth, key=ETH), bar(minute, btc), clock(minute))
+
+
+def orders(events: Iterable[Event]) -> list[str]:
+    return [f"{each.side} {each.quantity} {base_of(each.key)}" for each in all_of(OrderRequested, events)]
+
+
+def test_prices_alone_cause_no_trade() -> None:
+    scene = scene_of()
+    assert orders(first := step(scene, 1)) == BOUGHT
+    fill_all(scene, first)
+    assert step(scene, 2, 50) + step(scene, 3, 90) == []
+
+
+def test_the_tolerance_spares_a_resize_but_no_entry_or_exit() -> None:
+    body = 'return {"BTC": 0.5, "ETH": 0.01 * (prices["BTC"] == 100)}'
+    scene = scene_of(body, "prices=across(close)", 'every="bar", tolerance_pct=2')
+    fill_all(scene, step(scene, 1))
+    fill_all(scene, step(scene, 2, 104))
+    step(scene, 3, 125)
+    assert orders(scene.emitted) == ["buy 500 BTC", "buy 10 ETH", "sell 10 ETH", "sell 50 BTC"]
+
+
+def test_it_waits_for_a_late_bar_but_not_for_ever() -> None:
+    scene = scene_of('return {"ETH": prices["ETH"] / 1000}', "prices=across(close)", 'every="bar"')
+    assert scene.send(bar(1, 100), clock(1), clock(1.02), bar(1, 90, key=ETH)) == []
+    assert only(WeightsWanted, scene.send(clock(1.03))).weights == {ETH: 0.09}
+    assert scene.send(bar(2, 100), clock(2), clock(2.04)) == []
+    assert only(WeightsWanted, scene.send(clock(2.05))).weights == {ETH: 0.09}
+
+
+def test_windows_stay_aligned_when_a_bar_is_missing() -> None:
+    body = "return {each: recent[each][0] / 1000 for each in recent}"
+    scene = scene_of(body, "recent=across(window(2))", 'every="bar"')
+    step(scene, 1, 101, 91)
+    step(scene, 2, 102, 92)
+    assert only(WeightsWanted, scene.send(bar(3, 103), clock(3), clock(3.05))).weights == {BTC: 0.102, ETH: 0.092}
+
+
+@pytest.mark.parametrize(
+    ("risk", "limit"),
+    [
+        ({"max_net_exposure_pct": 50}, "max_net_exposure_pct"),
+        ({"groups": {"alts": {"instruments": [ETH], "max_exposure_pct": 20}}}, "groups.alts"),
+        ({"min_cash_pct": 50}, "min_cash_pct"),
+    ],
+)
+def test_a_limit_scales_all_weights_alike(risk: dict[str, Any], limit: str) -> None:
+    answers = step(scene_of(risk=risk, venue={"taker_bps": 0}), 1)
+    assert (all_of(PortfolioScaled, answers)[0].limit, orders(answers)) == (limit, ["buy 300 BTC", "buy 200 ETH"])
+
+
+@pytest.mark.parametrize("limit", [{"max_position_pct": 30}, {"max_exposure_pct": 50}])
+def test_an_operators_limit_scales_the_next_weights(limit: dict[str, float]) -> None:
+    scene = scene_of(terms='every="bar"')
+    fill_all(scene, step(scene, 1))
+    scene.send(rules(1.5, **limit))
+    assert orders(step(scene, 2)) == ["sell 300 BTC", "sell 200 ETH"]
+
+
+def test_a_hedged_portfolio_is_built_in_steps_within_the_net_limit() -> None:
+    scene = scene_of('return {"BTC": 0.5, "ETH": -0.5}', risk={"max_net_exposure_pct": 25})
+    for minute in range(1, 5):
+        fill_all(scene, step(scene, minute))
+    assert orders(scene.emitted) == ["buy 250 BTC", "sell 250 ETH"] * 2
+
+
+def test_what_exceeds_the_largest_order_follows_with_the_next_bar() -> None:
+    scene = scene_of(risk={"max_order_notional": 40_000})
+    for minute in range(1, 4):
+        fill_all(scene, step(scene, minute))
+    assert orders(scene.emitted) == ["buy 400 BTC", "buy 400 ETH", "buy 200 BTC"]
+
+
+def switching() -> tuple[Scene, OrderRequested]:
+    """Return a book at minute 11 that has asked to sell all its BTC for ETH."""
+    scene = scene_of(SWITCH, terms='every="10 bars"')
+    for minute in range(1, 11):
+        fill_all(scene, step(scene, minute))
+    return scene, only(OrderRequested, step(scene, 11))
+
+
+def test_a_purchase_follows_the_fill_of_its_sale_at_once() -> None:
+    scene, sale = switching()
+    assert orders(scene.send(filled(sale, 99, minutes=11.1), clock(11.1))) == ["buy 990 ETH"]
+
+
+def test_a_slow_sale_holds_up_its_purchase_for_three_bars() -> None:
+    scene, sale = switching()
+    scene.send(filled(sale, 100, "250"))
+    assert orders(step(scene, 12) + step(scene, 13)) == []
+    assert orders(part := step(scene, 14)) == ["buy 250 ETH"]
+    fill_all(scene, part)
+    assert orders(scene.send(filled(sale, 100, "750", 14.5), clock(14.5))) == ["buy 750 ETH"]
+
+
+def test_a_sale_that_the_venue_refuses_is_tried_again_and_still_pays() -> None:
+    scene, sale = switching()
+    for _ in range(2):
+        sale = only(OrderRequested, scene.send(rejected(sale)))
+    assert orders(scene.send(rejected(sale), clock(11.5))) == []
+    fill_all(scene, step(scene, 12))
+    assert orders(scene.send(clock(12.1))) == ["buy 1000 ETH"]
+
+
+def test_new_weights_with_every_bar_do_not_starve_the_purchases() -> None:
+    scene = scene_of('return {"BTC": (x := day.held.get("BTC", 1.25) - 0.25), "ETH": 1 - x}', terms='every="bar"')
+    for minute in range(1, 4):
+        fill_all(scene, step(scene, minute))
+    assert orders(scene.emitted) == ["buy 1000 BTC", "sell 250 BTC", "sell 250 BTC", "buy 250 ETH"]
+
+
+def test_an_entry_that_is_no_longer_wanted_is_canceled() -> None:
+    scene = scene_of('return {"BTC": prices["BTC"] == 100}', "prices=across(close)", 'every="bar"')
+    entry = only(OrderRequested, step(scene, 1))
+    assert orders(step(scene, 2)) == []
+    assert cancels(step(scene, 3, 99)) == {entry.id}
+
+
+def test_the_rest_of_an_expired_entry_is_ordered_again() -> None:
+    scene = scene_of('return {"BTC": 0.6}')
+    entry = only(OrderRequested, step(scene, 1))
+    scene.send(filled(entry, 100, "100"), expired(entry))
+    assert orders(step(scene, 2)) == ["buy 500 BTC"]
+
+
+def test_a_vote_confirms_an_increase_but_neither_sizes_nor_closes_it() -> None:
+    scene = scene_of(models=3)
+    assert orders(step(scene, 1)) == []
+    answers = scene.send(vote(1.1, "BUY", confidence=0.3, stop_price=90.0), vote(1.1, "HOLD", ETH), clock(1.1))
+    assert orders(answers) == BOUGHT[:1]
+    fill_all(scene, answers)
+    assert orders(scene.send(vote(1.5, "SELL")) + step(scene, 2)) == []
+
+
+def test_a_veto_lasts_as_long_as_its_vote() -> None:
+    scene = scene_of(models=3, strategy={"mode": "advisory", "bias_ttl_min": 2})
+    scene.send(vote(0.5, "SELL"))
+    assert [orders(step(scene, minute)) for minute in (1, 2, 3)] == [BOUGHT[1:], [], BOUGHT[:1]]
+
+
+def test_a_person_confirms_or_declines_each_large_increase_once() -> None:
+    scene = scene_of(risk={"confirm_above_notional": 1_000})
+    btc, eth = all_of(ConfirmationRequested, step(scene, 1) + step(scene, 2))
+    assert orders(scene.send(confirm(2.1, btc.id), decline(2.1, eth.id))) == BOUGHT[:1]
+    assert step(scene, 3) == []
+
+
+def test_new_weights_void_a_question_about_the_old_ones() -> None:
+    body, risk = 'return {"BTC": prices["BTC"] == 100}', {"confirm_above_notional": 1_000}
+    scene = scene_of(body, "prices=across(close)", 'every="bar"', risk=risk)
+    asked = only(ConfirmationRequested, step(scene, 1))
+    assert orders(step(scene, 2, 99) + scene.send(confirm(2.1, asked.id))) == []
+
+
+def test_a_pause_only_postpones_the_increases() -> None:
+    scene = scene_of()
+    entries = all_of(OrderRequested, step(scene, 1))
+    scene.send(pause(1), *map(canceled, entries))
+    assert len(all_of(TradeRejected, step(scene, 2) + step(scene, 3))) == 2
+    assert orders(scene.send(resume(3.5)) + step(scene, 4)) == BOUGHT
+
+
+def test_the_weights_are_restored_after_the_kill_switch() -> None:
+    scene = scene_of()
+    fill_all(scene, step(scene, 1))
+    step(scene, 2)
+    fill_all(scene, scene.send(kill(2.5)))
+    assert (orders(step(scene, 3)), scene.desk.view.portfolio.held) == ([], set())
+    assert orders(scene.send(resume(3.5)) + step(scene, 4)) == BOUGHT
+
+
+def test_a_split_causes_no_trade_and_a_delisting_ends_a_membership() -> None:
+    scene = scene_of("return normalized(prices)", "prices=across(close)", 'every="bar"')
+    fill_all(scene, step(scene, 1))
+    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=2.0))
+    assert orders(step(scene, 2, 50)) == []
+    scene.send(make_input(ActionTaken, 2.5, ETH, action="delisting", per_share=100.0))
+    assert orders(scene.send(bar(3, 50), clock(3))) == ["buy 1000 BTC"]
+
+
+@pytest.mark.parametrize(("size", "traded"), [(0.5, []), (0.2, ["sell 300 BTC"])])
+def test_new_settings_rebalance_only_if_they_concern_the_weights(size: float, traded: list[str]) -> None:
+    scene = scene_of('return {"BTC": size}', "size=0.1", strategy={"with": {"size": 0.5}})
+    fill_all(scene, step(scene, 1))
+    after = scene_of('return {"BTC": size}', "size=0.1", strategy={"with": {"size": size}}, mark_every_min=30)
+    scene.desk = continued(scene.desk, after.desk.book, Runtime(load))
+    answers = step(scene, 2)
+    assert (orders(answers), bool(answers)) == (traded, bool(traded))
+
+
+@pytest.mark.parametrize(
+    ("answer", "error"),
+    [
+        ('{"ETH": 0.1, "BTC": math.nan}', "the weight of BTC is nan"),
+        ('{"BTC": "half"}', "the weight of BTC is a str"),
+        ('{"SPY": 0.1}', "'SPY' does not name one instrument of the book"),
+        ('{"BTC": 0.1, "BTC/USDT": 0.1}', "an instrument has two weights"),
+        ('{"BTC": 60}', "the weight of BTC is 6000 % of equity, but risk.max_position_pct is 100"),
+        ('{"BTC": -0.6, "ETH": 0.6}', "the weights add up to 120 % of equity, but risk.max_exposure_pct is 100"),
+        ('{"ETH": -0.1}', "the weight of ETH is -0.1, but the instrument is not shortable"),
+        ("[0.5]", "the portfolio returned 1 weights for 2 instruments"),
+        ("[0.1 for each in day.symbols]", "the portfolio returned a list; return weights by symbol"),
+        ("0.5", "the portfolio returned a float"),
+        ('day.held["BTC"]', "KeyError: 'BTC'"),
+    ],
+)
+def test_invalid_weights_name_their_line_and_cause_no_order(answer: str, error: str) -> None:
+    scene = scene_of(
+        f"if day.year:\n    return {answer}\nreturn {{}}", instruments=({"id": ETH, "shortable": False}, BTC)
+    )
+    assert only(RuleFailed, step(scene, 1) + step(scene, 2)).error.startswith(f"line 8: {error}")
+    assert orders(scene.emitted) == []
+
+
+def test_a_failed_portfolio_keeps_its_indicators_until_it_is_resumed() -> None:
+    scene = scene_of('return {"BTC": 1 / gain}', 'gain=(close - sma(2)).of("BTC")')
+    assert all_of(RuleFailed, step(scene, 1, 92) + step(scene, 2, 92))
+    assert orders(scene.send(resume(2.5)) + step(scene, 3)) == ["buy 250 BTC"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "error"),
+    [
+        ({"inputs": "gain=roc(5)"}, "`gain` must choose its instruments once"),
+        ({"terms": 'every="fortnight"'}, 'line 5: write every="bar"'),
+        ({"strategy": {"stop_atr": 2}}, "remove this setting, at `strategy.stop_atr`"),
+        (
+            {"body": Code.of("p.py", "from quorum import portfolio as p\n@p\ndef f(day): pass")},
+            "must begin with `@port",
+        ),
+    ],
+)
+def test_what_cannot_work_is_refused_at_the_start(arguments: dict[str, Any], error: str) -> None:
+    with pytest.raises(BookError, match=error):
+        scene_of(**arguments)

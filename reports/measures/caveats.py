@@ -83,7 +83,7 @@ def _of_portfolio(watch: TradingWatch) -> Iterator[str]:
     if watch.unheld:
         yield (
             f"Weights that had no position at the next rebalance: {watch.unheld:,}. They were less than a lot, refused,"
-            " voted down, not filled yet or not listed; see weights.csv and `quorum why-not`."
+            " voted down, not filled yet or not listed; see weights.csv and `quorum why --at`."
         )
 
 

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import accumulate
+from math import sin
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -15,7 +18,7 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum
-from tests.cli.markets import dates, import_text, summary_of, write_book
+from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 from tests.strategies.portfolios import portfolio_file
 
 MARCH = dates("2024-03-01", 31)
@@ -125,8 +128,9 @@ def test_a_run_is_reported_explained_and_audited(tmp_path: Path) -> None:
         "B/USD@x,0.0,0.98,0.98,0.983278",
     ]
     assert "<td>49.00</td><td>49.16</td><td>0.33</td><td>49.00</td><td>+19.60</td>" in (run / "report.html").read_text()
-    assert "rebalances to 98 % of equity" in printed("why", run, "--trade", "2")
-    assert "wait until the reductions have made room" in printed("why-not", run, "--at", "2024-03-04T12:00")
+    *_, fill = RunDir(run).events("journal", OrderFilled)
+    assert "rebalances to 98 % of equity" in printed("why", fill.order, "--run", run)
+    assert "wait until the reductions have made room" in printed("why", run, "--at", "2024-03-04T12:00")
     printed("audit", run, "--code", tmp_path / "rule.py")
     (run / "weights.csv").write_text("")
     assert "weights.csv does not match" in quorum("audit", run, "--code", tmp_path / "rule.py").err
@@ -138,6 +142,32 @@ def test_a_new_book_can_be_checked_and_swept(tmp_path: Path) -> None:
     printed("new", book, "--force", "--rule", "sixty_forty", "--archive", tmp_path / "archive")
     assert "2 long and 0 short, which led to 2 entry orders" in printed("strategy", "check", book)
     assert "0.2" in printed("sweep", book, "--vary", "strategy.with.first=0.2,0.8", "--out", tmp_path / "sweep")
+
+
+@pytest.mark.slow
+def test_the_funding_carry_trades_as_a_plain_loop_does(tmp_path: Path) -> None:
+    random, days, names = Random(1), dates("2024-01-01", 200), ("A/USD:USD@x", "A/USD@x")
+    spot = [round(x, 2) for x in accumulate(days[1:], lambda x, _: x * random.uniform(0.95, 1.05), initial=100.0)]
+    closes = [[round(x * random.uniform(0.998, 1.002), 2) for x in spot], spot]
+    rates = [round(0.0005 * sin(n / 12), 6) for n in range(len(days))]
+    for name, own in zip(names, closes, strict=True):
+        import_bars(tmp_path, name, days, own)
+    rows = "".join(f"{day} 00:00:00+00:00,{rate:f}\n" for day, rate in zip(days, rates, strict=True))
+    (tmp_path / "rates.csv").write_text(f"time,funding_rate\n{rows}")
+    printed("import", "funding", tmp_path / "rates.csv", "--instrument", names[0], "--into", tmp_path / "archive")
+    cash, held, expected = 100_000.0, [0, 0], []
+    for n in range(23, len(days) - 1):
+        cash -= held[0] * closes[0][n] * rates[n + 1]  # settled just after the close, too late for its signal
+        equity, is_on = cash + held[0] * closes[0][n] + held[1] * closes[1][n], sum(rates[n - 23 : n + 1]) / 24 > 5e-5
+        for k, side in enumerate((-1, 1)):
+            change = side * is_on * int(0.45 * equity / closes[k][n]) - held[k]
+            if abs(change) * closes[k][n] > equity / 100:
+                held[k], cash = held[k] + change, cash - change * closes[k][n]
+                expected.append(f"{days[n + 1][5:]} {'buy' if change > 0 else 'sell'} {abs(change)} A")
+    instruments = [{"id": name, "lot_size": 1} for name in names]
+    book = write_book(tmp_path, [], instruments=instruments, strategy={"rule": "funding_carry"})
+    assert sorted(fills_of(book)) == sorted(expected)
+    assert len(expected) > 50
 
 
 def printed(*arguments: str | Path) -> str:

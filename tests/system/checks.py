@@ -49,6 +49,7 @@ from quorum.schemas.topics import (
     identity,
 )
 from quorum.storage.log import DERIVED_TOPICS
+from quorum.strategies.runtime import live
 from quorum.streams.desk.progress import processed
 from quorum.streams.kafka import wire
 from quorum.streams.kafka.records import entries_of, position_of, read_own
@@ -105,7 +106,7 @@ class BookChecks:
 
     def __init__(self, book: Book, topics: Topics, plan: Plan) -> None:
         self.book, self._topics, self._plan = book, topics, plan
-        self._running, self._paper = RunningBook(book.name), PaperBook(book.name, is_live=True)
+        self._running, self._paper = RunningBook(book.name, runtime=live(book.code)), PaperBook(book.name, is_live=True)
         self.entries: list[Event] = []
         self.log: list[Event] = []
         """Each entry, followed by the events that it leads to."""

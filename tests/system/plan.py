@@ -13,11 +13,13 @@ from random import Random
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.venue import Market
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.live import ROLES
+from tests.strategies.portfolios import portfolio_file
 
 BTC, ETH = "BTC/USDT@test", "ETH/USDT@test"
 MARKET = Market(
@@ -58,7 +60,8 @@ class Plan:
 
     def __str__(self) -> str:
         books = ", ".join(
-            f"{book.name} (partition {partition_of(book.name)}{', asks models' * bool(book.asked)})"
+            f"{book.name} (partition {partition_of(book.name)}{', asks models' * bool(book.asked)}"
+            f"{', a portfolio' * book.has_portfolio})"
             for book in self.books
         )
         return (
@@ -74,6 +77,7 @@ def plan_of(seed: int) -> Plan:
     kinds = rng.choice([["paper"], ["paper"], ["real"], ["real"], ["paper", "real"], ["paper", "other"]])
     partitions = [rng.randrange(2) for _ in kinds]
     books = tuple(_book(rng, kind, partition) for kind, partition in zip(kinds, partitions, strict=True))
+    books = tuple(map(_with_portfolio, books)) if seed % 8 == 7 else books
     topics = ["ticks", "journal", "orders", "fills", "paper-fills", "progress", "snapshots", "dead-letters"]
     archived = tuple(rng.sample(topics, 2)) if rng.random() < 0.4 else ()
     roles = [role for role in ROLES if role != "gateway" or any(book.asked for book in books)]
@@ -96,6 +100,13 @@ def plan_of(seed: int) -> Plan:
         latency_s=rng.choice([0.0005, 0.002, 0.02]),
         doze_s=0 if rng.random() < 0.03 else rng.choice([2, 8, 8]),
     )
+
+
+def _with_portfolio(book: Book) -> Book:
+    """Return a book that opens, resizes and closes positions by weight."""
+    body = "return {each: 0.14 if gain[each] > 0 else 0.05 * (day.held.get(each, 0) > 0.1) for each in gain}"
+    rule = portfolio_file(body, "gain=across(roc(1))", 'every="2 bars", tolerance_pct=1')
+    return replace(book, strategy=replace(book.strategy, rule=rule, stop_atr=None, target_atr=None))
 
 
 def _book(rng: Random, kind: str, partition: int) -> Book:

@@ -13,6 +13,7 @@ from functools import partial
 from hashlib import blake2b
 from typing import cast
 
+from quorum.connectors.files.trust import is_trusted
 from quorum.connectors.models import provider_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.control import ClockTicked
@@ -71,6 +72,7 @@ class Simulation:
     def run(self) -> Outcome:
         stand_ins = {
             DeskPart: partial(DeskLoop, self.broker),
+            is_trusted: lambda _: True,
             provider_of: lambda settings, *_: self._providers[settings.model_id],
         }
         failure = ""

@@ -31,7 +31,7 @@ from tests.system.kafka.broker import Broker
 from tests.system.kafka.consumer import Consumer
 from tests.system.kafka.producer import AdminClient, Producer
 
-PACKAGES = ("quorum.streams.", "quorum.connectors.models", "quorum.connectors.lake.")
+PACKAGES = ("quorum.strategies.runtime", "quorum.streams.", "quorum.connectors.models", "quorum.connectors.lake.")
 IMPORTED_LATE = ("quorum.streams.models.gateway",)
 
 

@@ -133,7 +133,7 @@ def test_a_slow_sale_holds_up_its_purchase_for_three_bars() -> None:
     assert orders(step(scene, 12) + step(scene, 13)) == []
     assert orders(part := step(scene, 14)) == ["buy 250 ETH"]
     fill_all(scene, part)
-    assert orders(scene.send(filled(sale, 100, "750", 14.5), clock(14.5))) == ["buy 750 ETH"]
+    assert orders(scene.send(filled(sale, 100, "750", 14.5, number=1), clock(14.5))) == ["buy 750 ETH"]
 
 
 def test_a_sale_that_the_venue_refuses_is_tried_again_and_still_pays() -> None:

@@ -1,0 +1,27 @@
+"""A live portfolio on paper rebalances through restarts, and its log passes an audit."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorum.connectors.files.trust import trust
+from tests.cli.commands import quorum
+from tests.embedded.rig import running
+from tests.strategies.portfolios import portfolio_file
+from tests.strategies.rules import rule_book
+
+
+@pytest.mark.slow
+def test_a_portfolio_follows_its_weights_through_restarts(tmp_path: Path) -> None:
+    code = portfolio_file("return [0.2 if price > 1000 else 0.1]", 'price=close.of("BTC")', 'every="2 bars"')
+    trust(code)
+    (tmp_path / code.file).write_text(code.source)
+    with running(rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})) as rig:
+        for price, quantity in ((1000.0, 10), (1001.0, 20), (1000.0, 10)):
+            rig.trade(8, price)
+            assert round(rig.position) == quantity
+            rig.restart()
+        assert quorum("books", "export", rig.log.book, "--out", tmp_path / "run").code == 0
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / code.file).code == 0

@@ -43,9 +43,13 @@ class Timetable:
         done_until = int(self._view.market.rows[:, FORMING + DONE_UNTIL].max()) * NS_PER_S
         return min(done_until, int(self.priced_at.max())) - 1
 
-    def next_end(self, length_s: int) -> int:
-        """Return the end of the first period of this length that is not over at the newest price."""
-        at = int(self.priced_at.max())
+    def first_end(self, priced_at: int) -> int:
+        """Return when all markets have closed the bar that the first has closed with a price of this time."""
+        return priced_at if len(self._all) == 1 else self.next_end(self.bar_s, priced_at - 1)
+
+    def next_end(self, length_s: int, at: int = 0) -> int:
+        """Return the end of the first period of this length that is not over at a time, by default the last price's."""
+        at = at or int(self.priced_at.max())
         spans = [self._span(place, at, length_s) for place in range(len(self._traded))]
         return max(end for start, end in spans if start == min(spans)[0])
 

@@ -69,7 +69,7 @@ def _parts(strategy: Strategy) -> tuple[Allocation, Timetable]:
 def on_bar(strategy: Strategy, k: int, event: Event) -> None:
     """Look at the bars again once all of this moment have been read."""
     state = strategy.state.weights
-    state.bars_at = state.bars_at or strategy.view.priced_at(k)
+    state.bars_at = state.bars_at or _parts(strategy)[1].first_end(strategy.view.priced_at(k))
     _tick_soon(strategy, event)
 
 
@@ -319,7 +319,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 
 
 def on_order_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
-    """Go on once the orders that a rebalance waits for are done."""
+    """Go on once the orders that a rebalance waits for are done. A reduction that has failed is tried again."""
     state = strategy.state.weights
     if event.key in state.reducing and not strategy.view.orders.under_way(strategy.index_of[event.key]):
         del state.reducing[event.key]

@@ -40,7 +40,7 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Input, archived_inputs, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replayed import Replayed, WarmUp
-from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, RunDir
+from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
@@ -80,7 +80,7 @@ class Stated(msgspec.Struct, kw_only=True):
         """
         path = run_dir / SUMMARY
         if not path.is_file():
-            left = [name for name in (*MADE, *OPTIONAL) if (run_dir / name).exists()]
+            left = [name for name in (*MADE, WEIGHTS, *OPTIONAL) if (run_dir / name).exists()]
             if left:
                 raise DivergedError(f"{path}: missing, so {', '.join(left)} cannot be verified")
             return None
@@ -108,6 +108,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         if REPORT in made and (run_dir / EARNINGS).is_file():
             page = again / REPORT
             page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
+        made += (WEIGHTS,) if (again / WEIGHTS).is_file() else ()
         for name in made:
             if not (run_dir / name).is_file():
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")

@@ -37,7 +37,7 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     @property
     def has_portfolio(self) -> bool:
         """Whether it marks a function with `@portfolio`. That is known without running it."""
-        return re.search(r"^@(quorum\.)?portfolio\b", self.source, re.MULTILINE) is not None
+        return self.files is None and re.search(r"^@(quorum\.)?portfolio\b", self.source, re.MULTILINE) is not None
 
     @property
     def sees_symbols(self) -> bool:

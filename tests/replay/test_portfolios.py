@@ -90,6 +90,14 @@ def test_a_period_ends_with_its_last_session(tmp_path: Path, every: str, calls: 
     assert [round(1000 * each.weights["A/USD@x"]) for each in wanted] == [int(x.replace("-", "")) for x in calls]
 
 
+def test_a_day_ends_when_the_last_market_has_closed(tmp_path: Path) -> None:
+    code = portfolio_file("return {x: prices[x] / 100 for x in prices}", "prices=across(close)", 'every="week"')
+    instruments = [{"id": "A/USD@x", "calendar": "XLON"}, {"id": "B/USD@x", "calendar": "XNYS"}]
+    summary_of(book_with(tmp_path, code, {"A": range(10, 15), "B": range(20, 25)}, MARCH[3:], instruments=instruments))
+    wanted = RunDir(tmp_path / "run").events("proposals", WeightsWanted)
+    assert [list(each.weights.values()) for each in wanted] == [[0.1, 0.2], [0.14, 0.24]]
+
+
 def test_an_instrument_without_bars_delays_nobody(tmp_path: Path) -> None:
     code = portfolio_file('return {"A": 0.11} if day.day == 4 else None', "prices=across(close)")
     book = book_with(tmp_path, code, {"A": [10, 10, 10, 10, 11, 12], "DEAD": [5, 5], "NEW": [0, 0, 0, 0, 7, 7]})
@@ -142,6 +150,9 @@ def test_a_new_book_can_be_checked_and_swept(tmp_path: Path) -> None:
     printed("new", book, "--force", "--rule", "sixty_forty", "--archive", tmp_path / "archive")
     assert "2 long and 0 short, which led to 2 entry orders" in printed("strategy", "check", book)
     assert "0.2" in printed("sweep", book, "--vary", "strategy.with.first=0.2,0.8", "--out", tmp_path / "sweep")
+    printed("replay", book, "--out", tmp_path / "run", "--no-report")
+    changed = printed("replay", tmp_path / "run", "--set", "strategy.with.first=0.2", "--out", tmp_path / "other")
+    assert "First difference: WeightsWanted" in changed
 
 
 @pytest.mark.slow

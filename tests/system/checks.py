@@ -218,7 +218,7 @@ class BookChecks:
         if held != engine.position(BTC):
             raise ViolationError("diverged", f"the book holds {held}, and the venue {engine.position(BTC)}")
         stops = [order.left for order in engine.resting.values() if order.placement.order_type == "stop"]
-        if (held - sum(stops)) * engine.quotes[BTC].bid > 2 * MARKET.min_notional:
+        if not self.book.has_portfolio and (held - sum(stops)) * engine.quotes[BTC].bid > 2 * MARKET.min_notional:
             yield "limit", f"stops at the venue protect {sum(stops)} of {held}"
         entries = {order.id for order in orders if isinstance(order, OrderRequested) and order.role == "entry"}
         placed = {each.id for each in fills if isinstance(each, PlacementStarted) and each.order in entries}

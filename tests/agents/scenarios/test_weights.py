@@ -49,7 +49,8 @@ def orders(events: Iterable[Event]) -> list[str]:
 
 def test_prices_alone_cause_no_trade() -> None:
     scene = scene_of()
-    assert orders(first := step(scene, 1)) == BOUGHT
+    first = step(scene, 1)
+    assert orders(first) == BOUGHT
     fill_all(scene, first)
     assert step(scene, 2, 50) + step(scene, 3, 90) == []
 
@@ -131,7 +132,8 @@ def test_a_slow_sale_holds_up_its_purchase_for_three_bars() -> None:
     scene, sale = switching()
     scene.send(filled(sale, 100, "250"))
     assert orders(step(scene, 12) + step(scene, 13)) == []
-    assert orders(part := step(scene, 14)) == ["buy 250 ETH"]
+    part = step(scene, 14)
+    assert orders(part) == ["buy 250 ETH"]
     fill_all(scene, part)
     assert orders(scene.send(filled(sale, 100, "750", 14.5, number=1), clock(14.5))) == ["buy 750 ETH"]
 

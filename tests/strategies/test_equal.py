@@ -85,6 +85,25 @@ def test_compiled_code_writes_the_same_log_without_the_interpreter(monkeypatch: 
 
 
 @pytest.mark.slow
+def test_a_rule_that_reads_its_position_compiles_to_the_same_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    code = rule_file(
+        """
+        if held.profit_pct < -0.05 and held.adds < 1:
+            return Want(LONG, limit=bar.low, bars=2, target_pct=0.2)
+        if held.minutes > 6:
+            return Want(FLAT, limit=held.peak, target=REMOVE)
+        return last or Want(0.5, trigger=bar.high, trail_pct=0.5, target_pct=0.4, bars=3)
+        """,
+        "held=position",
+    )
+    expected = replayed(book_with(code), PLAIN, 97)
+    assert all(words in b"".join(expected[0]["orders"]) for words in (b"limit_exit", b"rule_target"))
+    assert compiling(code) == ""
+    monkeypatch.delattr(Interpreter, "__call__")
+    assert replayed(book_with(code), COMPILED) == expected
+
+
+@pytest.mark.slow
 def test_compiled_code_fails_on_the_same_bar_with_the_same_words() -> None:
     faults = ["1 / (bar.hour - 3)", "closes[5]", "math.sqrt(-1)", "int(math.nan)", "2", "Want(1, stop=0)"]
     faults += ("max(math.nan, 2)", "min(math.nan, 3.0, 2)", "min((math.nan, 2.0))", "max(math.nan, math.nan)")

@@ -98,7 +98,8 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "OrderFilled": (faults.on_order_filled, gap.on_order_filled, schedules.on_order_filled, lifecycle.on_venue_answer,
         Portfolio.on_order_filled, exits.on_order_filled, ladders.on_order_filled, stops.on_order_filled,
         expiry.on_order_filled),
-    "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted),
+    "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted,
+        stops.on_position_adjusted),
     "ActionTaken": (faults.on_action_taken, market_actions.on_action_taken),
     "ActionApplied": (market_actions.on_action_applied, voting_actions.on_action_applied, rounds.on_action_applied,
         strategy_actions.on_action_applied, risk_actions.on_action_applied, Portfolio.on_action_applied,
@@ -136,7 +137,8 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked, rule.on_clock_ticked,
         model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
         decisions.on_clock_ticked, schedules.on_clock_ticked, Portfolio.on_clock_ticked, expiry.on_time, rolls.on_time,
-        closes.on_time, daytrading.on_time, exits.on_clock_ticked, outcomes.on_clock_ticked, weights.on_clock_ticked),
+        closes.on_time, daytrading.on_time, exits.on_clock_ticked, ladders.on_clock_ticked, outcomes.on_clock_ticked,
+        weights.on_clock_ticked),
 })
 LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake)
 """Each runs until it answers nothing, once all else has followed from a journal entry that changed an instrument."""

@@ -143,6 +143,8 @@ class _Rewriter(ast.NodeTransformer):
             body, orelse = self._returned(value.body, state), self._returned(value.orelse, state)
             return ast.IfExp(self.visit(value.test), body, orelse)
         match value:
+            case ast.BoolOp(op=ast.Or(), values=[ast.Name(id=name), other]):  # as in `last or Want(...)`
+                return self._returned(ast.IfExp(name_of(name), name_of(name), other), state)
             case ast.Tuple(elts=[answer, remembered]) if self._records and not state:
                 return self._returned(answer, self.visit(remembered))
         answer = call_of("__answer__", self.visit(value), name_of("__last__"))

@@ -107,6 +107,8 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     """Whether an entry was approved as an add to an open position."""
     price: Decimal | None = None
     """The trigger or the limit that a rule's or a person's entry or exit waits for."""
+    coin_fees: Decimal = ZERO
+    """Quantity that the venue has kept of its fills."""
     is_emptied: bool = False
     """Whether reductions have taken all that an entry has filled, so that it needs no stop any more."""
 

@@ -2,18 +2,14 @@
 
 from __future__ import annotations
 
-from decimal import Decimal
-
 from quorum.agents.common.money import ZERO, multiply, subtract
 from quorum.agents.common.order import OTHER, PROTECTIVE, Levels, Order
 from quorum.agents.orders.agent import Orders
 from quorum.agents.state.strategy import Managed
 from quorum.schemas.base import Event
-from quorum.schemas.events.execution import REMOVED, OrderFilled, OrderRole
+from quorum.schemas.events.execution import REMOVED, OrderFilled, OrderRole, PositionAdjusted
 
 NOT_WANTED = "the strategy no longer wants it"
-_AFTER_FEES = Decimal("0.99")
-"""Least share of its fills that an entry holds, at a venue that takes its fee in the coin."""
 
 
 def follow(orders: Orders, entry: Event) -> list[Event]:
@@ -28,7 +24,8 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
                 answers.append(orders.cancel(entry, key, order, NOT_WANTED))
                 orders.update_side(k, view.portfolio.quantity(k))
         position = view.strategy.exits.positions.get(view.instruments[k])
-        if position and (position.stop_kind or position.target_kind) and view.is_staying_open(position):
+        has_moved = position and (position.stop_kind or position.target_kind) and not ladder.awaits_fills
+        if position and has_moved and view.is_staying_open(position):
             tick, side = orders.book.instruments[k].at(entry.observed_at).tick_size, position.side
             stop = multiply(position.stop, side) if position.stop.is_finite() else None
             wanted: dict[OrderRole, Levels] = {
@@ -75,10 +72,10 @@ def _release_emptied(orders: Orders, cause: Event, position: Managed) -> list[Ev
     """Cancel the stops and targets of entries that hold nothing any more. A reduction takes from the oldest first."""
     uncovered, answers = multiply(orders.view.portfolio.quantity(position.index), position.side), list[Event]()
     for entry_id in reversed(position.entries if uncovered > ZERO else ()):
-        entry = orders.state.done.get(entry_id)
+        entry = orders.state.known(entry_id)
         if entry and uncovered > ZERO:
-            uncovered = subtract(uncovered, multiply(subtract(entry.filled, entry.closed), _AFTER_FEES))
-        elif entry:
+            uncovered = subtract(uncovered, subtract(subtract(entry.filled, entry.closed), entry.coin_fees))
+        elif entry and entry_id in orders.state.done:
             entry.is_emptied = True
             answers += [each for role in PROTECTIVE for each in _remove(orders, cause, entry_id, entry, role)]
     return answers
@@ -94,3 +91,10 @@ def on_order_filled(orders: Orders, event: OrderFilled) -> list[Event]:
         return orders.cancel_entries(event, f"its {order.role} has traded", order.index, OTHER[order.side])
     is_rules = order and order.exit_kind in ("scale_out", "limit_exit")
     return _release_emptied(orders, event, position) if position and is_rules else []
+
+
+def on_position_adjusted(orders: Orders, event: PositionAdjusted) -> list[Event]:
+    """Note that an entry holds less than it has filled."""
+    if event.reason == "fee" and (order := orders.state.known(event.order)) and order.side == "buy":
+        order.coin_fees = subtract(order.coin_fees, event.quantity)
+    return []

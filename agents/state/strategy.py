@@ -9,7 +9,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.money import ZERO
-from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
+from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.series.graph import Wanted
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import ExitKind
@@ -163,6 +163,8 @@ class Ladder(msgspec.Struct, gc=False):
     """The stop and the target that it has last set on this side."""
     new_levels: Wanted | None = None
     """Those of them that the open position has not been given yet."""
+    awaits_fills: bool = False
+    """Whether an order has just filled. Nothing is placed or moved until the other fills of that moment are known."""
 
     def first(self, side: int) -> Rung | None:
         """Return the rung that opens a position on a side."""
@@ -180,8 +182,8 @@ class Ladder(msgspec.Struct, gc=False):
         return None
 
 
-class LaddersState(State, kw_only=True):
-    """The ladders, by the instrument that has the signal."""
+class LaddersState(Timed, kw_only=True):
+    """The ladders, by the instrument that has the signal. `due` is the moment of the fills that one awaits."""
 
     by_instrument = ("of",)
 

@@ -32,6 +32,7 @@ from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, may_increase
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 
@@ -61,6 +62,7 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     """Make these Wants, each with its reason, the rungs of an instrument. Return the position that stands for them."""
     ladder, held = strategy.state.ladders.of[k], _position(strategy, k)
     strategy.view.changed.update(strategy.listings[k])
+    ladder.awaits_fills = False  # a bar comes after its fills
     sides = [sign(want.position) for want, _ in wants if want.position or not want.limit]
     side = held.side if held and (held.side in sides or not sides) else sides[0] if sides else 0
     held = held if held and held.side == side else None
@@ -161,23 +163,30 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     held = _position(strategy, k)
     if ladder.trades and _settle(strategy, k, ladder, held) and (reopened := close_gap(strategy, k, cause)):
         return reopened
+    if ladder.awaits_fills or not (ladder.new_levels or any(map(_is_open, ladder.rungs))):
+        return ()
     side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
     if held and held.side == side and (levels := ladder.new_levels):
         ladder.new_levels = None
         if answers := exits.set_levels(strategy, cause, held, levels):
             return answers
-    changes = {id(rung): (rung, change) for rung, change in _changes(strategy, k, ladder, held)} if side else {}
+    changes = [*_changes(strategy, k, ladder, held)] if side else []
+    needed = {rung.trade: change for rung, change in changes}
     for rung in ladder.rungs:
-        change = changes[id(rung)][1] if id(rung) in changes else 0.0
-        if rung.trade and rung.rests and abs(ladder.trades[rung.trade].change - change) > SAME:
+        if rung.trade and rung.rests and abs(ladder.trades[rung.trade].change - needed.get(rung.trade, 0.0)) > SAME:
             rung.trade = ""
     if len(strategy.listings[k]) > 1:
         strategy.view.changed.update(strategy.listings[k])
-    for rung, change in changes.values():
+    for rung, change in changes:
         waits = rung.trade or rung.from_bar > _bars(strategy, k) or _must_wait(strategy, k, ladder, change)
         if not waits and (answers := _propose(strategy, cause, k, rung, change, held)):
             return answers
     return ()
+
+
+def _is_open(rung: Rung) -> bool:
+    """Return whether a rung may need an order, or another one."""
+    return not rung.is_done and (not rung.trade or rung.rests)
 
 
 def _changes(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -> Iterator[tuple[Rung, float]]:
@@ -344,6 +353,11 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
     """Count a fill towards the position's fraction. Of two stop entries, the one that fills decides the side."""
     k, order = strategy.lead_of[event.key], strategy.view.orders.known(event.order)
     ladder, held = strategy.state.ladders.of[k], strategy.state.exits.positions.get(event.key)
+    if (len(ladder.rungs) > 1 or (order and order.adds)) and not strategy.view.has_ticked(event.observed_at):
+        ladder.awaits_fills, strategy.state.ladders.due = True, event.observed_at
+    if order and order.protects and held:
+        rest = abs(float(strategy.view.portfolio.quantity(order.index)))
+        held.fraction *= rest / (rest + float(event.quantity))
     if not order or order.protects or not (trade := ladder.trades.get(order.approval)) or not trade.left:
         return ()
     part = trade.change * min(float(event.quantity) / float(trade.left), 1.0)
@@ -364,6 +378,17 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         ladder.rungs = [each for each in ladder.rungs if each.side == trade.side]
         if strategy.answers.sides[k] == -SIGN[order.side]:
             return (strategy.turn(event, k, first.want.position, "that stop entry has filled first"),)
+    return ()
+
+
+def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
+    """Go on with the ladders that have awaited fills. A clock tick comes after all else of its moment."""
+    state = strategy.state.ladders
+    if event.observed_at >= state.due:
+        state.due = NEVER
+        for k in [k for k, each in enumerate(state.of) if each.awaits_fills]:
+            state.of[k].awaits_fills = False
+            strategy.view.changed.update(strategy.listings[k])
     return ()
 
 
@@ -413,5 +438,5 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) ->
                 held.fraction = rung.fraction if abs(rung.fraction - held.fraction) < SAME else held.fraction
         elif rung and not trade.was_recalled:
             rung.failures += 1
-            rung.from_bar = _bars(strategy, k) + rung.failures + (not rung.rests)
+            rung.from_bar = _bars(strategy, k) + rung.failures + (trade.change < 0.0)
     return has_recalled

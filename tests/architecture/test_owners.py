@@ -28,7 +28,7 @@ from tests.recorded.host import RUNTIME, Host
 SOME_BOOKS = [0, *(pytest.param(n, marks=pytest.mark.nightly if n % 29 else pytest.mark.slow) for n in BOOKS[1:])]
 CALLED_BY_THE_DESK = (
     (rule, "answer"),
-    (exits, "answer"),
+    (exits, "on_price"),
     (gap, "on_bar"),
     (losses, "on_row"),
     (rolling, "on_row"),

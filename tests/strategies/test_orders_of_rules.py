@@ -122,6 +122,7 @@ CASES = {
         [100, 97, 111, 95, 125],
         "2:100@98 3:-50@110 4:-50@98",
     ),
+    "one that sells out": (GRID, [100, 94, 101, 94], "2:25@95 3:-25@100 4:25@95"),
     "a grid": (GRID, [100, 89, 96, 84, 101], "2:25@95 2:25@90 3:-25@95 4:25@90 4:25@85 5:-25@90 5:-25@95 5:-25@100"),
 }
 
@@ -200,7 +201,7 @@ def test_the_kill_switch_leaves_nothing_of_a_ladder() -> None:
 def test_endless_resizing_does_not_pile_up_stops() -> None:
     events = replay("return Want(0.5 if n % 2 else 1.0, stop=90)", [100] * 40)
     stops = [each for each in all_of(OrderRequested, events) if each.role == "stop"]
-    assert (len(stops), len(all_of(CancelRequested, events))) == (21, 18)
+    assert (len(stops), len(all_of(CancelRequested, events))) == (21, 19)
 
 
 @pytest.mark.parametrize(

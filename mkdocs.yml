@@ -83,6 +83,7 @@ nav:
       - orders.md
       - calendars.md
       - series.md
+      - universes.md
       - indicators.md
       - voters.md
       - simulated-exchange.md

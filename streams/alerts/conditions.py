@@ -118,8 +118,11 @@ class Conditions:
         limit_s = max(book.risk.max_price_age_s, 2 * book.features.bar_s)
         for instrument, *hours in zip(book.instruments, calendars(book), entry_hours(book), strict=True):
             place, incident = (book.name, instrument.id), f"{book.name}/stale/{instrument.id}"[:255]
-            if any(each and not each.closes_at(now) for each in hours) or (
-                instrument.expiry and not book.is_current(instrument, now)
+            is_closed = any(each and not each.closes_at(now) for each in hours)
+            if (
+                is_closed
+                or not instrument.is_member(now)
+                or (instrument.expiry and not book.is_current(instrument, now))
             ):
                 self._expected_since[place] = now
                 continue

@@ -25,6 +25,15 @@ def test_a_kill_switch_closes_any_number_of_positions() -> None:
     assert tuple(order.instrument for order in all_of(OrderRequested, answers)) == NAMES[:128]
 
 
+def test_new_dates_close_the_position_of_a_former_member_and_keep_others_from_opening_one() -> None:
+    stage = Stage(*NAMES[:2])
+    stage.set_position(key=NAMES[1])
+    answers = stage.change(2, NAMES[0], {"id": NAMES[1], "member": ["2020-01-01/2024-01-01"]})
+    assert [(order.key, order.role) for order in all_of(OrderRequested, answers)] == [(NAMES[1], "exit")]
+    stage.fill(answers)
+    assert not all_of(OrderRequested, stage.set_position(minutes=3, key=NAMES[1]))
+
+
 def test_routing_finds_the_listings_of_each_symbol() -> None:
     listings = make_book((*NAMES, "N7/USD@y"), execution={"route": True}).listings
     assert (listings[7], listings[8], listings[3_000]) == ((7, 3_000), (8,), (7, 3_000))

@@ -27,6 +27,7 @@ from quorum.streams.embedded import host
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import FILE, AlreadyRunningError, Store
 from quorum.streams.paper.account import PaperBook
+from tests.agents.builders import at
 from tests.embedded.rig import BOOK, Rig, running
 
 
@@ -268,3 +269,16 @@ def test_a_file_that_is_no_log_is_one_sentence(tmp_path: Path) -> None:
     (tmp_path / FILE).write_bytes(b"not a database" * 100)
     with pytest.raises(LogError, match="backup"):
         Store(tmp_path).fact("id")
+
+
+def test_a_member_that_leaves_while_the_book_is_down_is_closed(tmp_path: Path) -> None:
+    instrument = replace(BOOK.instruments[0], member=("2020-01-01/2024-01-02",))
+    with running(replace(BOOK, instruments=(instrument,)), at(1439)) as rig:
+        rig.open_position()
+        rig.host.turn(is_last=True)
+        rig.now = at(1440)
+        rig.restart()
+        rig.trade(30)
+        assert not rig.position
+        assert [each.role for each in rig.events(OrderRequested) if each.observed_at >= at(1440)] == ["exit"]
+        rig.audit(tmp_path / "run")

@@ -62,6 +62,7 @@ def book_schema(docs: Docs) -> Schema:
     book["properties"] = {"name": {}, "defaults": defaults} | book["properties"]
     book["properties"]["instruments"]["items"]["properties"]["members"] = {
         "type": "string",
+        "default": "",
         "description": _ABOUT_MEMBERS,
     }
     return {"$schema": "http://json-schema.org/draft-07/schema#", "title": "Quorum book", **book}

@@ -22,7 +22,7 @@ HEADER = ["symbol", "joined", "left"]
 
 def with_archive(data: dict[str, Any], archive: str | PathLike[str] | None) -> dict[str, Any]:
     """Return a book's settings in which patterns match the archive that an option names, instead of the book's own."""
-    if archive is None or all("members" in each for each in _universes(data)):
+    if archive is None or not any("*" in str(x.get("id")) and not x.get("members") for x in _universes(data)):
         return data
     return data | {"archive": archive if fspath(archive).startswith(S3_PREFIX) else str(Path(archive).absolute())}
 
@@ -43,6 +43,9 @@ def with_universe(data: dict[str, Any], folder: Path) -> dict[str, Any]:
             instruments.append(entry)
             continue
         pattern, file = str(entry.get("id", "*")), entry.pop("members", None)
+        if "*" not in pattern and not file:
+            instruments.append(entry)
+            continue
         if "*" not in pattern:
             raise BookError(f'{pattern} has `members`, so it needs a * for their symbols; write it like "*/USD@us"')
         found = (

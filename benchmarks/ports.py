@@ -26,12 +26,17 @@ from typing import Any, NamedTuple
 import quorum
 from benchmarks.realdata import REAL_DATA
 from quorum.connectors.files.cachefolder import cache_folder
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import RunDir
 
 ROOT, CACHE = Path(__file__).parents[1], cache_folder() / "ports"
 PYTHON, PEERS = ROOT / ".venv-ports/bin/python", ROOT / "benchmarks/peers"
 PRICE_TOLERANCE = 1e-7
 HOUR, DAY = 3_600, 86_400
 STOCK = {"calendar": "XNYS", "lot_size": 1}
+ETH_BESIDE_BTC = [{"id": "ETH/USD@x", "tick_size": 1e-8}, {"id": "BTC/USD@x", "traded": False}]
 
 
 class Port(NamedTuple):
@@ -49,6 +54,19 @@ class Port(NamedTuple):
 
 PORTS = [
     Port("sma_reversal", "backtesting", "backtesting.py", DAY, {}, STOCK),
+    Port("atr_trailing", "backtesting", "backtesting.py", DAY, {}, STOCK),
+    Port("weekly_rsi", "backtesting", "backtesting.py", DAY, {}, STOCK),
+    Port("bracket", "backtrader", "backtrader", DAY, {}, STOCK),
+    Port("bollinger_rsi", "freqtrade", "freqtrade", HOUR),
+    Port("bollinger_dip", "freqtrade", "freqtrade", 300),
+    Port("adx_momentum", "freqtrade", "freqtrade", HOUR),
+    Port("heikin_ashi_cross", "freqtrade", "freqtrade", 300),
+    Port("market_filter", "freqtrade", "freqtrade", 300, {"instruments": ETH_BESIDE_BTC}),
+    Port("ema_margin", "plain", "a plain loop", DAY, {"risk": {"order_pct": 100}}, STOCK),
+    Port("dca", "plain", "a plain loop", HOUR),
+    Port("grid", "plain", "a plain loop", DAY, {}, STOCK),
+    Port("turtle", "plain", "a plain loop", DAY, {}, STOCK),
+    Port("opening_range", "plain", "a plain loop", 300, {}, STOCK),
     Port("sma_cross", "backtrader", "backtrader", DAY, {}, STOCK),
     Port("sixty_forty", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
     Port("momentum_rotation", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
@@ -97,7 +115,7 @@ def import_bars(files: Iterable[Path], archive: Path) -> None:
 
 def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
     """Return Quorum's fills, without the costs and limits that the other engines lack."""
-    costs = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct", "latency_ms"), 0)
+    costs = dict.fromkeys(("maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
     book = {
         "name": "port",
         "cash": 1_000_000,
@@ -112,12 +130,12 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
         run = quorum.replay(book, archive=archive, out=archive.with_name("run"), report=False, **changes)
     return [
         Fill(
-            row["timestamp"].timestamp() // port.bar_s * port.bar_s,
-            row["instrument"].partition("/")[0],
-            row["quantity"] if row["action"] == "BUY" else -row["quantity"],
-            row["price"],
+            (fill.observed_at // NS_PER_S - 1) // port.bar_s * port.bar_s,  # a bar shows its fills when it closes
+            fill.key.partition("/")[0],
+            float(fill.quantity if fill.side == "buy" else -fill.quantity),
+            float(fill.price),
         )
-        for row in run.fills.to_pylist()
+        for fill in RunDir(run.folder).events(JOURNAL, OrderFilled)
     ]
 
 

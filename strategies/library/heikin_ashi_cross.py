@@ -1,0 +1,18 @@
+"""Buy a cross of two EMAs on a rising Heikin-Ashi candle, with a target that falls from 5 % to 1 % within an hour."""
+
+from quorum import FLAT, LONG, Want, rule
+from quorum.indicators import close, crosses, ema, high, low, open, position, previous, sign
+
+CANDLE = (open + high + low + close) / 4  # its close; it opens at the previous ema(3) of that
+TONE = sign(CANDLE - previous(1, ema(3, CANDLE))) + sign(CANDLE - ema(20))
+EARLY, LATE = crosses(ema(20), ema(50)), crosses(ema(50), ema(100))
+
+
+@rule
+def heikin_ashi_cross(bar, last, held=position, tone=TONE, early=EARLY, late=LATE):
+    if not held.side:
+        return Want(LONG, stop_pct=10, target_pct=5) if early > 0 and tone == 2 else FLAT
+    if late > 0 and tone == -2 and held.profit_pct > 0:
+        return FLAT
+    gain = 0.05 if held.minutes < 20 else 0.04 if held.minutes < 30 else 0.03 if held.minutes < 60 else 0.01
+    return Want(LONG, target=held.entry * (1 + gain))

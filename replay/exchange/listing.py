@@ -48,6 +48,7 @@ from quorum.schemas.events.execution import (
 )
 
 STOPPED = "its stop or target was reached"
+CLOSED = "the position that it would add to was closed"
 WOULD_TAKE = "the post-only order would have taken liquidity"
 NOTHING_TO_CLOSE = "no position left to close"
 AT_LIMIT = "the position would be worth more than max_notional"
@@ -256,8 +257,7 @@ class Listing:
                 own = [each for each in waiting if each.request.protects == order.request.id]
                 waiting[:] = [each for each in waiting if each not in own]
                 self._follow(own, moment, beyond(moment, hit.price), events)
-            if order.request.protects:  # it may have ended its entry
-                waiting[:] = [each for each in waiting if each.request.id in self.held.orders]
+            waiting[:] = [each for each in waiting if each.request.id in self.held.orders]  # it may have ended others
         if self._is_contract:
             events += self._clearing.liquidate(self.index, moment, leg)
 
@@ -312,13 +312,32 @@ class Listing:
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
-            events.append(self._fill(order, deal, price, at, observed_at))
+            fill = self._fill(order, deal, price, at, observed_at)
+            events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
             if hit.worst is not None or order.active_at > moment.starts_at:
                 self._add_doubt(quantity, doubt_of(order, hit, moment, float(self._costs.reached(hit))))
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
+
+    def _with_cancels(self, request: OrderRequested, fill: Event, bar: Moment) -> list[Event]:
+        """Return a fill, and cancel the resting entries that the book cancels as soon as it learns of that fill.
+
+        On ticks that takes two latencies. On bars it would take until the close, and they could trade meanwhile. The
+        cancels precede a closing fill, so that the book sends no exit for what they might have bought.
+        """
+        has_closed = not self.held.quantity and (request.protects or request.exit_kind == "limit_exit")
+        if not (has_closed or request.is_stop_entry):
+            return [fill]
+        cancels = [
+            self.end(other, fill.occurred_at, fill.observed_at, CLOSED if has_closed else OPPOSED)
+            for other in [*self.held.orders.values()]
+            if other.request.role == "entry" and other.request.side != request.side
+            if other.request.is_stop_entry or (has_closed and other.request.order_type == "limit")
+            if meets_open(other, bar.starts_at, bar.occurred_at) and fill.occurred_at < other.ends_at
+        ]
+        return [*cancels, fill] if has_closed else [fill, *cancels]
 
     def _add_doubt(self, quantity: Decimal, per_unit: float) -> None:
         rate = self._clearing.rates.at(self.index, self._clearing.tape.read().last_price)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.replay.exchange.listing import AT_LIMIT, NOTHING_TO_CLOSE
+from quorum.replay.exchange.listing import AT_LIMIT, CLOSED, NOTHING_TO_CLOSE
 from quorum.schemas.events.execution import OPPOSED, OrderRequested
 from tests.replay.venue import (
     FLAT,
@@ -55,6 +55,18 @@ def rung(name: str, limit: str, stop: str, target: str) -> list[tuple[float, Com
         [bar(0, "100 103 97 101")],
         at(0, order("up", "buy", stop="102"), order("down", "sell", stop="98")),
         ["down filled 1 @ 98 as taker at 60s", f"up canceled at 60s: {OPPOSED}"],
+    ),
+    Scene(
+        "the other one does not trade after the first was stopped",
+        [bar(0, "102 103 97 100")],
+        at(0, guard("stop", "sell", stop="99"), order("in", "buy", "2", stop="102"), order("down", "sell", stop="98")),
+        ["in filled 2 @ 102 as taker at 0s", f"down canceled at 0s: {OPPOSED}", "stop filled 2 @ 99 as taker at 60s"],
+    ),
+    Scene(
+        "it does not add to a position that was stopped in the same bar",
+        [bar(0, "100 103 94 103")],
+        [LONG, *at(0, order("add", "buy", stop="102"), guard("stop", "sell", stop="95"))],
+        [IN_LONG, f"add canceled at 60s: {CLOSED}", "stop filled 2 @ 95 as taker at 60s"],
     ),
     Scene(
         "it reverses a position at its stop",

@@ -51,8 +51,8 @@ class Account:
                 self.average = (self.average * self.held + price * order.size) / (self.held + order.size)
             self.cash, self.held = self.cash - order.size * price, self.held + order.size
             self.stop = order.stop or self.stop
-            # An exit ends all orders, and a stop entry ends the one on the other side.
-            self.orders = [x for x in self.orders if x != order and order.kind in ("market", "limit")]
+            # The end of the position ends all orders, and a stop entry ends the one on the other side.
+            self.orders = [x for x in self.orders if x != order and self.held and order.kind != "stop"]
             yield order.size, price
 
 

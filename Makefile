@@ -76,7 +76,7 @@ bench: .venv/.ready ## Compare the replay's speed and memory with other engines
 
 .PHONY: ports
 ports: .venv/.ready .venv-ports/.ready ## Compare the library's strategies with their originals, fill by fill
-	@$(PY) -m benchmarks.ports
+	@$(PY) -m benchmarks.ports && $(PY) -m benchmarks.scenarios
 
 .PHONY: simulate
 SEEDS ?= 10000

@@ -5,6 +5,7 @@ python -m benchmarks.ports NAME    # lists the fills that differ
 
 Two fills are the same if they have the same bar, symbol, side and quantity, and prices within 0.0000001. Neither side
 pays fees or slippage. Unless a row says otherwise, both trade a fixed quantity. The other engines' results are cached.
+The originals are cloned from GitHub, at the commits in peers/ports_common.py.
 """
 
 from __future__ import annotations
@@ -18,10 +19,13 @@ import sys
 import warnings
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
+from contextlib import chdir
 from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
+
+from pyarrow.csv import read_csv
 
 import quorum
 from benchmarks.realdata import REAL_DATA
@@ -37,6 +41,10 @@ PRICE_TOLERANCE = 1e-7
 HOUR, DAY = 3_600, 86_400
 STOCK = {"calendar": "XNYS", "lot_size": 1}
 ETH_BESIDE_BTC = [{"id": "ETH/USD@x", "tick_size": 1e-8}, {"id": "BTC/USD@x", "traded": False}]
+KNOWN = {"atr_trailing": 13, "bracket": 42, "heikin_ashi_cross": 2, "market_filter": 4}
+"""Numbers of fills that only one side has. docs/porting.md explains them, and any other number fails the benchmark."""
+CONTROLS = {"atr_trailing": "backtesting", "bracket": "plain"}
+"""Modules whose function NAME_control lacks the explained causes. It must be identical, so there is no other cause."""
 
 
 class Port(NamedTuple):
@@ -56,6 +64,7 @@ PORTS = [
     Port("sma_reversal", "backtesting", "backtesting.py", DAY, {}, STOCK),
     Port("atr_trailing", "backtesting", "backtesting.py", DAY, {}, STOCK),
     Port("weekly_rsi", "backtesting", "backtesting.py", DAY, {}, STOCK),
+    Port("follow_signal", "backtesting", "backtesting.py", DAY, {}, STOCK),
     Port("bracket", "backtrader", "backtrader", DAY, {}, STOCK),
     Port("bollinger_rsi", "freqtrade", "freqtrade", HOUR),
     Port("bollinger_dip", "freqtrade", "freqtrade", 300),
@@ -91,6 +100,8 @@ class Fill(NamedTuple):
 
 def original(module: str, function: str) -> Path:
     """Return the folder with the bars and fills of an original. It runs again if its program or engine has changed."""
+    if not PYTHON.exists() or not REAL_DATA.is_dir():
+        sys.exit(f"this needs real data in {REAL_DATA}, and the other engines; set QUORUM_DATA and run make ports")
     files = PEERS / "ports_common.py", PEERS / f"ports_{module}.py", ROOT / "requirements/ports.lock"
     digest = hashlib.sha256(b"".join(map(Path.read_bytes, files)) + bytes(REAL_DATA)).hexdigest()
     folder = CACHE / f"{function}-{digest[:12]}"
@@ -125,9 +136,9 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
         "risk": {"max_position_pct": 200, "max_exposure_pct": 200, "max_price_age_s": 2 * port.bar_s},
         "venue": costs | {"max_volume_pct": None},
     }
-    changes: dict[str, Any] = {"risk": {"order_quantity": 8}, "rule": port.name, **port.book}
+    changes: dict[str, Any] = {"risk": {"order_quantity": 8}, "rule": port.name, "archive": archive, **port.book}
     with warnings.catch_warnings(action="ignore", category=quorum.CaveatWarning):
-        run = quorum.replay(book, archive=archive, out=archive.with_name("run"), report=False, **changes)
+        run = quorum.replay(book, out=archive.with_name("run"), report=False, **changes)
     return [
         Fill(
             (fill.observed_at // NS_PER_S - 1) // port.bar_s * port.bar_s,  # a bar shows its fills when it closes
@@ -164,18 +175,28 @@ def read_fills(folder: Path) -> list[Fill]:
     return merged(Fill(*row) for row in json.loads((folder / "fills.json").read_text("utf-8")))
 
 
-def compare(port: Port, archive: Path, *, lists_fills: bool) -> bool:
-    """Print a strategy's row, and return whether all its fills are the same."""
+def compare(port: Port, archive: Path, *, lists_fills: bool) -> int:
+    """Print a strategy's row, and return the number of fills that only one side has."""
     folder = original(port.module, port.name)
     files = sorted(folder.glob("*.csv"))
-    import_bars(files, archive)
-    ours, theirs = merged(replayed(port, [file.stem for file in files], archive)), read_fills(folder)
-    different = differences(ours, theirs)
-    same = (len(ours) + len(theirs) - len(different)) // 2
-    print(f"{port.name:20}{port.peer:16}{len(theirs):7}{len(ours):7}{same:7}", flush=True)
-    for fill, side in different if lists_fills else ():
-        print(f"    only {side:7}{fill}")
-    return same > 0 and not different
+    if (signal := folder / "signal.json").exists():
+        frames = {"bars": read_csv(files[0]), "signal": json.loads(signal.read_text("utf-8"))}
+        port = port._replace(book=frames | {"rule": None, "archive": None})
+    else:
+        import_bars(files, archive)
+    ours, count = merged(replayed(port, [file.stem for file in files], archive)), 0
+    peers = {port.peer: folder}
+    if port.name in CONTROLS:
+        peers["its control"] = original(CONTROLS[port.name], f"{port.name}_control")
+    for peer, results in peers.items():
+        different = differences(ours, theirs := read_fills(results))
+        same, count = (len(ours) + len(theirs) - len(different)) // 2, count + len(different)
+        print(f"{port.name:20}{peer:16}{len(theirs):7}{len(ours):7}{same:7}", flush=True)
+        for fill, side in different if lists_fills else ():
+            print(f"    only {side:7}{fill}")
+    if not ours:
+        sys.exit(f"{port.name} has not traded, so there is nothing to compare; check its data in {folder}")
+    return count
 
 
 def main() -> None:
@@ -185,12 +206,12 @@ def main() -> None:
     names, ports = parser.parse_args().names, {port.name: port for port in PORTS}
     if unknown := set(names) - ports.keys():
         parser.error(f"{min(unknown)} has no original; choose from {', '.join(ports)}")
-    if not PYTHON.exists() or not REAL_DATA.is_dir():
-        parser.error(f"this needs real data in {REAL_DATA}, and the other engines; set QUORUM_DATA and run make ports")
     print(f"{'fills of':20}{'beside':16} theirs   ours   same")
-    with TemporaryDirectory() as folder:
-        identical = [compare(ports[name], Path(folder, name), lists_fills=bool(names)) for name in names or ports]
-    print(f"{sum(identical)} of {len(identical)} are identical")
+    with TemporaryDirectory() as folder, chdir(folder):
+        counts = {name: compare(ports[name], Path(folder, name), lists_fills=bool(names)) for name in names or ports}
+    print(f"{[*counts.values()].count(0)} of {len(counts)} are identical")
+    if changed := [name for name, count in counts.items() if count != KNOWN.get(name, 0)]:
+        sys.exit(f"the differences of {', '.join(changed)} are not the known ones; name a strategy to list them")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """The strategies of backtesting.py's tutorials, on the daily bars of GOOG that come with it."""
 
-from backtesting import Backtest
+from backtesting import Backtest, Strategy
 from backtesting.test import GOOG
 from ports_common import CASH, QUANTITY, definitions
 
@@ -36,3 +36,31 @@ def atr_trailing():
 def weekly_rsi():
     """With the settings that the tutorial's optimization finds; its first ones make four trades."""
     return run(tutorial("Multiple Time Frames", "System"), d_rsi=30, w_rsi=10, level=60)
+
+
+def atr_trailing_control():
+    """The original without a second trade beside the first, and without trades before its ATR is known."""
+
+    class Single(tutorial("Strategies Library", "SmaCross")):
+        def buy(self, **terms):
+            return None if self.position or len(self.data) <= 100 else super().buy(**terms)
+
+    return run(Single)
+
+
+def follow_signal():
+    """A column from pandas: long in the top fifth of the last 60 closes, and short in the bottom fifth."""
+    place = GOOG.Close.rolling(60).rank(pct=True)
+    signal = (place > 0.8).astype(int) - (place < 0.2)
+
+    class Follow(Strategy):
+        def init(self):
+            pass
+
+        def next(self):
+            if (side := signal.iloc[len(self.data) - 1]) * QUANTITY != self.position.size:
+                self.position.close()
+                if side:
+                    self.buy() if side > 0 else self.sell()
+
+    return *run(Follow), {"signal.json": signal.to_json(orient="values")}

@@ -1,7 +1,7 @@
 """Runs the original of a strategy for benchmarks/ports.py: `ports_common.py MODULE FUNCTION FOLDER`.
 
 A function returns its bars by symbol, and its fills as (opening time of the bar, symbol, signed quantity, price). They
-are written to SYMBOL.csv and fills.json. The originals are read from their authors' repositories.
+are written to SYMBOL.csv and fills.json. A third value has the texts of more files, by name.
 """
 
 import ast
@@ -54,11 +54,13 @@ def crypto(symbol, length, end="2018-12-31"):
     return bars.fillna(dict.fromkeys(OHLCV, bars.close.ffill())).round(8)
 
 
-def write(folder, markets, fills):
+def write(folder, markets, fills, files=None):
     """Write the bars, and then the fills, which mark the folder as complete."""
     folder.mkdir(parents=True, exist_ok=True)
     for symbol, bars in markets.items():
         bars.to_csv(folder / f"{symbol}.csv", index_label="open_time")
+    for name, text in (files or {}).items():
+        (folder / name).write_text(text)
     rows = [(pd.Timestamp(at).timestamp(), symbol, float(size), float(price)) for at, symbol, size, price in fills]
     (folder / "fills.json").write_text(json.dumps(rows))
 

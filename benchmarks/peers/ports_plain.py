@@ -138,3 +138,20 @@ def opening_range():
     bars = bars[bars.index.tz_localize(None).normalize().isin(daily("spy").index)]
     days = bars.groupby(bars.index.date)
     return run("BTC", bars, decide, up=days.high.cummax(), down=days.low.cummin())
+
+
+def bracket_control():
+    """The bracket of backtrader's sample, protected from its fill, and with a bid that outlasts a holiday."""
+    left = 0
+
+    def decide(bar, account):
+        nonlocal left
+        if (left := left - 1) <= 0:
+            account.orders = []
+        if not (account.held or account.orders) and bar.before < 0 < bar.gap and bar.next_open > 0.975 * bar.close:
+            account.orders = [Order("limit", QUANTITY, 0.995 * bar.close, 0.975 * bar.close)]
+            account.target, left = 1.015 * bar.close, (3, 3, 2, 1, 1)[bar.Index.weekday()]
+
+    bars = daily("spy")
+    gap = talib.SMA(bars.close, 5) - talib.SMA(bars.close, 15)
+    return run("SPY", bars, decide, gap=gap, before=gap.shift(), next_open=bars.open.shift(-1, fill_value=0))

@@ -1,0 +1,87 @@
+"""Replays the table of scenarios in freqtrade's tests/optimize/test_backtest_detail.py. `make ports` runs this.
+
+A row agrees if its trades have the same sides, open and close in the same bars, and make the same profit to 0.1 % of
+the stake, as in freqtrade's own test. The names of exits are not compared. Fails unless exactly the known rows differ.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+from benchmarks.ports import DAY, HOUR, Fill, Port, import_bars, original, replayed
+
+KNOWN: dict[tuple[int, ...], str] = {}
+RULE = """
+from quorum import FLAT, Want, rule
+from quorum.indicators import position
+
+@rule
+def scenario(bar, last, held=position):
+    now, side = int(bar.hour), held.side
+    gain = [gain for minutes, gain in {roi} if minutes <= held.minutes][-1]
+    if not side:
+        if new := {entries}[now]:
+            return Want(new, stop_pct={stop_pct}, target_pct=100 * gain, {entry})
+        if now and (new := {entries}[now - 1]) and {adjusted}:
+            return Want(new, stop_pct={stop_pct}, target_pct=100 * gain, limit={adjusted}, bars={bars})
+        return last
+    if {exits}[now] == side or gain < 0:
+        return Want(FLAT, {exit})
+    target, is_ahead = held.entry * (1 + side * gain), side * (held.peak / held.entry - 1) > {offset}
+    if trail := {trail_ahead} if is_ahead else {trail}:
+        return Want(side, target=target, stop=held.peak * (1 - side * trail))
+    return Want(side, target=target)
+"""
+
+
+def rule_of(row: dict[str, Any]) -> str:
+    """Return the rule for a row's signals and settings. Freqtrade's percentages are of the stake, not the price."""
+    signals, leverage = [[*bar[6:10], 0, 0] for bar in row["data"]], row.get("leverage", 1)
+    loss, trails = -row["stop_loss"] / leverage, row.get("trailing_stop", False)
+    limits = {side: row.get(f"custom_{side}_price") for side in ("entry", "exit")}
+    return RULE.format(
+        entries=tuple(each[0] - each[2] for each in signals),
+        exits=tuple((each[1] - each[3]) * row.get("use_exit_signal", False) for each in signals),
+        roi=sorted((int(minutes), gain / leverage) for minutes, gain in (row["roi"] or {0: 1}).items()),
+        stop_pct=100 * loss,
+        offset=row.get("trailing_stop_positive_offset", 0),
+        trail=loss * trails * (not row.get("trailing_only_offset_is_reached")),
+        trail_ahead=row.get("trailing_stop_positive", loss) * trails,
+        adjusted=row.get("adjust_entry_price") or 0,
+        bars=row.get("timeout", 60) // 60,
+        **{side: f"limit={price}, bars=1" if price else "" for side, price in limits.items()},
+    )
+
+
+def outcome(row: dict[str, Any], fills: list[Fill]) -> tuple[list[tuple[int, int, bool]], float]:
+    """Return each trade's two bars and whether it is short, and the profit. An open trade ends at the last open."""
+    end = Fill((len(row["data"]) - 1) * HOUR, "", 0, row["data"][-1][1])
+    trades = list(zip(fills[::2], [*fills[1::2], end], strict=False))
+    profit = sum((b.price / a.price - 1) * (1 if a.quantity > 0 else -1) for a, b in trades) * row.get("leverage", 1)
+    return [(int(a.time % DAY / HOUR), int(b.time % DAY / HOUR), a.quantity < 0) for a, b in trades], round(profit, 3)
+
+
+def main() -> None:
+    """Print the rows that differ, and why."""
+    table, reasons = original("scenarios", "table"), {row: why for rows, why in KNOWN.items() for row in rows}
+    rows, different = json.loads((table / "table.json").read_text("utf-8")), set()
+    with TemporaryDirectory() as folder:
+        import_bars(table.glob("*.csv"), archive := Path(folder, "archive"))
+        for number, row in enumerate(rows):
+            (file := Path(folder, "scenario.py")).write_text(rule_of(row), "utf-8")
+            ours = outcome(row, replayed(Port(str(file), "", "", HOUR), [f"T{number}"], archive))
+            trades = [(each["open_tick"], each["close_tick"], each.get("is_short", False)) for each in row["trades"]]
+            if ours != (theirs := (trades, round(row["profit_perc"], 3))):
+                different.add(number)
+                print(f"{number:2}  theirs {theirs}, ours {ours}: {reasons.get(number, 'NOT EXPLAINED')}")
+    print(f"{len(rows) - len(different)} of {len(rows)} rows agree")
+    if changed := different ^ reasons.keys():
+        sys.exit(f"rows {sorted(changed)} have changed; find out why, and update KNOWN and docs/porting.md")
+
+
+if __name__ == "__main__":
+    main()

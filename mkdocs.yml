@@ -29,6 +29,7 @@ nav:
       - Backtest:
           - books.md
           - strategies.md
+          - porting.md
       - portfolios.md
           - comparing.md
           - explaining.md

@@ -14,7 +14,22 @@ from typing import Any
 
 from benchmarks.ports import DAY, HOUR, Fill, Port, import_bars, original, replayed
 
-KNOWN: dict[tuple[int, ...], str] = {}
+KNOWN = {
+    (
+        9,
+        12,
+        34,
+        35,
+        36,
+        37,
+        38,
+    ): "freqtrade trails the stop inside the bar; a rule moves it at the close, as it does live",
+    (11, 24): "the bar opens below the stop, which sells there; freqtrade gets a better price later in that bar",
+    (20,): "the bar opens above the target, which sells there; freqtrade sells lower",
+    (16,): "an exit at the market gets the open; freqtrade gives it the bar's low",
+    (40, 44, 48): "a limit beyond the market fills at the open; freqtrade fills it at the limit or the bar's extreme",
+    (49, 52, 53): "freqtrade dates a trade by its first order, which never filled",
+}
 RULE = """
 from quorum import FLAT, Want, rule
 from quorum.indicators import position
@@ -22,7 +37,7 @@ from quorum.indicators import position
 @rule
 def scenario(bar, last, held=position):
     now, side = int(bar.hour), held.side
-    gain = [gain for minutes, gain in {roi} if minutes <= held.minutes][-1]
+    gain = [gain for minutes, gain in {roi} if minutes <= held.minutes][-1] + 1e-9  # an ROI must be exceeded
     if not side:
         if new := {entries}[now]:
             return Want(new, stop_pct={stop_pct}, target_pct=100 * gain, {entry})

@@ -137,10 +137,6 @@ _CONSEQUENCES = {
         "the prices cannot show whether they are adjusted for a split, so they were taken as traded; if they are"
         " adjusted, remove the split and state dividends per share of those prices"
     ),
-    "inside": (
-        "a dividend or delisting inside a bar went to the position from before that bar, which is wrong for shares"
-        " traded at its open; import daily bars"
-    ),
     "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
     "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
     "assumed": (
@@ -263,7 +259,7 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
             yield kind, _days(times)
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
-    for kind in ("included", "restated", "unchecked", "inside", "disputed", "assumed", "unapplied"):
+    for kind in ("included", "restated", "unchecked", "disputed", "assumed", "unapplied"):
         if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
             yield kind, _days([at + 1 for at in times])
     is_listed = all(each.action != "delisting" for each in market.actions)

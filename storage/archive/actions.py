@@ -167,7 +167,7 @@ class Actions:
 
     @cached_property
     def events(self) -> list[ActionTaken]:
-        """The actions to apply, in order. Raises ArchiveError at a split inside a bar."""
+        """The actions to apply, in order. Raises ArchiveError at one inside a bar."""
         kept = [event for place in self._found for event in self._chosen(place)]
         ended = {each.key for each in kept if each.action in ("delisting", "bankruptcy")}
         return sorted([*map(self._in_time, kept), *self._assumed(ended)], key=order_of)
@@ -233,13 +233,16 @@ class Actions:
         return self._is_beside(split) or (False if "adjusted" in prices else "raw" in prices or None)
 
     def _check_bar(self, key: str, event: ActionTaken) -> None:
-        """Note an action inside a bar, since it comes before the fills at that bar's open, and refuse a split there."""
+        """Refuse an action inside a bar, which does not tell which of its fills and prices came before it."""
         gap = self._gaps.get(event.id, Gap())
         if not (gap.is_inside and gap.before and gap.open):
             return
         if event.action != "split":
-            self._note(key, "inside", event)
-        elif not shows_split(gap.before / gap.open, event.per_share):
+            raise ArchiveError(
+                f"the {event.action} of {key} on {_day(event)} lies inside a bar, which does not tell who held the"
+                " shares then; import daily bars, which features.bar_s can combine, or adjusted prices"
+            )
+        if not shows_split(gap.before / gap.open, event.per_share):
             raise ArchiveError(
                 f"the split of {key} on {_day(event)} lies inside a bar, which mixes prices of old and new shares;"
                 " import daily bars, or prices that are adjusted for splits"

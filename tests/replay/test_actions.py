@@ -247,14 +247,22 @@ def test_an_unclear_action_is_refused(tmp_path: Path, row: str) -> None:
 
 
 @pytest.mark.parametrize("calendar", ["", pytest.param("XASX", marks=pytest.mark.slow)])
-def test_an_ex_date_inside_a_bar_is_named_or_refused(tmp_path: Path, calendar: str) -> None:
+def test_an_ex_date_inside_a_bar_is_refused(tmp_path: Path, calendar: str) -> None:
     import_bars(tmp_path, STOCK, DAYS[:30:5], [100] * 3 + [50] * 3)
     book = write_book(tmp_path, [], instruments=[{"id": STOCK, "calendar": calendar}], features={"bar_s": 604_800})
-    for day, told, is_named in ((15, "dividend,5", False), (16, "dividend,5", True), (7, "split,2", False)):
+    for day, told in ((15, "dividend,5"), (7, "split,2")):
         actions(tmp_path, (day, f"ACME,{told}"))
-        assert ("inside a bar" in str(summary_of(book)["caveats"])) == is_named
-    actions(tmp_path, (17, "ACME,split,2"))
-    assert f"{DAYS[17]} lies inside a bar" in refusal("replay", book, "--out", tmp_path / "refused")
+        summary_of(book)
+    for day, told in ((16, "dividend,5"), (17, "split,2")):
+        actions(tmp_path, (day, f"ACME,{told}"))
+        assert f"{DAYS[day]} lies inside a bar" in refusal("replay", book, "--out", tmp_path / f"refused{day}")
+
+
+def test_weeks_that_are_built_from_days_pay_the_dividend_to_mondays_buyer(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 7 + [95] * 8)
+    actions(tmp_path, (7, "ACME,dividend,5"))
+    summary = replayed(tmp_path, instruments=[{"id": STOCK, "calendar": "XNYS"}], features={"bar_s": 604_800})
+    assert (summary["end_equity"], summary["corporate_actions"]["dividends_received"]) == (100_000, 5000)
 
 
 def test_a_split_beside_a_weekly_bar_that_opens_in_old_shares_is_refused(tmp_path: Path) -> None:

@@ -55,7 +55,7 @@ from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
 from quorum.agents.state.market import Quote
 from quorum.agents.state.risk import Effect
 from quorum.agents.state.view import View
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, venue_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.risk import USUAL_PRICE_AGE_S
 from quorum.schemas.events.decisions import Checked, Clamp, TradeProposed
@@ -267,7 +267,7 @@ def breaker(entry: Entry) -> Reading | None:
 
 
 def daily_loss(entry: Entry) -> Reading:
-    """Measure the loss since midnight UTC."""
+    """Measure the loss since the day began."""
     return _loss_since(entry, "daily_loss", DAY_START)
 
 
@@ -391,9 +391,9 @@ def _elsewhere(entry: Entry) -> str | None:
 
 
 def orders_today(entry: Entry) -> Reading:
-    """Count the entries that were approved earlier in the UTC day."""
+    """Count the entries that were approved earlier in the day."""
     state, most = entry.view.risk, entry.view.risk.exact["max_orders_per_day"]
-    count = state.orders_today if entry.now // NS_PER_DAY == state.day and not entry.is_trial else 0
+    count = state.orders_today if entry.view.day(entry.now) == state.day and not entry.is_trial else 0
     return Reading(count < most, most, count)
 
 

@@ -15,7 +15,7 @@ from quorum.agents.common.sizing import BAR_WAIT_NS, EXIT_BARS, RETRY_S, When, p
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled, RulesChanged
 from quorum.schemas.events.decisions import (
@@ -176,6 +176,6 @@ def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
     if not event.reduce_only:
         for name in ("confirmation", "refusal") if state.constraints else ():
             risk.lift(name, risk.view.instruments[risk.lead_of[event.instrument]])
-        day = event.observed_at // NS_PER_DAY
+        day = risk.view.day(event.observed_at)
         state.orders_today, state.day = state.orders_today + 1 if day == state.day else 1, day
     return ()

@@ -21,7 +21,7 @@ from quorum.agents.series.checks import Account, Cap, Entry, Halt
 from quorum.agents.series.evaluate import MAX_MINUTES, AnswerError, described, hour_of, weekday_of
 from quorum.agents.series.loading import printable
 from quorum.agents.state.entry import Bound
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import TradeProposed, TradeRejected
@@ -51,8 +51,8 @@ def _account(risk: Risk, now: int) -> Account:
     state, view, open_on = risk.state.custom, risk.view, risk.view.open_on
     equity, time = float(view.equity()), float(now // NS_PER_S)
     state.peak = max(state.peak, equity)
-    if state.day != now // NS_PER_DAY:
-        state.day, state.day_start = now // NS_PER_DAY, equity
+    if state.day != view.day(now):
+        state.day, state.day_start = view.day(now), equity
     positions = {
         key: float(multiply(subtract(open_on(k, 1), open_on(k, -1)), view.unit(k).copy_abs()))
         for key, k in sorted(risk.index_of.items())
@@ -106,11 +106,12 @@ def _fail(risk: Risk, cause: Event, name: str, error: str) -> list[Event]:
 
 
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
-    """Check at the first tick, at each equity mark and at midnight."""
+    """Check at the first tick, at each equity mark and at the day's end."""
     state, now = risk.state.custom, event.observed_at
     if now < state.due < NEVER:
         return ()
-    state.due = min((now // every + 1) * every for every in (risk.book.mark_every_min * NS_PER_MIN, NS_PER_DAY))
+    every = risk.book.mark_every_min * NS_PER_MIN
+    state.due = min((now // every + 1) * every, risk.view.day_end(now))
     return check(risk, event)
 
 

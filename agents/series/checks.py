@@ -30,7 +30,7 @@ class Account(NamedTuple):
     peak: float
     """Highest equity at any check."""
     day_start: float
-    """Equity at the first check of the UTC day."""
+    """Equity at the first check of the trading day."""
     time: float
     """Seconds since 1970."""
     hour: float

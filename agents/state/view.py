@@ -71,6 +71,9 @@ class View:
                 self._named.setdefault(key, {})[name] = k
         self.rates = Rates(book)
         self.calendars, self.entry_hours, self.clocks = calendars(book), entry_hours(book), [*clocks(book).values()]
+        traded = {each: None for each, listed in zip(self.calendars, book.instruments, strict=True) if listed.traded}
+        self.day_calendar = next(iter(traded)) if len(traded) == 1 else None
+        """The calendar of daily limits, if all traded instruments share one. Otherwise days end at midnight UTC."""
         self.distinct_clocks = tuple(dict.fromkeys(self.clocks))
         self.states: dict[str, State] = {}
         """Every agent's state by its name, also those of optional agents."""
@@ -92,6 +95,14 @@ class View:
         self.states[name] = state
         setattr(self, name, state)
         self._totals.clear()
+
+    def day(self, now: int) -> int:
+        """Return the day towards whose limits a time counts, in days since 1970."""
+        return (self.day_calendar.date_at(now) if self.day_calendar else now) // NS_PER_DAY
+
+    def day_end(self, now: int) -> int:
+        """Return when that day ends."""
+        return self.day_calendar.next_close(now) if self.day_calendar else (now // NS_PER_DAY + 1) * NS_PER_DAY
 
     # Sums over all instruments
 

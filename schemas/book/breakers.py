@@ -43,7 +43,7 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     max_drawdown_pct: Annotated[Percent | None, Row("drawdown", " %", "book", "fills", reset="operator")] = None
     """Maximum loss from the highest equity, in percent."""
     max_daily_loss_pct: Annotated[Percent | None, Row("daily_loss", " %", "book", "fills", reset="day_end")] = None
-    """Maximum loss since midnight UTC or a later resume, in percent of equity."""
+    """Maximum loss since the calendar's last close (or else midnight UTC) or a later resume, in percent of equity."""
     max_rolling_loss_pct: Annotated[
         Percent | None, Row("rolling_loss", " %", "book", "fills", action="alert", reset="day_end")
     ] = None
@@ -79,8 +79,8 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
     """What a breaker does instead of its default, by breaker, as in `{drawdown: close}`. `stop` blocks entries, `close`
     also closes positions, `ask` holds entries for confirmation, and `alert` blocks nothing."""
     resets: dict[str, Reset] = {}
-    """How a breaker resets instead of its default, by breaker. `operator` waits for a person, `day_end` for midnight
-    UTC, and `cooldown` for `cooldown_min`."""
+    """How a breaker resets instead of its default, by breaker. `operator` waits for a person, `day_end` for the
+    day's end, and `cooldown` for `cooldown_min`."""
 
     def limit(self, breaker: Breaker) -> float | None:
         """Return a breaker's limit; None if it is off or has none."""

@@ -97,7 +97,7 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     max_order_notional: Money | None = None
     """Maximum notional of an entry, in the book's currency."""
     max_orders_per_day: Count | None = None
-    """Maximum number of entries per UTC day."""
+    """Maximum number of entries per trading day, or without a calendar per UTC day."""
     max_price_age_s: Seconds = USUAL_PRICE_AGE_S
     """Maximum age of the last price at which a position may be opened, in seconds. The age counts from the price's time
     at the source. An unfilled entry expires at that age, but not before two bars. A bar that arrives over a minute late

@@ -14,7 +14,7 @@ from quorum.agents.common.records import BARS, CLOSE
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
-from quorum.schemas.events.decisions import PositionWanted
+from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
@@ -305,3 +305,12 @@ def test_a_fill_after_a_large_gap_does_not_halt_a_backtest(tmp_path: Path, gappe
     rows = (f"{at}{f',{100 if n < 2 else gapped}' * 4},1e9\n" for n, at in enumerate(JANUARY[:4]))
     import_text(tmp_path, STOCK, "date,open,high,low,close,volume\n" + "".join(rows))
     assert [price for _, price in fills_of(book_on(tmp_path, "XNYS", "1 - last"))] == [100, gapped, gapped]
+
+
+def test_a_daily_loss_counts_from_close_to_close(tmp_path: Path) -> None:
+    """Midnight UTC is 11:00 in Sydney. The short loses 0.2 % an hour, so only a whole session breaks the limit."""
+    import_steps(tmp_path, [f"2024-01-{day} {hour}:00+11:00" for day in (10, 11) for hour in range(10, 16)])
+    book = book_on(tmp_path, "XASX", "SHORT", breakers={"max_daily_loss_pct": 1.1}, **HOURLY)
+    summary_of(book)
+    (trip,) = logged(book, BreakerTripped)
+    assert (written(trip.observed_at), written(trip.until)) == ("01-11 05:00", "01-12 05:00")

@@ -88,7 +88,7 @@ def _until(risk: Risk, breaker: Breaker, breached_at: int) -> int:
     reset = risk.book.breakers.reset(breaker)
     if reset == "cooldown":
         return breached_at + risk.book.breakers.cooldown_min * NS_PER_MIN
-    return midnight_after(breached_at) if reset == "day_end" else NEVER
+    return risk.view.day_end(breached_at) if reset == "day_end" else NEVER
 
 
 def _open(risk: Risk, cause: Event, opened: Constraint, value: float = 0.0) -> BreakerTripped:
@@ -118,15 +118,15 @@ def _reset(risk: Risk, cause: Event, opened: Constraint, reason: str) -> Event:
 
 
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
-    """Start a new day at midnight, and reset breakers whose time is up."""
+    """Start a new day when one ends, and reset breakers whose time is up."""
     state, now = risk.state.breakers, event.observed_at
     if state.midnight == NEVER:
-        state.midnight = midnight_after(now)
+        state.midnight = risk.view.day_end(now)
         update_deadlines(risk)
     if now < state.due:
         return ()
     if now >= state.midnight:
-        state.midnight, state.is_new_day = midnight_after(now), True
+        state.midnight, state.is_new_day = risk.view.day_end(now), True
         state.marks[DAY_START] = risk.view.float_equity()
     over = [each for each in risk.state.set_by("breaker") if each.until <= now]
     answers = [_extend(risk, event, each) or _expire(risk, event, each) for each in over]
@@ -163,7 +163,7 @@ def _expire(risk: Risk, event: ClockTicked, opened: Constraint) -> Event:
 
 def begin_day(risk: Risk, now: int) -> None:
     """Set the midnight after `now` as the next one. A scan has already recorded the equity at the last midnight."""
-    risk.state.breakers.midnight, risk.state.breakers.is_new_day = midnight_after(now), True
+    risk.state.breakers.midnight, risk.state.breakers.is_new_day = risk.view.day_end(now), True
     update_deadlines(risk)
 
 
@@ -185,13 +185,8 @@ def update_deadlines(risk: Risk) -> None:
     daily = find(risk, "daily_loss")
     daily_until = 0 if daily is None else daily.until if state.is_new_day else NEVER
     state.open_until[:] = NEVER if find(risk, "drawdown") else 0, daily_until
-    is_marked = NS_PER_DAY % (book.mark_every_min * NS_PER_MIN) == 0
+    is_marked = NS_PER_DAY % (book.mark_every_min * NS_PER_MIN) == 0 and not risk.view.day_calendar
     is_watched = book.breakers.max_daily_loss_pct is not None
     state.day_at = state.midnight if is_watched and is_marked and state.due == NEVER else NEVER
     if is_watched:
         state.due = min(state.due, state.midnight)
-
-
-def midnight_after(now: int) -> int:
-    """Return the start of the next day, UTC."""
-    return (now // NS_PER_DAY + 1) * NS_PER_DAY

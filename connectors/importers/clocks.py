@@ -217,6 +217,8 @@ def _is_close(batch: Batch, words: tuple[str, str], *, is_shown: bool) -> bool:
     batch.used.add("time_is")
     if batch.settings.time_is != "auto":
         return batch.settings.time_is == "close"
+    if batch.vendor.is_ambiguous and not is_shown:
+        raise UntoldError(f"may be from {batch.vendor.name}", "time_is", "close for the first, open for the second")
     batch.note(f"a bar's time is taken as its {words[is_shown]} (--time-is)")
     return is_shown
 

@@ -102,6 +102,9 @@ def _values(picked: Picked, batch: Batch) -> Picked:
     if batch.vendor.scale > 1 and all(_are_whole(picked[name], columns[name]) for name in prices):
         columns |= {name: pc.divide(columns[name], float(batch.vendor.scale)) for name in prices}
         batch.note(f"prices are divided by {batch.vendor.scale:,}, by which {batch.vendor.name} multiplies them")
+    if batch.vendor.lot > 1 and "volume" in columns and "volume" not in batch.settings.mapping:
+        columns["volume"] = pc.round(pc.multiply(columns["volume"], batch.vendor.lot))
+        batch.note(f"the volume is multiplied by {batch.vendor.lot}, because {batch.vendor.name} counts lots")
     for name in _SIZES.get(batch.kind, ()):
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))

@@ -30,6 +30,7 @@ PRICED = {
     "quotes": ("number", "bid", "ask"),
 }
 """Columns by kind from which gaps and outliers are computed."""
+MISSING_MARKERS = (-1, -9, -99, -99.99, -999, -999.99, -9_999, -99_999, -999_999)
 OPEN_WEEKS = 4
 SMALL_SPLITS = (5 / 4, 4 / 3, 3 / 2)
 OVERNIGHT_MOVE = 0.03
@@ -72,7 +73,7 @@ def _measure_instruments(batch: Batch) -> None:
 def kept_below_zero(batch: Batch) -> Mask:
     """Return the rows whose prices below zero are taken for real, and note the others, which are about to be dropped.
 
-    A single such row is more likely to mark a missing price.
+    A single such row is more likely to mark a missing price, unless it is a bar with a range whose low is no marker.
     """
     name, kept = (
         {"bars": "low", "trades": "price", "quotes": "bid"}.get(batch.kind),
@@ -84,6 +85,9 @@ def kept_below_zero(batch: Batch) -> Mask:
             rows = np.flatnonzero(keys == key)
             goes_on = below[rows[1:]] & below[rows[:-1]] & may_be_negative(key)
             kept[rows[1:][goes_on]] = kept[rows[:-1][goes_on]] = True
+            if batch.kind == "bars" and may_be_negative(key):
+                low, high = (batch.table[each].to_numpy()[rows] for each in ("low", "high"))
+                kept[rows] |= below[rows] & (low < high) & ~np.isin(low, MISSING_MARKERS)
             if len(at := times[rows[below[rows] & ~kept[rows]]]):
                 firsts = np.unique(at // NS_PER_DAY, return_index=True)[1]
                 batch.report.unmodeled[key] = {"negative prices": at[firsts].tolist()}

@@ -27,12 +27,18 @@ class Vendor(NamedTuple):
     """What prices that are all integers have been multiplied by."""
     is_raw: bool = False
     """Whether prices are known to be those that were traded."""
+    lot: int = 1
+    """Number of shares in a unit of volume."""
+    is_ambiguous: bool = False
+    """Whether some sources date bars of this layout by their open, and others by their close."""
 
 
 UNKNOWN = Vendor()
 _VENDORS = {
     r"\A[^\n]*DAT_(ASCII|MT|MS|NT)_": Vendor("HistData", "Etc/GMT+5"),  # Eastern Standard Time all year
     r"\.(Last|Bid|Ask)\.txt\n": Vendor("NinjaTrader", "UTC", dates_close=True),
+    r"\n1,2,.*\n\d{8} \d{6},": Vendor("NinjaTrader or HistData", is_ambiguous=True),
+    r"\bts_code,trade_date,.*\bvol,.*\n.*\b(?!1[12])\d{6}\.(SH|SZ|BJ),": Vendor("tushare", lot=100),  # not bonds
     r"\nGmt time,": Vendor("Dukascopy", "UTC", order="dmy"),
     r"\nLocal time,.*\n.* GMT": Vendor("Dukascopy", order="dmy"),
     r"\nDate,Time,Open,High,Low,Close,Up,Down": Vendor("TradeStation", dates_close=True, order="mdy"),

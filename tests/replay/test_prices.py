@@ -77,3 +77,10 @@ def test_orders_and_fills_are_on_the_tick_of_their_time(tmp_path: Path) -> None:
 def test_a_tick_size_needs_a_real_date() -> None:
     with pytest.raises(BookError, match="2001-02-30 is not a date"):
         parse_book({"name": "b", "instruments": [{"id": "S@x", "tick_size_before": {"2001-02-30": 1}}]})
+
+
+def test_a_single_bar_below_zero_reaches_the_stop(tmp_path: Path) -> None:
+    rows = map("{},{},1e9\n".format, dates("2020-04-15", 5), [*BARS[:3], "17,18,-3.5,12", BARS[5]])
+    import_text(tmp_path, "CL/USD@cme", "date,open,high,low,close,volume\n" + "".join(rows))
+    wants = "Want(LONG, stop=8.0) if bar.close == 20 else last"
+    assert replayed(tmp_path, wants, OIL, risk={"order_pct": 20}, venue={"stop_overrun_pct": 0})[1][1].price == 8

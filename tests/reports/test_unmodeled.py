@@ -217,7 +217,7 @@ def test_an_instrument_that_cannot_be_traded_is_named(tmp_path: Path, bars: str,
     assert why in found
 
 
-def test_a_single_negative_price_is_refused_or_named(tmp_path: Path) -> None:
+def test_a_price_of_minus_one_is_refused_or_named(tmp_path: Path) -> None:
     closes = [20, 20, 18, 19, 17, 16, -1]
     with pytest.raises(AssertionError, match="1 of 7 rows would be lost"):
         import_bars(tmp_path, STOCK, WEEKDAYS[:7], closes)

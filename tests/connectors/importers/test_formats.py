@@ -139,3 +139,18 @@ def test_daily_bars_share_a_file_in_which_each_source_is_replaced_alone(tmp_path
         ("A.csv", 2),
         ("B.csv", 2),
     ]
+
+
+def test_a_renamed_ninjatrader_file_is_not_guessed_at(tmp_path: Path) -> None:
+    path = text_file(tmp_path / "X.txt", b"20240102 143100;2;4;1;3;9\n20240102 143200;2;4;1;3;9\n")
+    with pytest.raises(ArchiveError, match="NinjaTrader or HistData; set --time-is"):
+        imported(path, Settings(tz="UTC"))
+    imported(path, Settings(tz="UTC", time_is="close"))
+    assert utc(rows(tmp_path / "archive", "bars")[0]["observed_at"]).startswith("2024-01-02T14:31")
+
+
+@pytest.mark.parametrize(("code", "volume"), [("000001.SZ", 1234), ("00700.HK", 12.34), ("CU2401.SHF", 12.34)])
+def test_tushare_counts_mainland_shares_in_lots(tmp_path: Path, code: str, volume: float) -> None:
+    lines = "".join(f"{n},{code},2024010{3 - n},2,4,1,3,12.34\n" for n in range(2))
+    imported(text_file(tmp_path / "a.csv", f",ts_code,trade_date,{OHLC},vol\n{lines}".encode()), Settings())
+    assert rows(tmp_path / "archive", "bars")[0]["volume"] == volume

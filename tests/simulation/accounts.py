@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import FundingPaid, OrderFilled
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
@@ -50,6 +50,7 @@ class Accounts:
         self.cost = dict.fromkeys(self.units, ZERO)
         """Average cost of the open quantity; negative for a short position."""
         self.price: dict[str, Decimal] = {}
+        self._bar_ns, self._bar_ends = book.features.bar_s * NS_PER_S, dict[str, tuple[int, int]]()
         self.cash = book.cash
         self.realised = self.fees = ZERO
         is_mixed = "EUR/GBP@x" in self.units
@@ -58,6 +59,21 @@ class Accounts:
         """Cash in other currencies than the dollar."""
         self.converted = ZERO
         """Sum of the sizes of all PnL and fees that were converted."""
+
+    def reprice(self, event: Event) -> None:
+        """Take a market event's price, unless it is a bar so late that trades have completed that bar or a later one.
+
+        Trades make bars once the feed of bars has been silent for two bars and a minute.
+        """
+        at, length = event.occurred_at, self._bar_ns
+        complete, forming = self._bar_ends.get(event.key, (0, 0))
+        if isinstance(event, BarClosed) and event.interval_ns == length:
+            if forming and at <= complete:
+                return
+            self._bar_ends[event.key] = at, 0
+        elif isinstance(event, TradeTicked) and at >= (forming or complete + 2 * length + NS_PER_MIN):
+            self._bar_ends[event.key] = forming or complete, at - at % length + length
+        self.price[event.key] = price_of(event) or ZERO
 
     def rate(self, name: str, prices: Mapping[str, Decimal] | None = None) -> Decimal:
         """Return the dollars per unit of a currency, or of an instrument's; by default at the last prices."""

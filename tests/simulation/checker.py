@@ -44,7 +44,7 @@ from quorum.schemas.events.execution import (
     PositionAdjusted,
 )
 from quorum.schemas.events.market import BarClosed
-from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation, price_of
+from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation
 from tests.simulation.actions import Action
 from tests.simulation.entries import Entries
 from tests.simulation.exits import mismanaged
@@ -148,7 +148,7 @@ class Checker:
             self._market.append(event)
             if isinstance(event, BarClosed):
                 self.bars[event.key, event.occurred_at] = event
-            self.accounts.price[event.key] = price_of(event) or ZERO
+            self.accounts.reprice(event)
         else:
             handle = self._handlers.get(type(event))
             if handle is not None:

@@ -80,3 +80,8 @@ def test_corporate_actions_break_no_invariant(seed: int) -> None:
 
 def test_a_seed_reproduces_its_run() -> None:
     assert run(scenario_of(3)).events == came_of(3).events
+
+
+@pytest.mark.slow
+def test_a_bar_that_arrives_after_minutes_of_newer_trades_values_no_position() -> None:
+    assert check_seed(126, edits=False, calendar=True, styles=True, exits=True, actions=True, money=True)[1] == []

@@ -2,13 +2,21 @@
 
 from __future__ import annotations
 
+import csv
 import json
+import os
+import re
+import subprocess
+import zipfile
+from collections.abc import Callable
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
 
+from quorum.connectors.backfill.stocks import ALPACA_KEYS, Stock, fetch_stock
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import summary_of, write_book
@@ -91,3 +99,84 @@ def test_alpaca_also_tells_a_delisting(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setenv("APCA_API_SECRET_KEY", "secret")
     assert "spin off of 2024-04-02 is left out" in quorum(*download(tmp_path, "alpaca")).err
     assert summary_of(write_book(tmp_path, ["ACME/USD@alpaca"]))["end_equity"] == 4000 + 4000 * 30
+
+
+# Answers that others have recorded
+
+CLONES = {"gadicc/node-yahoo-finance2": "c9dbcb6f7dea", "alpacahq/alpaca-py": "bd1fa9ea2fc3"}
+YEARS = datetime(2019, 1, 1, tzinfo=UTC), datetime(2025, 1, 1, tzinfo=UTC)
+
+
+def recorded(repository: str, path: str) -> str:
+    clone = Path(os.environ.get("QUORUM_CLONES", ".."), repository.partition("/")[2])
+    if not clone.is_dir():
+        pytest.skip(f"clone {repository} from GitHub into the folder that QUORUM_CLONES names")
+    command = ["git", "-C", str(clone), "show", f"{CLONES[repository]}:{path}"]
+    return subprocess.check_output(command, text=True)
+
+
+@pytest.fixture
+def yahoo(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str], Stock]:
+    def fetched(name: str) -> Stock:
+        response = json.loads(recorded("gadicc/node-yahoo-finance2", f"tests/fixtures/http/{name}.json"))["response"]
+        answer = response.get("bodyJson") or json.loads(response["body"])
+        serve_yahoo(monkeypatch, tmp_path, answer)
+        return fetch_stock("yahoo", answer["chart"]["result"][0]["meta"]["symbol"], *YEARS)
+
+    return fetched
+
+
+def test_yahoos_answer_for_apple_agrees_with_lean(
+    yahoo: Callable[[str], Stock], shared_data: Callable[[str], Path]
+) -> None:
+    stock = yahoo("chart-AAPL-2020-08-31-to-2020-11-07")
+    rows = csv.reader(zipfile.Path(shared_data("lean/equity/usa/daily/aapl.zip"), "aapl.csv").read_text().splitlines())
+    closes = {row[0][:8]: float(row[4]) / 1e4 for row in rows if "20200831" < row[0] < "20201107"}
+    assert {row[0].replace("-", ""): float(row[4]) for row in stock.bars} == pytest.approx(closes, abs=0.005)
+    assert stock.actions == [("2020-11-06", "dividend", "0.205"), ("2020-08-31", "split", 4)]
+
+
+def test_yahoos_answer_for_nvidia_shows_its_split_again(yahoo: Callable[[str], Stock]) -> None:
+    """It closed at 751.19 and then at 186.12. The answer ends before a later split, so only their ratio counts."""
+    closes = {
+        row[0]: float(row[4]) for row in yahoo("historical-via-chart-NVDA-split-2021-02-01-to-2022-01-31.csv").bars
+    }
+    assert closes["2021-07-19"] / closes["2021-07-20"] == pytest.approx(751.19 / 186.12)
+
+
+def test_yahoos_answer_for_london_is_in_pence(yahoo: Callable[[str], Stock]) -> None:
+    stock = yahoo("chart-OCDO.L-2020-01-01-to-2020-01-03")
+    assert (stock.currency, stock.bars[-1][0], round(float(stock.bars[-1][4]))) == ("GBP", "2020-01-02", 13)
+
+
+@pytest.mark.parametrize(
+    ("symbol", "actions"),
+    [
+        ("MNTS", [("2023-08-24", "split", "1:50")]),
+        ("SRE", [("2023-08-22", "split", "2:1")]),
+        ("ZMTBY", [("2024-08-07", "dividend", 0.086928)]),  # on the second page
+        ("GLOP", [("2023-07-17", "delisting", 5.37)]),
+        ("MLVF", [("2023-07-18", "delisting", "")]),
+        ("EXR", []),  # the buyer
+        ("ATNXQ", [("2023-10-11", "delisting", 0)]),
+        ("MSBC", [("2023-05-19", "stock dividend", None)]),
+        ("BSAQ", [("2023-08-15", "name change", None)]),
+    ],
+)
+def test_the_answers_in_alpacas_own_tests(monkeypatch: pytest.MonkeyPatch, symbol: str, actions: list[Any]) -> None:
+    (bars, *_), (first, second, *_) = (
+        re.findall(r'(?s)text="""(.*?)"""', recorded("alpacahq/alpaca-py", f"tests/data/test_{name}.py"))
+        for name in ("historical_stock_data", "corporate_actions")
+    )
+    pages = [
+        json.loads(bars.replace("AAPL", symbol)) | {"next_page_token": None},
+        json.loads(first),
+        json.loads(second),
+    ]
+    for rows in (each for page in pages[1:] for each in page["corporate_actions"].values()):
+        rows[:] = [row for row in rows if symbol in row.values()]  # as the server selects them
+    monkeypatch.setattr("requests.Session.request", Mock(side_effect=[Mock(json=page.copy) for page in pages]))
+    for name in ALPACA_KEYS:
+        monkeypatch.setenv(name, "key")
+    stock = fetch_stock("alpaca", symbol, *YEARS)
+    assert (stock.bars[0], stock.actions) == (("2022-02-01", 174, 174.84, 172.31, 174.61, 85_998_033), actions)

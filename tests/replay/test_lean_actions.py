@@ -1,6 +1,6 @@
-"""LEAN's regression algorithms on corporate actions, as rules, against the figures that LEAN expects of them.
+"""LEAN's regression algorithms on corporate actions and market hours, as rules, against the figures that it expects.
 
-Each test is named after a file in LEAN's `Algorithm.CSharp`. The books pay no fees, so LEAN's are added to its equity.
+Each test is named after a file in LEAN's `Algorithm.CSharp`. Where a book pays no fees, LEAN's are added back.
 Its `SetHoldings` keeps 0.25 % in cash. Daily bars stand in for the hours and minutes of the three on splits.
 """
 
@@ -13,14 +13,17 @@ from typing import Any
 
 import pytest
 
+from quorum.formats import moment
 from quorum.reports.projection import Projection
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
 from tests.cli.markets import summary_of, write_book
+from tests.replay import test_currencies
 from tests.replay.test_actions import import_lean, positions
 
 pytestmark = pytest.mark.slow
+ALL_IN = {"order_pct": 99.75, "max_position_pct": 200, "max_exposure_pct": 200}
 Lean = Callable[..., tuple[float, RunDir]]
 
 
@@ -81,3 +84,36 @@ def test_hour_split(lean: Lean, tmp_path: Path) -> None:
     _, run = lean("AAPL", "2014-06-06", "2014-06-11", "LONG if bar.weekday < 2 else FLAT", risk={"order_quantity": 1})
     (split,) = run.events("orders", ActionApplied)
     assert (round(float(split.price * split.new_shares), 2), positions(tmp_path)) == (645.57, [1])
+
+
+def test_equity_split_holdings_daily(lean: Lean, tmp_path: Path) -> None:
+    """The same short sale. LEAN's rounded factors make 1,077 shares of it, and buy back the last at the split."""
+    equity, _ = lean("AAPL", "2014-06-05", "2014-06-12", "SHORT", risk=ALL_IN)
+    assert positions(tmp_path) == [-154, -1078]
+    assert equity + (93.86 - 645.57 / 7) == pytest.approx(98_919.60 + 1, abs=0.05)
+
+
+def adjusted(folder: Path, lean: Path, symbol: str, first: str, end: str, **changes: Any) -> tuple[float, OrderFilled]:
+    """Buy after the first close on adjusted prices, which are LEAN's default, and return the equity and the fill."""
+    rows = (line.split(",") for line in (lean / f"factor_files/{symbol}.csv").read_text().split())
+    factor = next(float(paid) * float(split) for day, paid, split, _ in rows if day >= end)
+    test_currencies.import_lean(folder, lean / f"daily/{symbol}.zip", "S@us", first, end, factor / 1e4)
+    instrument = {"id": "S@us", "lot_size": 1, "tick_size": "0.00000001", "calendar": "XNYS"}
+    fees = {"fee_per_share": 0.005, "min_fee": 1}
+    equity = summary_of(write_book(folder, [], instruments=[instrument], venue=fees, **changes))["end_equity"]
+    (fill,) = RunDir(folder / "run").events("journal", OrderFilled)
+    return equity, fill
+
+
+def test_set_holdings_market_on_open(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
+    """The same order at the next open, with LEAN's fees, which it takes off the amount to invest."""
+    risk = ALL_IN | {"order_pct": 99.75 * (1 - 32.32 / 100_000)}
+    equity, fill = adjusted(tmp_path, shared_data("lean/equity/usa"), "aapl", "20131007", "20131012", risk=risk)
+    assert (equity, float(fill.fee)) == pytest.approx((100_660.71, 32.32), abs=0.01)
+
+
+def test_fill_outside_hours_minute_resolution(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
+    """An order after the close gets no stale price. Ours trades at the open, LEAN's on the first minute's quotes."""
+    risk = {"order_quantity": 1}
+    equity, fill = adjusted(tmp_path, shared_data("lean/equity/usa"), "spy", "20131007", "20131009", risk=risk)
+    assert (equity, moment(fill.occurred_at)) == (pytest.approx(99_997.25, abs=0.05), "2013-10-08 13:30:00")

@@ -17,6 +17,7 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events import control
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.topics import TOPIC_OF
@@ -25,9 +26,10 @@ from quorum.schemas.wire import headers_of, key_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import FAULTS, Call, Faults
+from tests.simulation.money import PAIRS
 from tests.system.kafka.broker import Broker
 from tests.system.kernel import Kernel
-from tests.system.plan import BTC, Plan
+from tests.system.plan import BTC, STOCK, Plan
 from tests.system.store import MemoryStore
 
 T = TypeVar("T")
@@ -63,8 +65,10 @@ class Senders:
 
     def __init__(self, broker: Broker, plan: Plan, errors: Errors, engine: Engine) -> None:
         self._broker, self._kernel, self._plan, self._errors, self._engine = broker, broker.kernel, plan, errors, engine
-        self._prices = {each.id: 5_000.0 for book in plan.books for each in book.instruments}
+        self._prices = {each.id: PAIRS.get(each.id, 5_000.0) for book in plan.books for each in book.instruments}
         self._sent = 0
+        self._actions = ["split", "dividend"] if STOCK in self._prices else []
+        """Those that are still to come. A book takes one of each kind a day."""
         engine.set_price(BTC, Decimal(5_000))
 
     def start(self, book: Book) -> None:
@@ -74,14 +78,23 @@ class Senders:
         """Move every price. Now and then, publish news or send a command."""
         rng, book = self._kernel.rng, self._kernel.rng.choice(self._plan.books)
         for key, price in self._prices.items():
-            self._prices[key] = round(price * (1 + rng.gauss(0, 0.002)), 2)
+            self._prices[key] = round(price * (1 + rng.gauss(0, 0.002)), 5 if key in PAIRS else 2)
             self._send(TradeTicked, key, price=self._prices[key], size=rng.choice([2.0, 50.0, 50.0]))
         if BTC in self._prices:
             self._engine.set_price(BTC, Decimal(str(self._prices[BTC])))
+        if self._actions and rng.random() < 0.05:
+            self._act(self._actions.pop(rng.randrange(len(self._actions))))
         if book.asked and rng.random() < 0.2:
             self._send(NewsPublished, "BTC", source="reuters.com", title=f"Bitcoin {' '.join(rng.sample(WORDS, 7))}")
         if rng.random() < 0.08:
             self._command(book)
+
+    def _act(self, action: str) -> None:
+        """Split the stock or pay a dividend between two prices, whatever orders and fills are under way."""
+        price, value = self._prices[STOCK], self._kernel.rng.choice([2.0, 1.5, 0.25])
+        self._prices[STOCK] = price / value if action == "split" else price - value
+        self._kernel.sleep(0.1)
+        self._send(ActionTaken, STOCK, action=action, per_share=value)
 
     def _command(self, book: Book) -> None:
         rng = self._kernel.rng
@@ -100,8 +113,8 @@ class Senders:
         kernel = self._kernel
         self._sent += 1
         event = kind(id=f"input-{self._sent}", key=key, occurred_at=kernel.now, observed_at=kernel.now, **fields)
-        is_command = isinstance(event, control.Command)
-        symptom = self._errors.draw("bad inputs", "duplicate input", *["late input", "garbage"] * (not is_command))
+        is_punctual = isinstance(event, control.Command | ActionTaken)
+        symptom = self._errors.draw("bad inputs", "duplicate input", *["late input", "garbage"] * (not is_punctual))
         if symptom != "late input":
             self._append((event, encode(event)))
         if symptom:

@@ -15,10 +15,12 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.venue import Market
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.live import ROLES
+from tests.simulation.money import PAIRS
 from tests.strategies.portfolios import portfolio_file
 
 BTC, ETH = "BTC/USDT@test", "ETH/USDT@test"
@@ -34,6 +36,8 @@ MARKET = Market(
     taker_bps=Decimal(10),
     has_oco=True,
 )
+STOCK = "ACME@x"
+"""It has corporate actions."""
 VENUE = "test"
 OF_PROCESSES = ("kill", "restart", "pause", "stall", "partition", "clock jump", "extra worker")
 OF_SERVICES = ("broker outage", "leader election", "store outage")
@@ -78,6 +82,7 @@ def plan_of(seed: int) -> Plan:
     partitions = [rng.randrange(2) for _ in kinds]
     books = tuple(_book(rng, kind, partition) for kind, partition in zip(kinds, partitions, strict=True))
     books = tuple(map(_with_portfolio, books)) if seed % 8 == 7 else books
+    books = tuple(_with_real_markets(Random(f"markets {seed} {book.name}"), book) for book in books)
     topics = ["ticks", "journal", "orders", "fills", "paper-fills", "progress", "snapshots", "dead-letters"]
     archived = tuple(rng.sample(topics, 2)) if rng.random() < 0.4 else ()
     roles = [role for role in ROLES if role != "gateway" or any(book.asked for book in books)]
@@ -137,3 +142,16 @@ def _book(rng: Random, kind: str, partition: int) -> Book:
         limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_daily_loss"), 10**6)
         settings["accounts"] = {VENUE: {"exchange": "binance", "max_orders_per_day": rng.choice([3, 999]), **limits}}
     return msgspec.convert(settings, Book)
+
+
+def _with_real_markets(rng: Random, book: Book) -> Book:
+    """Give some books a calendar, and some on paper a stock, which may be quoted in another currency."""
+    if not (book.accounts or book.has_portfolio) and rng.random() < 0.4:
+        stock = Instrument(id=STOCK, lot_size=Decimal("0.01"), currency=rng.choice(["", "EUR", "CHF", "GBP"]))
+        pairs = [Instrument(id=name, tick_size=Decimal("0.00001"), traded=False) for name in PAIRS if stock.currency]
+        book = replace(book, currency="USD", instruments=(stock, *book.instruments[1:], *pairs))
+    if rng.random() < 0.25:  # a run begins at 15:06:40
+        sessions = rng.choice([("15:07-24:00",), ("00:00-15:07", "15:08-24:00"), ("15:08-15:07",)])
+        listed = tuple(replace(each, calendar="own") for each in book.instruments)
+        book = replace(book, instruments=listed, calendars={"own": TradingHours(sessions=sessions, days=WEEKDAYS)})
+    return book

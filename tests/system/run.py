@@ -37,9 +37,9 @@ SETTLE_S = 400
 """Time that the system has after the last fault has ended."""
 LAST_INPUT_S = 20
 """How long a late input may follow the last step of the market."""
-COUNTED_EVENTS = (
-    "OrderRequested OrderFilled OrderRejected OrderCanceled BacklogFound VerdictGiven VerdictFailed".split()
-)
+COUNTED_EVENTS = """
+    OrderRequested OrderFilled OrderRejected OrderCanceled BacklogFound VerdictGiven VerdictFailed ActionApplied
+""".split()
 
 
 @dataclass(frozen=True)
@@ -158,6 +158,8 @@ class Simulation:
         for checks in self._books:
             names = Counter(type(event).__name__ for event in checks.log)
             counts.update({f"event: {name}": names[name] for name in COUNTED_EVENTS})
+            counts["order held for the open"] += sum(bool(getattr(each, "place_from", 0)) for each in checks.log)
+            counts["fill in a book with several currencies"] += names["OrderFilled"] * bool(checks.book.conversions)
             for topic in (ORDERS, VERDICTS):
                 events = self._topics.events(checks.book, topic)
                 counts[f"repeat on topic {topic}"] += len(events) - len({event.id for event in events})

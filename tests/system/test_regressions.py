@@ -31,7 +31,9 @@ from tests.system.seams import simulated
 from tests.system.threads import Event
 from tests.system.workers import KAFKA
 
-BOOK = next(book for seed in count() for book in plan_of(seed).books if book.accounts and not book.asked)
+BOOK = next(
+    book for seed in count() for book in plan_of(seed).books if book.accounts and not book.asked and not book.calendars
+)
 PARTITION = partition_of(BOOK.name)
 WORKERS = (("sequencer",), ("desk",), ("venue",))
 CALM = replace(

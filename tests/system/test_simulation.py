@@ -25,6 +25,9 @@ def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> N
     for state in (
         "fault: kill",
         "zombie",
+        "ActionApplied",
+        "held for the open",
+        "several currencies",
         "log: caught up",
         "trade at the venue",
         "paid model call",

@@ -20,7 +20,7 @@ from quorum.agents.common.money import (
     subtract,
 )
 from quorum.agents.market.agent import Market
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
@@ -42,7 +42,7 @@ def on_action_taken(market: Market, event: ActionTaken) -> Iterator[Event]:
     view, key = market.view, event.key
     if not view.is_new_action(event):
         return
-    market.state.actions[f"{event.action} {key}"] = event.occurred_at // NS_PER_DAY
+    market.state.actions[f"{event.action} {key}"] = event.occurred_at
     k, problem = market.index_of[key], ""
     is_late = view.priced_at(k) > event.occurred_at
     if event.action == "rename":

@@ -79,7 +79,7 @@ class MarketState(State, kw_only=True):
     tones: list[Tone] = []
     """Vetted texts within the window, oldest first."""
     actions: dict[str, int] = {}
-    """Day since 1970 of the last corporate action, by `KIND INSTRUMENT`."""
+    """Time of the last corporate action, by `KIND INSTRUMENT`."""
     began_at: int = 0
     """When a live book began. Earlier corporate actions do not concern it."""
     ingestion: IngestionState

@@ -321,10 +321,10 @@ class View:
 
     def is_new_action(self, event: ActionTaken) -> bool:
         """Return whether a corporate action is no repeat, and is about one of the book's listed spot instruments."""
-        k, last_day = self.index_of.get(event.key), self.market.actions.get(f"{event.action} {event.key}", 0)
+        k, last = self.index_of.get(event.key), self.market.actions.get(f"{event.action} {event.key}", 0)
         if k is None or self.book.instruments[k].kind != "spot" or self.risk.constraint("delisting", event.key):
             return False
-        return event.occurred_at // NS_PER_DAY > last_day and event.occurred_at >= self.market.began_at
+        return event.occurred_at // NS_PER_DAY > last // NS_PER_DAY and event.occurred_at >= self.market.began_at
 
     # Texts
 

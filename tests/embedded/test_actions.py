@@ -7,6 +7,7 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.connectors.feeds.actions import Actions
 from quorum.connectors.feeds.settings import ActionsFeed
@@ -16,6 +17,7 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.operations import AlertRaised
 from tests.agents.builders import BTC, make_book
 from tests.embedded.rig import Rig, running
 
@@ -62,3 +64,14 @@ def test_a_late_split_halts_the_book_and_divides_no_price_twice(price: float, ap
         rig.settle()
         assert [each.factor for each in rig.events(ActionApplied)] == applied
         assert "invariant" in {each.rule for each in rig.events(BreakerTripped)}
+
+
+def test_a_fill_that_a_split_overtakes_halts_the_book() -> None:
+    with running(replace(MANUAL, venue=replace(MANUAL.venue, latency_ms=2500))) as rig:
+        rig.trade(6, 1000.0)
+        rig.command(TradeRequested, instrument=BTC, target="long", max_quantity=Decimal(2))
+        rig.settle()
+        rig.trade(4, 1000.0)
+        rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=1.5))
+        rig.trade(4, 667.0)
+        assert any("in old shares" in each.text for each in rig.events(AlertRaised))

@@ -24,6 +24,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import ExecutorReported, ProcessingFailed
@@ -186,6 +188,15 @@ class BookChecks:
         for order in orders.values():
             if isinstance(order, OrderRequested) and order.id not in answered:
                 yield "lost", f"order {order.id} of {self.book.name} has no answer"
+        for split in (each for each in self.log if isinstance(each, ActionApplied) and each.action == "split"):
+            later = {
+                each.order
+                for each in fills
+                if isinstance(each, OrderFilled) and each.key == split.key and each.observed_at >= split.observed_at
+            }
+            restated = {id for id in later if orders[id].seq < split.seq}  # `limits` checks their quantities
+            orders = {id: order for id, order in orders.items() if id not in restated}
+            fills = [each for each in fills if getattr(each, "order", "") not in restated]
         _holds("diverged", check_lives, list(orders.values()), fills)
 
     def paper(self) -> Missing:
@@ -243,9 +254,25 @@ class BookChecks:
         """Check limits and accounts with the checker of replays, which shares no code with the agents."""
         # After a late tick, the paper exchange may report an exit's fill behind that of the next entry.
         is_reordered = not self.book.accounts and "bad inputs" in self._plan.faults
-        for violation in violations(self.book, self.log):
+        for violation in violations(self.book, self._until_overtaken()):
             if violation.kind in LIMITS and not (is_reordered and violation.kind == "reduce-only"):
                 raise ViolationError("limit", f"{self.book.name}: {violation.kind}: {violation.text}")
+
+    def _until_overtaken(self) -> list[Event]:
+        """Return the log up to a fill that a split has overtaken. The book must halt there."""
+        split_at, end, is_halted = dict[str, int](), len(self.log), False
+        for n, event in enumerate(self.log):
+            if n > end and event.seq > self.log[end].seq:
+                break
+            if isinstance(event, ActionTaken) and event.action == "split":
+                split_at[event.key] = event.occurred_at
+            elif isinstance(event, BreakerTripped | BreakerReset) and event.rule == "invariant":
+                is_halted = isinstance(event, BreakerTripped)
+            elif isinstance(event, OrderFilled) and event.occurred_at < split_at.get(event.key, 0):
+                end = n
+        if end < len(self.log) and not is_halted:
+            raise ViolationError("limit", f"{self.book.name} trades on after booking old shares as new ones")
+        return self.log[:end]
 
 
 def _compare(what: str, found: list[bytes | None], expected: list[bytes]) -> Missing:

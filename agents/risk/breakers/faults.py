@@ -37,6 +37,8 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> list[Event]:
     A simulated fill comes before the bar that it lies in, which may have gapped. It is judged once that has been read.
     """
     view, now, broken = risk.view, event.observed_at, implausible(event, risk.view)
+    if view.market.began_at and event.occurred_at < view.market.actions.get(f"split {event.key}", 0):  # only live
+        return _on_broken(risk, event, "a fill in old shares was reported after its split; compare the position")
     if broken and not risk.book.accounts and not view.has_ticked(now):
         seen = view.market.seen[risk.index_of[event.key]]
         if seen[SEEN_KIND] == BAR and now - seen[SEEN_AT] >= seen[SEEN_INTERVAL_NS] // 2:  # the next bar is due

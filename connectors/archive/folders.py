@@ -112,6 +112,9 @@ def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
 
 def by_value(table: pa.Table, name: str) -> Iterator[tuple[Any, pa.Table]]:
     """Yield each value of a column with its rows, which keep their order."""
+    if table[name].type == pa.string() and len(table) and table[name][1:].equals(table[name][:-1]):  # needs no hashing
+        yield table[name][0].as_py(), table
+        return
     column = table[name].combine_chunks().dictionary_encode()
     counts = np.bincount(column.indices.to_numpy(), minlength=len(column.dictionary))
     if len(counts) > 1:

@@ -223,7 +223,8 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     noted.setdefault(key, {})["dividends"] = []
     if batch.report.prices == "adjusted":
         return
-    shown = {name: np.nan_to_num(bars[name].to_numpy(), posinf=0) for name in ACTIONS if name in bars.column_names}
+    read = {name: bars[name].to_numpy() for name in bars.column_names if name in ACTIONS}
+    shown = {name: np.where(np.isfinite(column), column, 0.0) for name, column in read.items()}
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
     paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
     if has_adjusted:

@@ -83,7 +83,8 @@ def event_times(picked: Picked, batch: Batch, subject: Subject | None = None, cl
         batch.note(
             f"no receive time in the source: rows are known {settings.delay_ms} ms after they occur (--delay-ms)"
         )
-    return {"occurred_at": occurred, "observed_at": pc.add(occurred, settings.delay_ms * NS_PER_MS)}
+    observed = pc.add(occurred, settings.delay_ms * NS_PER_MS) if settings.delay_ms else occurred
+    return {"occurred_at": occurred, "observed_at": observed}
 
 
 def _are_dates(column: pa.ChunkedArray) -> bool:
@@ -181,8 +182,9 @@ def bar_times(picked: Picked, batch: Batch, subject: Subject) -> Picked:
     else:
         at = _utc(picked["ts"], batch, subject).drop_null().to_numpy()
         opened[~is_missing], closed[~is_missing] = _around(at, batch, is_close=_end_sessions(known, batch))
-    columns = {"number": pa.array(opened, mask=is_missing), "interval_ns": pa.repeat(interval_ns, len(written))}
-    return columns | event_times(picked, batch, subject, pa.array(closed, mask=is_missing))
+    mask = is_missing if written.null_count else None
+    columns = {"number": pa.array(opened, mask=mask), "interval_ns": pa.array(np.full(len(written), interval_ns))}
+    return columns | event_times(picked, batch, subject, pa.array(closed, mask=mask))
 
 
 def _interval(at: Ints, places: Ints, batch: Batch) -> int:
@@ -251,7 +253,11 @@ def _days(picked: Picked, written: Ints, batch: Batch, subject: Subject) -> tupl
     session that is dated by a moment, such as its local midnight or its open. Other bars keep their exact times, as
     do those for which --tz or --time-is is set.
     """
-    column, interval_ns, weekdays = picked["ts"], batch.report.interval_ns, set(_weekdays(written).tolist())
+    column, interval_ns, weekdays = (
+        picked["ts"],
+        batch.report.interval_ns,
+        np.flatnonzero(np.bincount(_weekdays(written))).tolist(),
+    )
     is_told = (batch.settings.tz and not _has_zone(column, batch)) or batch.settings.time_is == "close"
     is_dated = _are_dates(column) or not ((written % NS_PER_DAY).any() or is_told)
     has_sessions = not (subject.is_pair or is_told)

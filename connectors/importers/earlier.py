@@ -73,7 +73,7 @@ class PreviousImports:
         size = 0
         for report, table, actions in sources:
             waiting.append((report, table, actions))
-            size += table.nbytes
+            size += table.get_total_buffer_size()
             if size > most_bytes or not _is_shared(report):
                 yield from self._store_together(waiting)
                 waiting, size = [], 0

@@ -83,6 +83,8 @@ def _drop_duplicates(batch: Batch) -> None:
     table, is_market = batch.table, batch.kind in MARKET_KINDS
     ids = table["number" if is_market else "id"].combine_chunks()
     codes = (ids if is_market else ids.dictionary_encode().indices).to_numpy()
+    if (codes[1:] > codes[:-1]).all():
+        return
     if is_market and len((keys := table["key"].combine_chunks().dictionary_encode()).dictionary) > 1:
         codes = np.unique(codes, return_inverse=True)[1] * len(keys.dictionary) + keys.indices.to_numpy()
     _, firsts, groups = np.unique(codes, return_index=True, return_inverse=True)

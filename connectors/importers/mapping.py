@@ -51,10 +51,11 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
             raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
     is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
     told = (named_by_values(table) if is_unnamed else {}) | mapping
-    table = table if _is_complete("bars", _named("bars", table, told)) else _stacked(table)
-    found = {kind: _named(kind, table, told) for kind in REQUIRED if wanted in ("auto", TOPIC_FOLDERS[kind])}
-    if wanted == "auto":
-        del found["series"]  # any table would fit
+    bars = _named("bars", table, told)
+    are_bars = bars.keys() >= set(OHLC)
+    table = table if _is_complete("bars", bars) else _stacked(table)
+    kinds = [kind for kind in REQUIRED if wanted == TOPIC_FOLDERS[kind] or (wanted == "auto" and kind != "series")]
+    found = {"bars": bars} if are_bars and "bars" in kinds else {kind: _named(kind, table, told) for kind in kinds}
     kind = max(found, key=lambda each: (_is_complete(each, found[each]), len(found[each].keys() & REQUIRED[each])))
     batch.report.kind, named = kind, found[kind]
     if not _is_complete(kind, named):

@@ -71,7 +71,7 @@ def is_blank(column: pa.ChunkedArray) -> pa.ChunkedArray:
 
 
 def _may_be_blank(column: pa.ChunkedArray) -> bool:
-    return bool(pc.any(pc.is_null(floats(column), nan_is_null=True)).as_py())
+    return bool(np.isnan(floats(column)).any())
 
 
 def _with_prices(picked: Picked, batch: Batch) -> Picked:
@@ -108,7 +108,7 @@ def _values(picked: Picked, batch: Batch) -> Picked:
     for name in _SIZES.get(batch.kind, ()):
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))
-        elif pc.any(pc.is_null(columns[name], nan_is_null=True)).as_py():
+        elif np.isnan(columns[name]).any():
             columns[name] = pc.if_else(is_blank(picked[name]), 0.0, columns[name])
             batch.note(f"a blank {name} is stored as 0")
         if not pc.max(columns[name]).as_py() and name != "ask_size":

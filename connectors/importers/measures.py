@@ -142,7 +142,7 @@ def _places(opened: Ints, interval_ns: int) -> Ints:
     if interval_ns > NS_PER_DAY:  # months differ in length, and a holiday moves the date of a week
         return np.rint(np.diff(opened, prepend=opened[0]) / interval_ns).astype(np.int64).cumsum()
     places = opened // interval_ns
-    open_days = np.unique(places % 7)
+    open_days = np.flatnonzero(np.bincount(places % 7))
     if interval_ns != NS_PER_DAY or len(open_days) == 7 or places[-1] - places[0] < 7 * OPEN_WEEKS:  # noqa: PLR2004
         return places
     return places // 7 * len(open_days) + np.searchsorted(open_days, places % 7)

@@ -18,6 +18,8 @@ from codecs import BOM_UTF8, BOM_UTF16_BE, BOM_UTF16_LE
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
+from operator import methodcaller
 from pathlib import Path
 from typing import Any
 
@@ -183,14 +185,14 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
     The header is the line with most known names. Lines before it are titles, and those around it may name symbols.
     """
     bare = [_QUOTED.sub("", line) for line in sample if line.strip()]
-    counts = {each: sorted(line.count(each) for line in bare)[len(bare) // 2] for each in ";\t|,"}
+    counts = {each: sorted(map(methodcaller("count", each), bare))[len(bare) // 2] for each in ";\t|,"}
     separator = next((each for each, count in counts.items() if count > 1), max(counts, key=counts.__getitem__))
     in_header = max(counts, key=bare[0].count)
     if _known(bare[0].split(in_header)) > 1 or not any(counts.values()):  # texts may contain any separator
         separator = in_header if in_header in bare[0] else " " if len(bare[-1].split()) > 2 else ","  # noqa: PLR2004
     if separator == " " and all("  " in line.strip() for line in bare[len(bare) // 2 :]):
         raise ArchiveError("its columns are aligned with spaces, as in a printed table; save it as CSV")
-    rows = [[cell.strip() for cell in next(csv.reader([line], delimiter=separator), [])] for line in sample]
+    rows = [[*map(str.strip, next(csv.reader([line], delimiter=separator), []))] for line in sample]
     start = next((n for n, row in enumerate(rows) if len(row) > 1 and _is_data(row)), len(rows))
     width = Counter(map(len, filter(None, rows[start:]))).most_common(1)[0][0] if start < len(rows) else 0
     if not width and rows[0]:  # texts, or a header alone
@@ -212,7 +214,7 @@ def _layout(sample: list[str]) -> tuple[str, int, list[str]]:
 
 def _csv(data: bytes, report: Report) -> pa.Table:
     """Read every column as text. The mapping decides later which are numbers and times."""
-    sample = data[:SAMPLE_BYTES].splitlines(keepends=True)[:SAMPLE_LINES]
+    sample = [line[0] for line in islice(re.finditer(rb"[^\r\n]*(?:\r\n?|\n)|.+", data[:SAMPLE_BYTES]), SAMPLE_LINES)]
     separator, start, names = _layout([line.decode(errors="replace").rstrip("\r\n") for line in sample])
     names, body = _distinct(names), pa.py_buffer(data)[sum(map(len, sample[:start])) :]
     skipped: list[pa_csv.InvalidRow] = []

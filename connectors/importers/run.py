@@ -88,7 +88,7 @@ def import_files(
         found, skews_ms[path] = _examined(batches, skew_ms), skew_ms
         for batch in batches:
             vetting.add(batch)
-        room -= sum(table.nbytes for _, table, _ in found)
+        room -= sum(table.get_total_buffer_size() for _, table, _ in found)
         if room >= 0 or len(paths) == 1:
             held[path] = found
     vetting.finish()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
@@ -81,16 +82,17 @@ def instruments(picked: Picked, batch: Batch, rows: int) -> tuple[pa.DictionaryA
     """Return each row's instrument, and whether their symbols are pairs of currencies or coins. Raises ArchiveError."""
     pattern, own = batch.settings.instrument or f"{SYMBOL}@file", symbol_in(batch.report.source)
     batch.used.add("instrument")
-    column = picked["symbol"].combine_chunks() if "symbol" in picked else pa.repeat(own, rows)
+    column = picked["symbol"].combine_chunks() if "symbol" in picked else pa.array([own], pa.string())
     if column.null_count and column.null_count < rows and SYMBOL in pattern:
         raise ArchiveError(f"{column.null_count:,} rows have no symbol; choose the others with --symbol")
-    symbols = column.fill_null(own).dictionary_encode()
+    symbols = (column.fill_null(own) if column.null_count else column).dictionary_encode()
     names = symbols.dictionary.to_pylist()
     if "symbol" not in picked and SYMBOL in pattern:
         batch.note("the symbol is taken from the file's name (--instrument)")
     keys = [check_instrument(pattern.replace(SYMBOL, _written(name, split="/" not in pattern))) for name in names]
     is_pair = any(map(currency_of, names)) or any(is_coin(key) or base_of(key) in NATIONAL for key in keys)
-    return pa.array(keys, pa.string()).take(symbols.indices).dictionary_encode(), is_pair
+    places = symbols.indices if "symbol" in picked else np.zeros(rows, np.int32)
+    return pa.array(keys, pa.string()).dictionary_encode().take(places), is_pair
 
 
 def _written(symbol: str, *, split: bool) -> str:

@@ -32,7 +32,7 @@ def floats(column: pa.ChunkedArray) -> pa.ChunkedArray:
     """Convert a column to floats. Text such as `1e-3` is accepted, and `NaN` is kept."""
     if is_text(column.type):
         with suppress(pa.ArrowInvalid):  # ten times as fast
-            if not pc.any(pc.is_inf(read := pc.cast(column, pa.float64()))).as_py():
+            if not np.isinf(read := pc.cast(column, pa.float64())).any():
                 return read
         trimmed = pc.utf8_trim_whitespace(column)
         nan = pc.equal(pc.utf8_lower(trimmed), "nan")
@@ -155,7 +155,7 @@ def _moment(text: pa.Scalar, kind: pa.DataType) -> int | None:
 def _as_ns(column: pa.ChunkedArray, tz: str) -> pa.ChunkedArray:
     """Convert timestamps to ns in UTC."""
     try:
-        at = pc.cast(pc.cast(column, pa.timestamp("ns", "UTC")), pa.int64())
+        at = pc.cast(column if column.type.unit == "ns" else pc.cast(column, pa.timestamp("ns", "UTC")), pa.int64())
         return at if column.type.tz is not None or tz in ("", "UTC") else _to_utc(at, tz)
     except pa.ArrowInvalid:
         raise ArchiveError("a time is outside the years 1678 to 2262") from None

@@ -32,6 +32,7 @@ class Vetting:
         self._used: set[str] | None = None
         self._named: dict[str, Report] = {}
         """The first source of each instrument that names its symbol."""
+        self._keys: set[str] = set()
         self._bars: list[tuple[Report, set[str], pa.Table]] = []
 
     def add(self, batch: Batch) -> None:
@@ -51,9 +52,10 @@ class Vetting:
                 )
         if report.kind == "bars" and table.num_rows:
             own = table.select(_COMPARED)
-            for other, keys, closes in self._bars:
+            for other, keys, closes in () if self._keys.isdisjoint(report.keys) else self._bars:
                 if not keys.isdisjoint(report.keys) and _overlap(report, other):
                     _check_same(report, own, other.source, closes)
+            self._keys.update(report.keys)
             self._bars.append((report, set(report.keys), own))
 
     def finish(self) -> None:

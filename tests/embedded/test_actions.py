@@ -69,7 +69,7 @@ def test_a_late_split_halts_the_book_and_divides_no_price_twice(price: float, ap
 def test_a_fill_that_a_split_overtakes_halts_the_book() -> None:
     with running(replace(MANUAL, venue=replace(MANUAL.venue, latency_ms=2500))) as rig:
         rig.trade(6, 1000.0)
-        rig.command(TradeRequested, instrument=BTC, target="long", max_quantity=Decimal(2))
+        rig.command(TradeRequested, instrument=BTC, target="long", max_quantity=Decimal(2), stop_price=996.0)
         rig.settle()
         rig.trade(4, 1000.0)
         rig.send(ActionTaken(**rig.stamp(), key=BTC, action="split", per_share=1.5))

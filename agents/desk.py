@@ -219,8 +219,9 @@ class Desk:
         due, breakers = min(map(_DUE, self._timed)), self.risk.state.breakers
         if (ahead := self.strategy.ahead) and ahead.due < due:
             due = ahead.due + self.view.has_ticked(ahead.due)  # a replay's first tick comes before its first bars
-        self.dispatch_due = min(due, breakers.due) if breakers.day_at == NEVER else due
-        self.due = min(due, breakers.due, self.portfolio.state.due)
+        first, mark_at = due if due < breakers.due else breakers.due, self.portfolio.state.due  # noqa: FURB136 - `min` is slow
+        self.dispatch_due = first if breakers.day_at == NEVER else due
+        self.due = first if first < mark_at else mark_at  # noqa: FURB136
 
     # Market data, in frames
 

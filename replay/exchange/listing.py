@@ -114,6 +114,8 @@ class Listing:
 
     def _set_level(self, order: Working, at: int) -> None:
         """Set the price that an order waits for, unless that depends on an entry that holds nothing."""
+        if order.request.order_type == "market":
+            return
         lot, tick = self.held.lots.get(order.request.protects), self._instrument.at(at).tick_size
         if (level := level_of(order.request, lot.first_price if lot else None, tick)) is not None:
             order.level = float(level)
@@ -201,7 +203,7 @@ class Listing:
         """Trade at a row's first price, and return the orders left. Those that came just after it take their turn."""
         waiting: list[Working] = []
         at = moment.starts_at
-        for order in sorted(orders, key=lambda each: max(each.active_at, moment.starts_at)):
+        for order in sorted(orders, key=lambda each: max(each.active_at, moment.starts_at)) if orders[1:] else orders:
             if order.active_at > at:
                 self._follow(waiting, moment, opening, events)
                 at = order.active_at

@@ -85,6 +85,9 @@ class Held(Position, kw_only=True):
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""
+        if not self.quantity or change.copy_negate() == self.quantity:  # most fills open or close the whole position
+            self.lots = {} if self.quantity else {entry: Lot(price, change.copy_abs())}
+            return
         lots, size, held = self.lots, change.copy_abs(), self.quantity.copy_abs()
         closed = min(size, held) if (change > ZERO) != (self.quantity > ZERO) else ZERO
         opened = subtract(size, closed)

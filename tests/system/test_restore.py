@@ -43,7 +43,12 @@ from tests.system.plan import BTC, plan_of
 from tests.system.seams import simulated
 from tests.system.workers import KAFKA
 
-PLANNED = next(book for seed in count() for book in plan_of(seed).books if not book.accounts and not book.asked)
+PLANNED = next(
+    book
+    for seed in count()
+    for book in plan_of(seed).books
+    if not (book.accounts or book.asked or book.calendars or book.currency == "USD")
+)
 BOOK: Book = msgspec.structs.replace(
     PLANNED,
     instruments=(msgspec.structs.replace(PLANNED.instruments[0], id=BTC),),

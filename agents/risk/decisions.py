@@ -26,6 +26,7 @@ from quorum.agents.common.money import (
     to_tick,
 )
 from quorum.agents.common.order import SIGN
+from quorum.agents.common.position import sign
 from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, expected_fill, patience_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
@@ -88,7 +89,8 @@ def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: De
     instrument, most = risk.book.instruments[index], event.max_quantity if event.exit_kind else None
     approvals: list[Event] = []
     for side in _CLOSES[event.target]:
-        if (quantity := risk.view.at_stake(index, side)) > ZERO:
+        is_beside = most and sign(risk.view.portfolio.quantity(index)) == -side  # a partial exit leaves a stop entry
+        if not is_beside and (quantity := risk.view.at_stake(index, side)) > ZERO:
             draft = TradeApproved(
                 id="",
                 key=instrument.id,
@@ -222,7 +224,9 @@ def _resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
     side_then = -side if sizing.closes else side if sizing.adds else 0
     is_resized = sizing.adds and risk.view.open_on(index, side) != sizing.adds_to
     has_turned = (
-        risk.view.portfolio.quantity(index) if sizing.either_side else risk.view.orders.sides[index] != side_then
+        risk.view.open_on(index, side) != sizing.adds_to
+        if sizing.either_side
+        else risk.view.orders.sides[index] != side_then
     )
     if closes_more or is_resized or has_turned:
         return Denial("the position has changed since")

@@ -213,6 +213,8 @@ class Managed(msgspec.Struct, kw_only=True):
     widest_stop: Decimal
     """The stop that the book's settings, the vote or trailing have set. The rule cannot widen it beyond that."""
     was_widened: bool = False
+    reverses_at: float = 0.0
+    """Trigger of the rule's stop entry on the other side; not signed. The stop is no farther away."""
     trail_pct: float = 0.0
     """Distance at which the rule has the stop follow the price."""
     target_price: Decimal | None

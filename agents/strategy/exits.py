@@ -158,8 +158,8 @@ def set_levels(strategy: Strategy, cause: Event, position: Managed, levels: Want
         if levels.trail_pct:
             position.trail_pct = max(levels.trail_pct, 0.0)
         if levels.stop or levels.stop_pct:
-            wanted = level(levels.stop, levels.stop_pct, -side)
-            stop = max(side * wanted if wanted else ANY_PRICE, position.widest_stop)
+            wanted = level(levels.stop, levels.stop_pct, -side), level(position.reverses_at or REMOVE, 0.0, -side)
+            stop = max([position.widest_stop, *(side * each for each in wanted if each)])
             if stop > position.stop:
                 position.stop, position.stop_kind = stop, "rule_stop"
             elif stop < position.stop and (stop == ANY_PRICE or held.on_tick(stop) < held.on_tick(position.stop)):

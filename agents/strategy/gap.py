@@ -93,11 +93,11 @@ def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
 
 
 def _is_left_to_ladder(strategy: Strategy, k: int, held: int, side: int) -> bool:
-    """Return whether the rule's entry has lapsed, or there is nothing to close but resting orders, which it cancels."""
+    """Return whether the rule's entry has lapsed, or its resting orders only have to be canceled first."""
     ladder, view = strategy.state.ladders.of[k], strategy.view
     unfilled = [each for each in ladder.trades.values() if each.left != ZERO] if ladder.trades else ()
     if unfilled and all(each.rests and each.left for each in unfilled):
-        return not any(map(view.portfolio.quantity, view.listings[k]))
+        return any(each.side == side for each in unfilled) or not any(map(view.portfolio.quantity, view.listings[k]))
     return not held and side == strategy.answers.sides[k] and not ladder.first(side)
 
 

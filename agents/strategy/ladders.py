@@ -6,6 +6,7 @@ smallest rung. `follow` proposes the others, each for the difference from the ru
 - A rung is used once. One that waits for a price is used again if the rule returns it again.
 - An order that no longer matches its rung is canceled, and nothing is proposed until it has ended. So the old and the
   new order never both fill.
+- A stop entry against the position reverses it: the stop moves to its trigger, and the entry rests behind that.
 - A market order is never canceled for a newer answer. What is still missing after it is traded then.
 """
 
@@ -24,6 +25,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
 from quorum.agents.common.sizing import RETRY_S, SIDE_OF, When, expected_fill, proposed_again
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
 from quorum.agents.state.strategy import Ladder, Managed, Rung, RungTrade
@@ -64,14 +66,15 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     strategy.view.changed.update(strategy.listings[k])
     ladder.awaits_fills = False  # a bar comes after its fills
     sides = [sign(want.position) for want, _ in wants if want.position or not want.limit]
-    side = held.side if held and (held.side in sides or not sides) else sides[0] if sides else 0
+    stays = held and (held.side in sides or all(want.trigger for want, _ in wants if want.position or not want.limit))
+    side = held.side if held and stays else sides[0] if sides else 0
     held = held if held and held.side == side else None
     if side != strategy.answers.sides[k]:
         ladder.rungs, ladder.levels, ladder.new_levels = [], None, None
     if not side:
         return 0.0
     rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
-    rungs, fraction = [each for each in rungs if each.side == side or not held], held.fraction if held else 0.0
+    fraction = held.fraction if held else 0.0
     is_repeated = [*map(_ORDER, rungs)] == [*map(_ORDER, ladder.rungs)]
     _orient(rungs, fraction, strategy.view.price(k))
     before, ladder.rungs = {_ORDER(each): each for each in ladder.rungs}, rungs
@@ -81,11 +84,13 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
             rung.is_done = is_repeated and old.is_done and not rung.rests
         if rung.rests:
             rung.bars_left = _lifetime(strategy, rung)
-        if rung.want.has_levels and -side not in sides:
+        if rung.want.has_levels and rung.side == side and (held or -side not in sides):
             is_reached = not rung.fraction or abs(rung.fraction - fraction) < SAME or not (rung.rests or rung.is_done)
             if is_reached or (not held and rung is ladder.first(side)):
                 _set_levels(ladder, rung.want)
-    return next((each.want.position for each in rungs if each.fraction), side * min(fraction or 1.0, 1.0))
+    return next(
+        (each.want.position for each in rungs if each.want.position * side > 0.0), side * min(fraction or 1.0, 1.0)
+    )
 
 
 def _orient(rungs: list[Rung], held: float, price: float) -> None:
@@ -123,6 +128,12 @@ def _set_levels(ladder: Ladder, want: Wanted) -> None:
     )
 
 
+def keep_side(ladder: Ladder, first: Rung) -> None:
+    """Drop the rungs and the levels of the side that this rung does not open."""
+    ladder.rungs = [each for each in ladder.rungs if each.side == first.side]
+    ladder.levels, ladder.new_levels = first.want, None
+
+
 def count_bar(strategy: Strategy, k: int) -> None:
     """Drop the rungs that lapse with the bar that the rule has just seen."""
     ladder = strategy.state.ladders.of[k]
@@ -141,7 +152,8 @@ def last_of(strategy: Strategy, k: int) -> float:
     side, rungs, held = strategy.state.rule.sides[k] or 0, strategy.state.ladders.of[k].rungs, _position(strategy, k)
     fraction = min(held.fraction, 1.0) if held and held.side == side else 0.0
     for rung in () if fraction and len(rungs) > 1 else rungs:
-        if rung.fraction and (rung.bars_left != 1 or rung.is_done) and (rung.increases or fraction):
+        counts = rung.side == side if fraction else rung.increases
+        if counts and rung.fraction and (rung.bars_left != 1 or rung.is_done):
             return rung.want.position
     return side * fraction + 0.0
 
@@ -154,7 +166,7 @@ def follow(strategy: Strategy, entry: Event) -> list[Event]:
     answers: list[Event] = []
     for k in sorted(strategy.view.changed, key=strategy.view.instruments.__getitem__):
         ladder = strategy.state.ladders.of[k]
-        if (ladder.rungs or ladder.trades) and strategy.listings[k][0] == k:
+        if (strategy.answers.sides[k] or ladder.trades) and strategy.listings[k][0] == k:
             answers += _follow(strategy, entry, k, ladder)
     return sorted(answers, key=lambda each: type(each) is TradeProposed and each.target != "flat")
 
@@ -163,6 +175,8 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     held = _position(strategy, k)
     if ladder.trades and _settle(strategy, k, ladder, held) and (reopened := close_gap(strategy, k, cause)):
         return reopened
+    if held and held.side == strategy.answers.sides[k]:
+        _note_reversal(ladder, held)
     if ladder.awaits_fills or not (ladder.new_levels or any(map(_is_open, ladder.rungs))):
         return ()
     side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
@@ -175,13 +189,21 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     for rung in ladder.rungs:
         if rung.trade and rung.rests and abs(ladder.trades[rung.trade].change - needed.get(rung.trade, 0.0)) > SAME:
             rung.trade = ""
-    if len(strategy.listings[k]) > 1:
-        strategy.view.changed.update(strategy.listings[k])
+    strategy.view.changed.update(strategy.listings[k])
     for rung, change in changes:
         waits = rung.trade or rung.from_bar > _bars(strategy, k) or _must_wait(strategy, k, ladder, change)
         if not waits and (answers := _propose(strategy, cause, k, rung, change, held)):
             return answers
     return ()
+
+
+def _note_reversal(ladder: Ladder, held: Managed) -> None:
+    """Have the stop set again if the price at which the position reverses has changed."""
+    against = ladder.first(-held.side)
+    if held.reverses_at != (price := against.want.trigger if against else 0.0):
+        own, held.reverses_at = ladder.levels or Wanted(), price
+        stop = Wanted(0.0, own.stop or (0.0 if own.stop_pct else REMOVE), stop_pct=own.stop_pct)
+        ladder.new_levels = ladder.new_levels.over(stop) if ladder.new_levels else stop
 
 
 def _is_open(rung: Rung) -> bool:
@@ -201,6 +223,8 @@ def _changes(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -
     if now and not now.is_done and now.fraction < fraction - SAME:
         yield now, now.fraction - fraction
         return
+    if held and held.reverses_at and (against := ladder.first(-held.side)) and may_increase(strategy, k, against.side):
+        yield against, against.fraction
     level = fraction
     for rung in reversed(rungs):
         if not rung.increases and rung.fraction < level - SAME:
@@ -269,6 +293,8 @@ def _increase(
     view, ladder, side = strategy.view, strategy.state.ladders.of[k], rung.side
     is_two_sided, first = ladder.first(-side) is not None, ladder.first(side)
     opening = ladder.trades.get(first.trade) if first else None
+    if held and held.side != side:
+        return replace(strategy.proposal(k, side, reason, rung.want), either_side=True)
     if held:
         stop = abs(float(held.stop)) if held.stop.is_finite() else 0.0
         shared, fraction = Wanted(0.0, stop, max(float(held.target_price or ZERO), 0.0)), held.fraction
@@ -310,9 +336,11 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
     if event.adds or event.request or not (side and strategy.answers.sides[k] and (rung := ladder.first(side))):
         return ()
     trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
-    rung.trade, rung.is_done, ladder.new_levels = event.id, False, None
-    if ladder.levels or len(ladder.rungs) > 1:
-        fill, terms = expected_fill(event, event.price, side), rung.want.over(ladder.levels or rung.want)
+    rung.trade, rung.is_done, earlier = event.id, False, None if event.either_side else ladder.levels
+    if not event.either_side:
+        ladder.new_levels = None  # the entry has them
+    if earlier or event.either_side or len(ladder.rungs) > 1:
+        fill, terms = expected_fill(event, event.price, side), rung.want.over(earlier or rung.want)
         stop = fill - side * event.stop_distance if event.stop_distance else event.stop_price or 0.0
         target = fill + side * event.target_distance if event.target_distance else event.target_price or 0.0
         trade.levels = Wanted(0.0, max(stop, 0.0), max(target, 0.0), trail_pct=terms.trail_pct)
@@ -374,8 +402,9 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         held.target_kind = held.target_kind or ("rule_target" if held.target_price else None)
     if rung and rung.want.has_levels and not trade.levels:
         _set_levels(ladder, rung.want)
-    if order.price and ladder.first(-trade.side) and (first := ladder.first(trade.side)):
-        ladder.rungs = [each for each in ladder.rungs if each.side == trade.side]
+    is_first_fill = order.role == "entry" and not order.adds and order.filled == event.quantity
+    if order.price and is_first_fill and ladder.first(-trade.side) and (first := ladder.first(trade.side)):
+        keep_side(ladder, first)
         if strategy.answers.sides[k] == -SIGN[order.side]:
             return (strategy.turn(event, k, first.want.position, "that stop entry has filled first"),)
     return ()

@@ -120,10 +120,14 @@ def _position(strategy: Strategy, k: int) -> Position:
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
-    """End a position that its stop, its target or a limit exit has closed."""
+    """End a position that its stop, its target or a limit exit has closed. A stop entry against it goes on."""
     k, orders = strategy.lead_of[event.instrument], strategy.view.orders
     if event.quantity or not (order := orders.known(event.order)) or -SIGN[order.side] != strategy.state.rule.sides[k]:
         return ()
+    if order.protects and (against := strategy.state.ladders.of[k].first(SIGN[order.side])):
+        ladders.keep_side(strategy.state.ladders.of[k], against)
+        _limit_time(strategy, event, k, against.want.minutes)
+        return (strategy.turn(event, k, against.want.position, "its stop entry reverses the position"),)
     if order.exit_kind == "limit_exit":
         return (_end(strategy, event, k, orders.closed_by(event.order), locked=0),)
     return (_end(strategy, event, k, orders.closed_by(event.order)),) if orders.side_protected_by(event.order) else ()

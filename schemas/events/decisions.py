@@ -200,7 +200,7 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     same holds for the target."""
     target_pct: Level | None = None
     either_side: bool = False
-    """Whether it may stand beside a stop entry on the other side. The first of the two that fills cancels the other."""
+    """Whether it closes nothing on the other side: it is a stop entry, which never trades against a position."""
 
 
 class StopProposed(Event, frozen=True, kw_only=True):

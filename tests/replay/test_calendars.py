@@ -70,7 +70,7 @@ def test_an_order_waits_over_a_holiday_and_the_audit_needs_no_calendar(
 ) -> None:
     import_steps(tmp_path, JANUARY)
     book = book_on(tmp_path, "NASDAQ", "bar.weekday == 4")
-    assert fills_of(book) == [("01-16 14:30", 106), ("01-17 14:30", 108)]
+    assert fills_of(book) == [("01-16 14:30", 106), ("01-17 14:30", 108), ("01-18 14:30", 110)]
     entry = logged(book, OrderRequested)[0]
     assert (entry.observed_at, entry.place_from) == (ns("01-12 21:00"), ns("01-16 14:30"))
     assert (entry.place_by, entry.expires_at) == (ns("01-16 14:30:10"), ns("01-17 21:00"))
@@ -111,7 +111,7 @@ def test_a_slow_vote_gets_the_first_price_after_it(
 def test_a_holding_time_counts_trading_days(tmp_path: Path) -> None:
     import_steps(tmp_path, JANUARY)
     book = book_on(tmp_path, "XNYS", exits={"max_hold_min": 3 * 1440})
-    assert fills_of(book) == [("01-11 14:30", 102), ("01-17 14:30", 108)]
+    assert fills_of(book) == [("01-11 14:30", 102), ("01-17 14:30", 108), ("01-18 14:30", 110)]
 
 
 def test_a_day_trader_is_flat_at_every_close_also_an_early_one(tmp_path: Path) -> None:

@@ -99,6 +99,22 @@ CASES = {
     "or is withdrawn": (once("Want(LONG, trigger=105)", "FLAT"), [100, 104, 107], ""),
     "for the other side": (once("Want(LONG, trigger=105)", "SHORT"), [100, 104, 107], "3:-100@104"),
     "either way": (once("[Want(LONG, trigger=105), Want(SHORT, trigger=95)]"), [100, 94, 110, 110], "2:-100@95"),
+    "stop and reverse": (
+        "return [Want(LONG, trigger=bar.close + 3), Want(SHORT, trigger=bar.close - 3)]",
+        [100, 104, 102, 98, 99, 105],
+        "2:100@103 4:-100@99 4:-100@99 6:100@102 6:100@102",
+    ),
+    "with its own stop": (
+        once("Want(LONG, stop=80)", "Want(-0.5, trigger=95, stop=99)"),
+        [100, 100, 96, 90, 110],
+        "2:100@100 4:-100@95 4:-50@95 5:50@99",
+    ),
+    "that lapses": (
+        once("Want(LONG, stop=80)", "Want(SHORT, trigger=95, bars=1)"),
+        [100, 100, 96, 90, 70],
+        "2:100@100 5:-100@80",
+    ),
+    "or is overtaken": (once("LONG", "Want(SHORT, trigger=95)", "SHORT"), [100] * 4, "2:100@100 4:-100@100 4:-100@100"),
     "a limit stands": (once("Want(LONG, limit=98)"), [100] * 130 + [97], "131:100@98"),
     "fills on its last bar": (once("Want(LONG, limit=98, bars=2)"), [100, 100, 97, 97, 97], "3:100@98"),
     "and then lapses": (once("Want(LONG, limit=98, bars=2)"), [100, 100, 100, 97, 97], ""),

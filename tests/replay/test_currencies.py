@@ -120,19 +120,19 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
         factor = next(float(row[1]) for row in csv.reader(file) if row[0] > "20131015")
     import_lean(tmp_path, shared_data("lean/equity/usa/daily/spy.zip"), "SPY@x", "20131007", "20131016", factor / 1e4)
     import_lean(tmp_path, shared_data("lean/forex/oanda/daily/eurusd.zip"), "EURUSD@x", "20131001", "20131016")
-    steps = {8: 0.5, 9: 1.0, 11: -0.5, 12: -1.0}  # by the day of October after the bar
-    wants = "".join(f"{size} if bar.time // 86400 == {15977 + day} else " for day, size in steps.items()) + "FLAT"
+    steps = {7: 0.5, 8: 1.0, 10: -0.5, 11: -1.0}  # by the day of October; Lean keeps 0.25 % in cash
+    weights = f"@portfolio(every='bar')\ndef weights(day):\n    return {{'SPY@x': 0.9975 * {steps}.get(day.day, 0)}}\n"
     terms: dict[str, Any] = {
         "instruments": [
             {"id": "EURUSD@x", "traded": False},
             {"id": "SPY@x", "currency": "USD", "lot_size": 1, "tick_size": 0.0001},
         ],
-        "risk": {"order_pct": 99.75, "max_position_pct": 200, "max_exposure_pct": 200},
+        "risk": {"max_position_pct": 200, "max_exposure_pct": 200},
         "venue": {"fee_per_share": 0.005, "min_fee": 1},
-        "features": {"atr": 1},
-        "strategy": {"stop_atr": 50},
     }
-    summary = summary_of(write_book(tmp_path, [], wants, currency="EUR", **terms))
+    book = write_book(tmp_path, [], currency="EUR", **terms)
+    (tmp_path / "rule.py").write_text(f"from quorum import portfolio\n{weights}")
+    summary = summary_of(book)
     last = logged(tmp_path, "portfolio", PositionChanged)[-1]
     assert (len(logged(tmp_path, "journal", OrderFilled)), last.balances["EUR"]) == (6, 100_000)
     assert summary["end_equity"] == pytest.approx(100_000 - 458, abs=1)

@@ -64,9 +64,12 @@ class Wanted(NamedTuple):
     """Side whose trade has ended. It counts as flat until the rule answers something else."""
 
     def split(self, shares: float) -> Wanted:
-        """Return the same with the prices that apply once a share has become so many."""
+        """Return the same with the prices that apply once a share has become so many.
+
+        They keep 14 digits. The error in a float's last digit would otherwise be rounded to a whole tick.
+        """
         prices = {name: getattr(self, name) for name in ("stop", "target", "limit", "trigger")}
-        return self._replace(**{name: price / shares for name, price in prices.items() if price > 0.0})
+        return self._replace(**{name: float(f"{price / shares:.14g}") for name, price in prices.items() if price > 0.0})
 
     def over(self, earlier: Wanted) -> Wanted:
         """Return the same with the earlier stop, target and trailing distance, where it leaves them out."""

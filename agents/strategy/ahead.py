@@ -135,8 +135,8 @@ class Ahead:
                 want = Wanted(*[each + 0.0 for each in row[WANTED:SHOWN]])  # compilers differ in the sign of a zero
                 want = want._replace(position=0.0, limit=-want.limit) if want.limit < 0.0 else want
                 ladder = [(want, self._results.reasons[int(row[REASON])])]
-            if ladder and (shares := self._shares.get(k)):
-                ladder = [(want.split(shares), reason) for want, reason in ladder]
+            if ladder:
+                ladder = [(want.split(self._shares.get(k, 1.0)), reason) for want, reason in ladder]
             yield Answer(k, row[WANTED] + 0.0, ladder, row[SHOWN:])
 
     def failure(self) -> str:

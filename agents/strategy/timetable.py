@@ -31,11 +31,15 @@ class Timetable:
         self._places = np.array([self._all.index(each) for each in view.calendars])
         traded = (calendar for calendar, each in zip(view.calendars, view.book.instruments, strict=True) if each.traded)
         self._traded = tuple(dict.fromkeys(traded)) or self._all
+        self._is_traded = np.array([each.traded for each in view.book.instruments])
 
     @property
     def priced_at(self) -> Ints:
-        """When each instrument's last price occurred; 0 if it has had none."""
-        return self._view.market.seen[:, SEEN_OCCURRED_AT]
+        """When each instrument's last price occurred; 0 if it has had none, or is not traded.
+
+        The Sunday bar of an exchange rate is no bar of a portfolio of stocks.
+        """
+        return np.where(self._is_traded, self._view.market.seen[:, SEEN_OCCURRED_AT], 0)
 
     @property
     def closed_at(self) -> int:

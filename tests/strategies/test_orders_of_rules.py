@@ -87,6 +87,7 @@ CASES = {
         [100, 101, 104],
         "2:100@100 3:-100@103",
     ),
+    "a computed one": (once("Want(LONG, target=100 * 1.1)"), [100, 111], "2:100@100 2:-100@110"),
     "also away": (once("Want(LONG, target=103)", "Want(LONG, target=110)"), [100, 101, 104], "2:100@100"),
     "a level stays": (once("Want(LONG, stop=95)", "Want(LONG, target=110)"), [100, 100, 90], "2:100@100 3:-100@95"),
     "is removed": (once("Want(LONG, stop=95)", "Want(LONG, stop=REMOVE)"), [100, 100, 90], "2:100@100"),
@@ -98,6 +99,11 @@ CASES = {
     "that moves": (once("Want(LONG, trigger=105)", "Want(LONG, trigger=106)"), [100, 104, 107], "3:100@106"),
     "or is withdrawn": (once("Want(LONG, trigger=105)", "FLAT"), [100, 104, 107], ""),
     "for the other side": (once("Want(LONG, trigger=105)", "SHORT"), [100, 104, 107], "3:-100@104"),
+    "a ladder that turns": (
+        once("[Want(0.5, limit=90), Want(1, limit=80)]", "[Want(-0.5, limit=105), Want(-1, limit=110)]"),
+        [100, 100, 111],
+        "3:-50@105 3:-50@110",
+    ),
     "either way": (once("[Want(LONG, trigger=105), Want(SHORT, trigger=95)]"), [100, 94, 110, 110], "2:-100@95"),
     "stop and reverse": (
         "return [Want(LONG, trigger=bar.close + 3), Want(SHORT, trigger=bar.close - 3)]",

@@ -36,7 +36,7 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
     def events(self) -> Iterator[tuple[ClockTicked, EquityMarked]]:
         """Yield each tick with its mark."""
         marked = self.accounts.marked
-        for tick, prices in zip(self.journaled(), self.prices.tolist(), strict=True):
+        for tick, prices in zip(self.journaled(), map(memoryview, self.prices), strict=True):
             yield tick, marked(tick, prices)
 
     def equities(self) -> Iterator[Decimal]:

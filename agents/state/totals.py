@@ -20,10 +20,13 @@ class RunningTotal:
     Only the result is rounded, so it is the same whatever the order of the changes, and after a restart.
     """
 
-    def __init__(self, amount_of: Callable[[int], Decimal], count: int) -> None:
-        """Take the function from an instrument's index to its amount, and the number of instruments."""
+    def __init__(self, amount_of: Callable[[int], Decimal | None], count: int) -> None:
+        """Take the function from an instrument's index to its amount, and the number of instruments.
+
+        The function returns None for an instrument without a position or orders, whose price then does not matter.
+        """
         self._amount_of, self._amounts, self._sum = amount_of, [ZERO] * count, ZERO
-        self._prices = np.zeros(count)
+        self._prices, self._in_use = np.zeros(count), set[int]()
         self.stale = set(range(count))
         """Instruments whose amount has to be worked out again."""
 
@@ -31,7 +34,7 @@ class RunningTotal:
         """Mark the instruments whose price or rate has moved since the last call."""
         if moved := (prices != self._prices).nonzero()[0].tolist():
             self._prices[:] = prices
-            self.stale.update(moved)
+            self.stale.update(self._in_use.intersection(moved))
             for k in moved if converted_by else ():
                 self.stale.update(converted_by.get(k, ()))
 
@@ -39,7 +42,9 @@ class RunningTotal:
         """Return the sum over all instruments but these."""
         amounts, total = self._amounts, self._sum
         for k in sorted(self.stale.difference(but)):
-            amount = self._amount_of(k)
+            found = self._amount_of(k)
+            (self._in_use.discard if found is None else self._in_use.add)(k)
+            amount = found or ZERO
             total, amounts[k] = _add(_subtract(total, amounts[k]), amount), amount
         self.stale.intersection_update(but)
         self._sum = total

@@ -125,7 +125,7 @@ class View:
         running = self._totals.get((amount_of, terms))
         if running is None:
             running = self._totals[amount_of, terms] = RunningTotal(
-                lambda k: amount_of(self, k, *terms) if k in self.portfolio.held or self.orders.under_way(k) else ZERO,
+                lambda k: amount_of(self, k, *terms) if k in self.portfolio.held or self.orders.under_way(k) else None,
                 len(self.instruments),
             )
         if is_priced:

@@ -278,10 +278,11 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
     """Yield orders that reached the venue while a daily bar was forming, and longer bars that are out of step."""
     if not market.has_long_bars:
         return
-    shared = market.at[(market.most_at[0] < market.at) & (market.at < market.most_at[-1])]
-    is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
-    if market.bar_ns > NS_PER_DAY and 2 * np.count_nonzero(is_in_step) < len(shared):
-        yield "offset", ""
+    if market.bar_ns > NS_PER_DAY:
+        shared = market.at[(market.most_at[0] < market.at) & (market.at < market.most_at[-1])]
+        is_in_step = np.isin((shared - 1) // NS_PER_DAY, (market.most_at - 1) // NS_PER_DAY)
+        if 2 * np.count_nonzero(is_in_step) < len(shared):
+            yield "offset", ""
     if market.calendar:
         return
     arrived = np.array(market.holdings.approved_at, np.int64) + market.book.venue.latency_ms * NS_PER_MS

@@ -109,7 +109,7 @@ def _keys(rows: Rows) -> tuple[Ints, Ints, Ints]:
 def _are_in_order(keys: Sequence[Ints], ties: Ints) -> bool:
     """Return whether each row of `ties` is correctly placed before the next one, which has the same time."""
     for key in keys:
-        steps = key[ties + 1] - key[ties]
+        steps = key[1:].take(ties) - key.take(ties)
         if (steps < 0).any():
             return False
         ties = ties[steps == 0]

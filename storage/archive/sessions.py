@@ -42,7 +42,9 @@ class SessionCloses:
             if not self._members or rows.kind[0] != BAR:
                 yield rows
                 continue
-            moved = in_order(concat([*held, self._moved(rows)]))
+            moved = concat([*held, self._moved(rows)])
+            if (moved.observed_at[1:] < moved.observed_at[:-1]).any():  # the merge sorts the rows of one time
+                moved = in_order(moved)
             settled = moved.observed_at.searchsorted(rows.observed_at[-1] - self.reach_ns)  # no later bar can precede
             held = [moved.at(slice(settled, None))]
             yield moved.at(slice(settled))

@@ -17,6 +17,7 @@ from shutil import rmtree
 
 import msgspec
 import numpy as np
+import pyarrow as pa
 
 from quorum import jit
 from quorum.agents.frame import BAR, TRADE, Frame
@@ -160,6 +161,8 @@ class Run:
             write_summary(summary, out)
             return summary
         prices.write(out / "prices.parquet")
+        del prices
+        pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
         return finish(out, facts, report=settings.report)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import reduce
 from itertools import chain, pairwise
@@ -32,6 +32,7 @@ from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, LogMode
 from quorum.storage.newfolder import WRITING, NewFolder
 
 E = TypeVar("E", bound=Event)
+S = TypeVar("S", bound=msgspec.Struct)
 Prices = dict[str, tuple[npt.NDArray[np.int64], npt.NDArray[np.float64]]]
 """Times (ns, ascending) and prices by instrument."""
 
@@ -127,12 +128,16 @@ class RunDir:
 
     def pick(self, topic: str, ids: Collection[str], *types: type[E]) -> dict[str, E]:
         """Return the events of these types whose id is in `ids`, by id."""
+        return self.pick_as(topic, ids, types, cast("Any", reduce(or_, types)))
+
+    def pick_as(self, topic: str, ids: Collection[str], types: Sequence[type[Event]], kind: type[S]) -> dict[str, S]:
+        """Like `pick`, but decode only the fields of `kind`, which include `id`."""
         if not ids:
             return {}
         heads = _heads(types)
         written = {msgspec.json.encode(id)[1:-1] for id in ids}
         lines = (line for line in self._lines(topic) if line.startswith(heads) and _written_id(line) in written)
-        return {event.id: event for event in self._decoded(topic, types, lines)}
+        return {cast("Event", each).id: each for each in self._decoded(topic, (kind,), lines)}
 
     def holding(self, topic: str, marks: Collection[bytes], *types: type[E]) -> Iterator[E]:
         """Return the events of these types whose line contains any of the `marks`, in order."""
@@ -177,8 +182,8 @@ class RunDir:
             if path.exists():
                 yield path
 
-    def _decoded(self, topic: str, types: tuple[type[E], ...], lines: Iterable[bytes]) -> Iterator[E]:
-        decoder = cast("msgspec.json.Decoder[E]", msgspec.json.Decoder(cast("Any", reduce(or_, types))))
+    def _decoded(self, topic: str, types: tuple[type[S], ...], lines: Iterable[bytes]) -> Iterator[S]:
+        decoder = cast("msgspec.json.Decoder[S]", msgspec.json.Decoder(cast("Any", reduce(or_, types))))
         try:
             yield from map(decoder.decode, lines)
         except UNREADABLE as error:
@@ -186,7 +191,7 @@ class RunDir:
             raise ArchiveError(f"{path}: contains an invalid event ({error}); the file may be truncated") from None
 
 
-def _heads(types: tuple[type[Event], ...]) -> tuple[bytes, ...]:
+def _heads(types: Sequence[type[Event]]) -> tuple[bytes, ...]:
     """Return the first bytes of lines with events of these types."""
     return tuple(_TYPE + cls.__name__.encode() + b'","id":"' for cls in types)
 

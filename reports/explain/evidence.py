@@ -7,6 +7,7 @@ contain the texts and prices and cite their ids. A log is read once for any numb
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable
+from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple, get_args
 
@@ -15,7 +16,7 @@ import msgspec
 from quorum.reports.explain.describe import describe_vote, one_line
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
-from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, forced_by
+from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, Side, forced_by
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.log import JOURNAL
@@ -68,9 +69,12 @@ def gather(run: RunDir, reasons: Reasons, order_ids: Iterable[str]) -> dict[str,
     }
     requests = run.pick("verdict-requests", {x.cause for each in verdicts.values() for x in each}, VerdictRequested)
     recalled = {each.cause: each for each in run.events("risk-decisions", TradesRecalled)}
+    approvals = run.pick("risk-decisions", {reasons.orders[id].approval for id in venue}, TradeApproved)
+    proposals = run.pick("proposals", {each.proposal for each in approvals.values()}, TradeProposed)
     found = {}
     for id, answers in venue.items():
-        approval, proposal, signal = reasons.chain(id)
+        approval, signal = approvals.get(reasons.orders[id].approval), reasons.chain(id)[2]
+        proposal = proposals.get(approval.proposal) if approval else None
         found[id] = Evidence(
             order=reasons.orders[id],
             venue=tuple(answers),
@@ -84,12 +88,33 @@ def gather(run: RunDir, reasons: Reasons, order_ids: Iterable[str]) -> dict[str,
     return found
 
 
+class Approval(msgspec.Struct, frozen=True, gc=False):
+    """What is needed of a `TradeApproved` for every fill. The whole event takes four times the memory."""
+
+    id: str
+    seq: int
+    instrument: str
+    proposal: str
+    side: Side
+    price: Decimal
+
+
+class Proposal(msgspec.Struct, frozen=True, gc=False):
+    """The same of a `TradeProposed`."""
+
+    id: str
+    observed_at: int
+    instrument: str
+    reason: str = ""
+    consensus: str = ""
+
+
 class Reasons(NamedTuple):
     """The decisions behind a set of orders, by id, without the questions: what `trades.csv` needs for every fill."""
 
     orders: dict[str, OrderRequested]
-    approvals: dict[str, TradeApproved]
-    proposals: dict[str, TradeProposed]
+    approvals: dict[str, Approval]
+    proposals: dict[str, Proposal]
     signals: dict[str, Signal]
     answers: dict[str, Answer]
 
@@ -97,15 +122,15 @@ class Reasons(NamedTuple):
     def read(cls, run: RunDir, order_ids: Collection[str]) -> Reasons:
         """Read the chain behind these orders, with one pass over each topic."""
         orders = run.pick("orders", order_ids, OrderRequested)
-        approvals = run.pick("risk-decisions", {o.approval for o in orders.values()}, TradeApproved)
-        proposals = run.pick("proposals", {a.proposal for a in approvals.values()}, TradeProposed)
+        approvals = run.pick_as("risk-decisions", {o.approval for o in orders.values()}, [TradeApproved], Approval)
+        proposals = run.pick_as("proposals", {a.proposal for a in approvals.values()}, [TradeProposed], Proposal)
         consensuses = {p.consensus for p in proposals.values() if p.consensus}
         signals: dict[str, Signal] = run.pick("signals", consensuses, ConsensusReached, ConsensusFailed)
         verdicts = {vote.verdict for signal in signals.values() for vote in signal.votes if vote.verdict}
         answers: dict[str, Answer] = run.pick(JOURNAL, verdicts, VerdictGiven, VerdictFailed)
         return cls(orders, approvals, proposals, signals, answers)
 
-    def chain(self, order_id: str) -> tuple[TradeApproved | None, TradeProposed | None, Signal | None]:
+    def chain(self, order_id: str) -> tuple[Approval | None, Proposal | None, Signal | None]:
         """Return what led to an order. From the first link that is missing from the log, all are None."""
         approval = self.approvals.get(self.orders[order_id].approval) if order_id in self.orders else None
         proposal = self.proposals.get(approval.proposal) if approval else None

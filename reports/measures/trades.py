@@ -12,9 +12,11 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from functools import lru_cache, reduce
 from operator import attrgetter
+from sys import intern
 from typing import Literal, NamedTuple, get_args
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.common.actions import in_new_shares, per_new_share, restated
 from quorum.agents.common.money import ONE, ZERO, divide, exact
@@ -23,7 +25,7 @@ from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.agents.frame import Floats
-from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
@@ -222,7 +224,9 @@ class Trading:
                     f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
                 )
             self.add(event, position)
-            booked.append((event, position))
+            name, book = intern(position.instrument), intern(position.book)  # or each fill would keep its own copies
+            shared = replace(position, key=name, instrument=name, book=book, cause=event.id)
+            booked.append((replace(event, key=intern(event.key), book=book), shared))
         return list(self._by_time(booked, prices))
 
     def _by_time(self, booked: list[tuple[Booking | ActionApplied, PositionChanged]], prices: Prices) -> Iterator[Fill]:
@@ -323,18 +327,18 @@ class Trading:
     def trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
         """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
         entered = self._entered.get(order.protects)
-        for split in self._splits(order, fill):
+        for split in self._splits(order.seq, fill):
             order, _ = restated(order, ZERO, split)
-        start = self.carried(entered.price, entered, fill) if entered else None
+        start = self.carried(entered.price, entered.seq, fill) if entered else None
         tick = self._instruments[order.instrument].at((entered or fill).occurred_at).tick_size
         return level_of(order, start, tick) if order.counts_from_fill else order.trigger_price
 
-    def carried(self, price: Decimal, since: Event, fill: OrderFilled) -> Decimal:
-        """Return a price from the time of an event, per share of a later fill."""
+    def carried(self, price: Decimal, since: int, fill: OrderFilled) -> Decimal:
+        """Return a price from the journal entry `since`, per share of a later fill."""
         return reduce(per_new_share, self._splits(since, fill), price)
 
-    def _splits(self, since: Event, fill: OrderFilled) -> list[ActionApplied]:
-        return [e for e in self.actions.get(fill.key, ()) if e.action == "split" and since.seq < e.seq < fill.seq]
+    def _splits(self, since: int, fill: OrderFilled) -> list[ActionApplied]:
+        return [e for e in self.actions.get(fill.key, ()) if e.action == "split" and since < e.seq < fill.seq]
 
     def point_value(self, position: PositionChanged) -> Decimal:
         """Return what one unit of quantity per unit of price was worth in the book's currency at a booking."""

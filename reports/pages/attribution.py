@@ -19,11 +19,11 @@ from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.cents import in_cents
+from quorum.reports.explain.evidence import Proposal
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.trades import RoundTrip
 from quorum.reports.pages.results import Results
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
-from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.topics import TOPIC_OF
@@ -192,7 +192,7 @@ class _Entries:
         count = bisect_right(predictions, at + NS_PER_MS, key=itemgetter(0))  # horizons are whole milliseconds
         return predictions[count - 1][1] if count and at - predictions[count - 1][0] <= self._max_age else NOT_LOGGED
 
-    def _proposal(self, trip: RoundTrip) -> TradeProposed | None:
+    def _proposal(self, trip: RoundTrip) -> Proposal | None:
         return self._reasons.chain(trip.entries.orders[0])[1] if trip.entries.orders else None
 
 
@@ -258,7 +258,7 @@ def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
         return trigger
     approval = results.reasons.approvals.get(order.approval)
     if approval and (approval.instrument, approval.side) == (order.instrument, order.side):
-        return results.trading.carried(approval.price, approval, fill) or fill.price
+        return results.trading.carried(approval.price, approval.seq, fill) or fill.price
     return fill.price
 
 

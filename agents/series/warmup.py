@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from types import EllipsisType
 
 import msgspec
 import numpy as np
@@ -21,6 +20,7 @@ from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
 from quorum.agents.series.graph import Graph, Input, Node
 from quorum.agents.series.published import ABOUT
 
+_ALL = slice(None)
 TRIAL_BARS = 64
 """Number of invented bars that an estimate tries at once."""
 MAX_TRIAL_VALUES = 200_000
@@ -36,7 +36,7 @@ class _Learned(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     forming: list[float]
 
 
-def is_warm(graph: Graph, values: Floats, among: np.ndarray | EllipsisType = ...) -> bool:
+def is_warm(graph: Graph, values: Floats, among: np.ndarray | slice = _ALL) -> bool:
     """Return whether all inputs of the rule have a value, for every instrument or for those `among`."""
     return not _latest(graph, graph.nodes[-1], np.isnan(values[:, graph.offsets[:-2]]).astype(np.int64))[among].any()
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from functools import partial
+from contextlib import ExitStack, asynccontextmanager
+from functools import cached_property, partial
 from http import HTTPStatus
 from itertools import count
 from pathlib import Path
@@ -60,8 +60,8 @@ def _versions(*folders: Path) -> object:
 class WhatIfs:
     """Runs a few what-ifs at a time, and keeps the latest in a temporary folder, and recent comparisons in memory."""
 
-    def __init__(self, root: Path, sources: Sources) -> None:
-        self._root, self._sources = root.resolve(), sources
+    def __init__(self, opened: ExitStack, sources: Sources) -> None:
+        self._opened, self._sources = opened, sources
         self._comparing = asyncio.Lock()
         self._comparisons: dict[object, Comparison] = {}
         self._numbers = count(1)
@@ -69,6 +69,12 @@ class WhatIfs:
         """The folder that each running what-if writes, and the run that it reads."""
         self._kept: dict[str, tuple[Path, int]] = {}
         """Folder and bytes by id, oldest first."""
+
+    @cached_property
+    def _root(self) -> Path:
+        """Created by the first what-if, so that a live book that is killed leaves no folder behind."""
+        folder = TemporaryDirectory(prefix="quorum-what-if-", ignore_cleanup_errors=True)
+        return Path(self._opened.enter_context(folder)).resolve()
 
     async def compare(self, a: Path, b: Path) -> Comparison:
         """Compare two runs. One comparison is computed at a time, so requests for the same one share the work."""
@@ -126,8 +132,8 @@ def _folder(sources: Sources, book: str) -> Path:
 
 @asynccontextmanager
 async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
-    with TemporaryDirectory(prefix="quorum-what-if-", ignore_cleanup_errors=True) as root:
-        app.state.what_ifs = WhatIfs(Path(root), app.state.sources)
+    with ExitStack() as opened:
+        app.state.what_ifs = WhatIfs(opened, app.state.sources)
         yield
 
 

@@ -111,6 +111,7 @@ def test_a_what_if_ends_at_a_limit_and_leaves_nothing(
         patch.setattr(child, limit, value)
         patch.setattr("tempfile.tempdir", str(tmp_path))
         with serving(run) as server:
+            assert not list(tmp_path.glob("quorum-what-if-*")), "a kill would leave it behind"
             assert expected in server.client("replay").post(url, json={}).json()["detail"]
             assert [list(root.iterdir()) for root in tmp_path.glob("quorum-what-if-*")] == [[]]
 

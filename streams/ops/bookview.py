@@ -9,7 +9,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.reports.projection import Projection
+from quorum.reports.projection import Mark, Projection
 from quorum.reports.state import Status
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import UNREADABLE
@@ -43,6 +43,7 @@ class _Venue(msgspec.Struct):
 
 
 class _Settings(msgspec.Struct):
+    cash: Decimal | None = None
     venue: _Venue = msgspec.field(default_factory=_Venue)
     instruments: list[_Instrument] = []
     accounts: dict[str, _Account] = {}
@@ -103,6 +104,8 @@ class BookView(msgspec.Struct, kw_only=True):
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS
+            if event.seq == 1 and settings.cash is not None and self.projection.mark is None:
+                self.projection.mark = Mark(event.observed_at, settings.cash, Decimal(0), event.seq)
         if event.seq == 1:
             self.begun_at = event.observed_at
 

@@ -39,6 +39,8 @@ LOAD_S = 0.8
 """Time to import numba and load the cached kernels of a replay."""
 COMPILE_S = 15.0
 """Time to compile the kernels of a replay."""
+BUSY_S = 3.0
+"""Time for which a live process must exceed its spare share before it compiles. One burst counts for a second."""
 COMPILING = "Compiling to machine code, because this much work is over sooner that way. Later runs reuse the result.\n"
 
 
@@ -64,6 +66,8 @@ class Process:
     """Share of a live process's time that may go to interpreting before it compiles."""
     paid_until_s: float = 0.0
     """The time by which that share has paid for all interpreting so far, by `perf_counter`."""
+    busy_since_s: float = 0.0
+    """When it had last paid for all of it."""
     compiler: threading.Lock = field(default_factory=threading.Lock)
 
 
@@ -122,7 +126,7 @@ def pays(interpreting_s: float, compiling_s: float, is_cached: Callable[[], bool
 def compile_in_background(spare_share: float = 0.0) -> None:
     """From now on, compile each kernel on another thread when it is called, and interpret it until then.
 
-    With `spare_share`, that begins only once interpreting has taken `LOAD_S` more than this share of the time. A
+    With `spare_share`, that begins only once interpreting has taken more than this share for `BUSY_S` on end. A
     process that sees a few prices a second then never imports numba.
     """
     if mode() == "auto":
@@ -136,8 +140,10 @@ def _spend(interpreted_s: float) -> None:
     process.interpreted_s += interpreted_s
     if share := process.spare_share:
         now = perf_counter()
-        process.paid_until_s = max(process.paid_until_s, now) + interpreted_s / share
-        if (process.paid_until_s - now) * share > LOAD_S:
+        if process.paid_until_s < now - interpreted_s:
+            process.paid_until_s = process.busy_since_s = now
+        process.paid_until_s = min(process.paid_until_s + interpreted_s / share, now + 1.0)
+        if now - process.busy_since_s > BUSY_S:
             process.spare_share = 0.0
 
 

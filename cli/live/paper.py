@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.journal.clock import SteadyClock
 
-SPARE_SHARE = 0.05
-"""Share of the time that kernels may take before they are compiled: about 500 prices a second."""
+SPARE_SHARE = 0.02
+"""Share of the time that kernels may take before they are compiled: about 200 prices a second."""
 STOPPED = "its positions stay open, and the same command continues it"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""

@@ -88,6 +88,21 @@ def test_live_trading_interprets_while_another_thread_compiles() -> None:
     assert (step(1.0), step.is_compiled) == (2.0, True)
 
 
+@pytest.mark.parametrize(
+    ("calls", "is_busy"),
+    [([(0.001, 0.0001)] * 4_000, True), ([(0.1, 0.0001)] * 4_000, False), ([(2.0, 2.0), *[(0.1, 0.0001)] * 99], False)],
+    ids=["busy", "calm", "one burst"],
+)
+def test_only_lasting_work_ends_the_spare_share(
+    calls: list[tuple[float, float]], is_busy: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(jit, "process", jit.Process(spare_share=0.02))
+    monkeypatch.setattr(jit, "perf_counter", iter(100 + np.cumsum([after_s for after_s, _ in calls])).__next__)
+    for _, took_s in calls:
+        jit._spend(took_s)
+    assert (jit.process.spare_share == 0) == is_busy
+
+
 def test_an_unknown_mode_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(jit, "process", jit.Process())
     monkeypatch.setenv("QUORUM_KERNELS", "fast")

@@ -6,6 +6,7 @@ no book reads are skipped, not refused, because nothing is wrong with them.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Collection, Iterable, Sequence
 from collections.abc import Set as AbstractSet
 
@@ -103,7 +104,9 @@ class Intake:
         """Cluster and namespace of these topics. Signed commands for others are refused; empty accepts all commands."""
         self._accepted: dict[str, int] = {}
         """Identities of accepted events, each with a hash of its content, or 0 if that is unknown."""
-        self._accepted_earlier: dict[str, int] = {}
+        self._order = deque[str]()
+        self._recalled, self._since_recalled = set[str](), 0
+        """Identities that were read from the journal, and the number of events that have followed them."""
         self.running: Sequence[Book] = ()
         """All running books, also those of other partitions. No further book may use their accounts."""
         self.set_books(books)
@@ -127,13 +130,20 @@ class Intake:
                 self._by_text.setdefault(key, list(self._all_texts)).append(book.name)
 
     def remember(self, identities: Iterable[str]) -> None:
-        """Mark events as accepted, by their identities."""
-        self._accepted.update(dict.fromkeys(identities, 0))
-        if len(self._accepted) >= REMEMBERED_IDS:
-            self._forget()
+        """Mark the journal's newest events as accepted, by their identities."""
+        self._recalled, self._since_recalled = set(identities), 0
 
-    def _forget(self) -> None:
-        self._accepted_earlier, self._accepted = self._accepted, {}
+    def _note(self, name: str, content: int) -> None:
+        """Remember an event in place of the oldest, so that memory stays level."""
+        if name in self._accepted:
+            return
+        self._accepted[name] = content
+        self._order.append(name)
+        self._since_recalled += 1
+        if len(self._order) > REMEMBERED_IDS:
+            del self._accepted[self._order.popleft()]
+        if self._since_recalled == REMEMBERED_IDS:
+            self._recalled.clear()
 
     def is_unread(self, topic: str, head: Head) -> bool:
         """Return whether a record is market data or a text that no book reads."""
@@ -167,14 +177,12 @@ class Intake:
         try:
             event = self._decode(record, max(now, latest))
             name = identity_of(record.topic, event.book or event.key, event.id)
-            if name in self._accepted or name in self._accepted_earlier:
+            if name in self._accepted or name in self._recalled:
                 raise self._duplicate(name, record, event)
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
-        self._accepted[name] = hash(record.value)
-        if len(self._accepted) >= REMEMBERED_IDS:
-            self._forget()
+        self._note(name, hash(record.value))
         if event.observed_at > now + MAX_CLOCK_SKEW_NS:
             # The operator's signature covers the time of a command.
             occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, now)
@@ -194,7 +202,7 @@ class Intake:
             raise RefusedError(kind, field, "is not a price: only a future on paper may be below zero", event.id)
         if is_in_the_future(record.topic, event.observed_at, now):
             if isinstance(event, Command) and event.signature:  # or anyone could send it again once its time has come
-                self.remember([identity_of(record.topic, "", event.id)])
+                self._note(identity_of(record.topic, "", event.id), 0)
             raise RefusedError(kind, "observed_at", "lies in the future", event.id)
         if isinstance(event, Command) and event.signature and self.deployment not in ("", event.deployment):
             raise RefusedError(kind, "deployment", "is another cluster or namespace than this one", event.id)
@@ -206,7 +214,7 @@ class Intake:
 
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
-        is_same = self._accepted.get(name, self._accepted_earlier.get(name)) in (0, hash(record.value))
+        is_same = self._accepted.get(name, 0) in (0, hash(record.value))
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
         return RefusedError(type(event).__name__, "id", reason, event.id)
 

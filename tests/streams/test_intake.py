@@ -21,7 +21,7 @@ from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.refusals import reason_class
 from quorum.schemas.topics import TOPICS, identity
-from quorum.streams.journal.intake import REMEMBERED_IDS, STALE_NS, Intake, alert_about, head_of, identity_of
+from quorum.streams.journal.intake import STALE_NS, Intake, alert_about, head_of, identity_of
 from quorum.streams.records import Record
 from tests.schemas.samples import sparse
 from tests.streams.accounts import with_account
@@ -150,13 +150,16 @@ def test_accepts_an_old_event_in_an_equally_old_record() -> None:
     assert accept(Intake([ALPHA]), record(trade(at=old), written=old)) == ["alpha"], "we were away, not it"
 
 
-def test_rejects_duplicates_of_remembered_events() -> None:
+def test_rejects_duplicates_of_the_newest_events_and_of_those_in_the_journal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.streams.journal.intake.REMEMBERED_IDS", 5)
     intake = Intake([ALPHA])
-    assert accept(intake, record(trade(0))) == ["alpha"]
-    for number in range(1, REMEMBERED_IDS):
-        intake.remember((identity(trade(number)),))
-    assert "duplicate" in accept(intake, record(trade(0)))
-    assert "duplicate" in accept(intake, record(trade(REMEMBERED_IDS - 1)))
+    for first in (0, 100):  # the journal is read again when a book moves here
+        intake.remember([identity(trade(first))])
+        for number in range(first + 1, first + 12):
+            for recent in range(max(first, number - 5), number):
+                assert "duplicate" in accept(intake, record(trade(recent)))
+            assert accept(intake, record(trade(number))) == ["alpha"]
+        assert [accept(intake, record(trade(first + each))) for each in (0, 1)] == [["alpha"]] * 2, "forgotten"
 
 
 def fill(quantity: str = "1") -> OrderFilled:

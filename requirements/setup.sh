@@ -68,6 +68,9 @@ fi
 # The lock includes setuptools, so installing the project needs no network.
 $pip install --quiet --no-index --no-build-isolation --no-deps --editable .
 
+# `make live` imports less than half of what follows, and compiles that itself.
+[ "$lock" != requirements/paper.lock ] || exit 0
+
 # Every replay imports these, and its first run would otherwise spend seconds compiling them to bytecode.
 set --
 for name in jinja2 msgspec numpy pyarrow pydantic pydantic_core rich typer yaml; do

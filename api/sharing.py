@@ -20,17 +20,16 @@ class Derived(Generic[T]):
     def __init__(self, build: Callable[[Sequence[Event]], T], *types: type[Event]) -> None:
         """`build` receives the events of these types: type by type, and each type in log order."""
         self._build, self._types = build, types
-        self._built: WeakKeyDictionary[Timeline, tuple[int, object, asyncio.Future[T]]] = WeakKeyDictionary()
+        self._built: WeakKeyDictionary[Timeline, tuple[int, asyncio.Future[T]]] = WeakKeyDictionary()
 
     async def of(self, timeline: Timeline) -> T:
         """Return the result for the events that the timeline has now."""
-        revision, built_from, result = self._built.get(timeline, (0, None, None))
-        if result is None or revision != timeline.revision:
-            lists = [timeline.of(kind) for kind in self._types]
-            mark = [(len(events), events[:1]) for events in lists]  # only the oldest events are ever removed
-            if result is None or mark != built_from:
-                result = asyncio.ensure_future(asyncio.to_thread(self._build, list(chain.from_iterable(lists))))
-            self._built[timeline] = timeline.revision, mark, result
+        built_at, result = self._built.get(timeline, (0, None))
+        changes = sum(timeline.changes[kind] for kind in self._types)
+        if result is None or changes != built_at:
+            events = list(chain.from_iterable(map(timeline.of, self._types)))
+            result = asyncio.ensure_future(asyncio.to_thread(self._build, events))
+            self._built[timeline] = changes, result
         return await asyncio.shield(result)
 
 

@@ -7,7 +7,6 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from http import HTTPStatus
-from itertools import islice
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -139,5 +138,5 @@ async def follow_orders(
         raise LogError(sources.problem)
     if offset > len(orders):
         raise QuorumError(f"{book} has only {len(orders):,} such events; is this the log that you followed before?")
-    events = list(islice(orders.values(), offset, offset + PAGE))
+    events = orders.page(offset, PAGE)
     return Json(Orders(events, offset + len(events)))

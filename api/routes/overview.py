@@ -121,7 +121,9 @@ async def stream(sources: Served, feed: Annotated[Feed, held("feed")]) -> EventS
 
 def _heads(sources: Sources) -> str:
     live = sources.live().items()
-    heads = [{"id": each.id, "last_seq": log.last_seq, "now": log.now, "revision": log.revision} for each, log in live]
+    heads = [
+        {"id": each.id, "last_seq": log.last_seq, "now": log.now, "revision": log.changes.total()} for each, log in live
+    ]
     return f"data: {msgspec.json.encode({'books': heads}).decode()}\n\n"
 
 

@@ -10,6 +10,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Frame, Ints
+from quorum.priority import give_way
 from quorum.schemas.base import NS_PER_S, Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)
@@ -81,11 +82,13 @@ class Prices:
     def forget_before(self, seq: int) -> None:
         """Drop the events before a journal position, except the one that sets the price there."""
         kept = slice(max(0, self.row_at(seq)), self._count)
-        self._ints, self._floats = self._ints[:, kept].copy(), self._floats[:, kept].copy()
-        self._count = self._ints.shape[1]
+        self._count -= kept.start
+        for column in (*self._ints, *self._floats):  # in place, because new arrays of this size fragment the heap
+            column[: self._count] = column[kept]
 
     def row_at(self, seq: int) -> int:
         """Return the last row up to a journal position, or -1."""
+        give_way()  # every valuation comes here for each instrument
         # `searchsorted` drops the interpreter lock and takes it back at once. In a loop, that starves a desk's thread.
         return bisect_right(self._ints[SEQ].data, seq, 0, self._count) - 1
 
@@ -147,9 +150,12 @@ class Market(dict[str, Prices]):
     def extend(self, frame: Frame, seqs: Ints, bar_ns: int) -> None:
         """Append a frame whose rows have these journal positions."""
         for k, instrument in enumerate(frame.instruments):
+            give_way()
             rows = np.flatnonzero(frame.instrument == k)
             if len(rows):
-                self.setdefault(instrument, Prices(instrument)).extend(frame, rows, seqs[rows], bar_ns)
+                if instrument not in self:
+                    self[instrument] = Prices(instrument)
+                self[instrument].extend(frame, rows, seqs[rows], bar_ns)
 
     def last_event(self, instrument: str, seq: int, book: str) -> Event | None:
         """Return an instrument's last market event up to a journal position."""

@@ -7,20 +7,23 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right, insort
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from operator import attrgetter, itemgetter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame, Ints
+from quorum.priority import give_way
 from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.valuation import Valuation, decoded_book
 from quorum.schemas.base import NS_PER_S, E, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
 from quorum.schemas.events.execution import OrderAnswer
@@ -32,6 +35,9 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictR
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
+if TYPE_CHECKING:
+    from quorum.reports.timeline.shelf import Shelf
+
 CHECKPOINT_EVENTS = 256
 """Number of events between checkpoints, and so the most that `state_at` applies."""
 RECENT_HEADS = 16
@@ -40,6 +46,8 @@ BULKY = (
     *(VerdictRequested, VerdictGiven, VerdictFailed, PositionPredicted),
 )
 """Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
+_RESIDENT = BookChanged, EquityMarked
+"""Events that also stay in memory once they are on the shelf. Every chart reads all marks."""
 _FLOW = ("books", "portfolio", "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "alerts")
 _STAGE = {kind: _FLOW.index(topic) + 1 if topic in DERIVED_TOPICS else 0 for kind, topic in TOPIC_OF.items()}
 _BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "actions", "series", "news", "tweets")
@@ -55,12 +63,12 @@ def log_order(event: Event) -> tuple[int, int]:
 class Timeline:
     """One book's log. Not safe for use by several threads at once."""
 
-    def __init__(self, book: Book) -> None:
-        """Start empty, with the book's first settings."""
+    def __init__(self, book: Book, shelf: Shelf | None = None) -> None:
+        """Start empty, with the book's first settings. `forget_before` moves old decisions to the shelf."""
         self.book = book
         """The newest settings."""
         self.events: list[Event] = []
-        """All events except market data and clock ticks."""
+        """All events except market data, clock ticks and those on the shelf."""
         self.market = Market()
         self.first_seq = 1
         self.last_seq = 0
@@ -71,9 +79,10 @@ class Timeline:
         """False if the log omits questions, votes and the answers of the book's rule."""
         self.is_sampled = False
         """True if `market` has only samples of the prices, or only estimates of their journal positions."""
-        self.revision = 0
-        """Grows whenever `events` changes."""
         self.caveats: list[str] = []
+        self.changes = Counter[type[Event]]()
+        """Grows whenever events of a type are added or forgotten."""
+        self._shelf, self._shelved_before = shelf, 0
         self._by_id: dict[str, dict[str, Event]] = defaultdict(dict)
         self._by_type: dict[type[Event], list[Any]] = defaultdict(list)
         self._answers: dict[str, list[OrderAnswer]] = {}
@@ -89,7 +98,7 @@ class Timeline:
             if type(event) is ClockTicked:
                 self._clock_seqs.append(event.seq)
                 self._clock_times.append(event.observed_at)
-            elif event.id not in self._by_id[TOPIC_OF[type(event)]]:
+            elif self.get(event.id, (TOPIC_OF[type(event)],)) is None:
                 self._insert(event)
 
     def _insert(self, event: Event) -> None:
@@ -106,7 +115,7 @@ class Timeline:
         elif isinstance(event, BookChanged):
             self.book = decoded_book(self._by_type[BookChanged][-1].settings)
         self._drop_checkpoints(event.seq)
-        self.revision += 1
+        self.changes[type(event)] += 1
 
     def add_market(self, frame: Frame, seqs: Ints) -> None:
         """Append market data with its journal positions."""
@@ -122,7 +131,7 @@ class Timeline:
             self._heads.pop()
 
     def forget_before(self, seq: int) -> None:
-        """Free the market data and the bulky events before a journal entry. Later states stay as they are."""
+        """Free the market data and bulky events before a journal entry, and shelve the rest. Later states stay."""
         first = self._project(seq)
         first.state(seq, self.time_at(seq), self._clock_at(seq))
         self._checkpoints, self.first_seq = [(seq, first)], seq
@@ -131,19 +140,33 @@ class Timeline:
             prices.forget_before(seq)
         old = bisect_left(self._clock_seqs, seq)
         del self._clock_seqs[:old], self._clock_times[:old]
-        for kind in BULKY:
+        old = bisect_left(self.events, seq, key=seq_of)
+        kept, kinds = [event for event in self.events[:old] if type(event) not in BULKY], list[type[Event]](BULKY)
+        if self._shelf and self._shelf.put(kept):
+            kept, kinds, self._shelved_before = [], [kind for kind in self._by_type if kind not in _RESIDENT], seq
+            answers = ((order, [each for each in found if each.seq >= seq]) for order, found in self._answers.items())
+            self._answers = {order: later for order, later in answers if later}
+        self.events[:old] = kept
+        for kind in kinds:
             old = bisect_left(self._by_type[kind], seq, key=seq_of)
             for event in self._by_type[kind][:old]:
                 del self._by_id[TOPIC_OF[kind]][event.id]
             del self._by_type[kind][:old]
-        self.events = [event for event in self.events if event.seq >= seq or type(event) not in BULKY]
-        self.revision += 1
+        self.changes.update(BULKY)
 
     # Events
 
     def get(self, id: str, topics: Iterable[str] = _BY_TRUST) -> Event | None:
         """Return the event with an id, from the first of the topics that has one."""
-        return next((self._by_id[topic][id] for topic in topics if id in self._by_id[topic]), None)
+        for topic in topics:
+            if found := self._by_id[topic].get(id) or (self._shelf and self._shelf.get(id, topic)):
+                return found
+        return None
+
+    def _shelved(self, first: int, last: int, kind: type[E], count: int | None = None) -> list[E]:
+        if self._shelf is None or first >= self._shelved_before or kind in _RESIDENT:
+            return []
+        return self._shelf.between(first, min(last, self._shelved_before), kind, count)
 
     def at(self, seq: int, id: str) -> Event | None:
         """Return an event of one journal entry. Ids of market events are not kept, so the entry's gets this one."""
@@ -156,20 +179,22 @@ class Timeline:
 
     def of(self, *types: type[E]) -> list[E]:
         """Return a new list of the events of these types, in log order."""
-        events = list(chain.from_iterable(self._by_type[kind] for kind in types))
+        events = list(chain.from_iterable(self.between(0, NEVER, kind) for kind in types))
         return events if len(types) == 1 else sorted(events, key=log_order)
 
     def between(self, first: int, last: int, kind: type[E]) -> list[E]:
         """Return the events of a type, or all for `Event`, from one journal entry to another, both included."""
         events: list[Any] = self.events if kind is Event else self._by_type[kind]
-        return events[bisect_left(events, first, key=seq_of) : bisect_right(events, last, key=seq_of)]
+        found = events[bisect_left(events, first, key=seq_of) : bisect_right(events, last, key=seq_of)]
+        return sorted(older + found, key=log_order) if (older := self._shelved(first, last, kind)) else found
 
     def up_to(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
         """Return the last `count` events of these types up to a journal entry."""
         found: list[E] = []
         for kind in types:
             end = bisect_right(self._by_type[kind], seq, key=seq_of)
-            found += self._by_type[kind][max(0, end - count) : end]
+            newest = self._by_type[kind][max(0, end - count) : end]
+            found += self._shelved(newest[0].seq if end >= count > 0 else 0, seq, kind, -count) + newest
         return sorted(found, key=log_order)[-count:]
 
     def after(self, seq: int, count: int, types: Iterable[type[E]]) -> list[E]:
@@ -177,12 +202,12 @@ class Timeline:
         found: list[E] = []
         for kind in types:
             start = bisect_right(self._by_type[kind], seq, key=seq_of)
-            found += self._by_type[kind][start : start + count]
+            found += self._shelved(seq + 1, NEVER, kind, count) + self._by_type[kind][start : start + count]
         return sorted((event for event in found if event.seq <= self.last_seq), key=log_order)[:count]
 
     def answers_to(self, order: str) -> Sequence[OrderAnswer]:
         """Return the venue's answers to an order."""
-        return self._answers.get(order, ())
+        return [*(self._shelf.answers_to(order) if self._shelf else ()), *self._answers.get(order, ())]
 
     def is_refused(self, event: Event) -> bool:
         """Return whether an event is a command that the book refused."""
@@ -200,6 +225,8 @@ class Timeline:
         times = [each.times.item(row) for each in self.market.values() if (row := each.row_at(seq)) >= 0]
         if events := bisect_right(self.events, seq, key=seq_of):
             times.append(self.events[events - 1].observed_at)
+        elif seq < self.first_seq:
+            times += (each.observed_at for each in self._shelved(0, seq, Event, -1))
         return max([self._clock_at(seq), *times])
 
     @property
@@ -237,6 +264,7 @@ class Timeline:
         applied = len(self.between(done + 1, head[0], Event))
         done, valuation = head[0], head[1].copy()
         for event in self.between(done + 1, seq, Event):
+            give_way()
             if applied >= CHECKPOINT_EVENTS and event.seq > done > self._checkpoints[-1][0]:
                 valuation.track_peak(done)
                 self._checkpoints.append((done, valuation.copy()))

@@ -1,7 +1,7 @@
 """Follows the topics of live books, and keeps a timeline of every book.
 
 Decisions and their results are read from each book's start, so positions and orders are complete. The journal, with its
-market data and texts, is read only for a recent window. The follower writes nothing.
+market data and texts, is read only for a recent window. Older decisions move to a shelf. The log is never written.
 """
 
 from __future__ import annotations
@@ -9,6 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
+from itertools import islice
 from logging import getLogger
 from typing import Any
 
@@ -16,6 +17,7 @@ from msgspec.structs import replace
 
 from quorum.formats import moment
 from quorum.reports.timeline.reading import add_events
+from quorum.reports.timeline.shelf import Shelf
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import book_of
@@ -41,6 +43,9 @@ from quorum.streams.ops.overview import Overview
 
 MAX_MARKET_EVENTS = 1_000_000
 """Number of market events of one book at which the older half is forgotten."""
+SLACK = 1.125
+"""Multiple of the window at which what lies before it is forgotten."""
+RECENT_ORDERS = 1_000
 MAX_NOTICES = 200
 """Number of alerts, and of dead letters, that are kept."""
 SHOWN_BYTES = 300
@@ -53,6 +58,28 @@ _WINDOW = (
 log = getLogger("quorum.following")
 
 
+class OrderTopic:
+    """A book's events on `orders`, each once, in the order of the topic."""
+
+    def __init__(self) -> None:
+        self._shelf, self._recent = Shelf(), dict[str, Event]()
+
+    def __len__(self) -> int:
+        return self._shelf.count + len(self._recent)
+
+    def add(self, event: Event) -> None:
+        """Append an event, unless it is a repeat."""
+        if event.id not in self._recent and self._shelf.get(event.id, ORDERS) is None:
+            self._recent[event.id] = event
+            if len(self._recent) % RECENT_ORDERS == 0 and self._shelf.put(list(self._recent.values())):
+                self._recent.clear()
+
+    def page(self, offset: int, count: int) -> list[Event]:
+        """Return up to `count` events after the first `offset`."""
+        older, start = self._shelf.page(offset, count), max(0, offset - self._shelf.count)
+        return [*older, *islice(self._recent.values(), start, start + count - len(older))]
+
+
 class Follower(ABC):
     """`poll` waits for the log and may run in any thread. `apply` changes the timelines and never waits."""
 
@@ -63,8 +90,7 @@ class Follower(ABC):
         """Shows how far each desk is behind its journal."""
         self.alerts: deque[AlertRaised | ProcessingFailed] = deque(maxlen=MAX_NOTICES)
         self.dead_letters: deque[RecordRefused] = deque(maxlen=MAX_NOTICES)
-        self.orders: dict[str, dict[str, Event]] = defaultdict(dict)
-        """Each book's events on `orders` by id, in the order of the topic."""
+        self.orders: dict[str, OrderTopic] = defaultdict(OrderTopic)
         self.unreadable: dict[str, str] = {}
         """Books whose settings or records this version cannot use, with the reason."""
         self._pending: dict[str, list[Event]] = defaultdict(list)
@@ -123,7 +149,7 @@ class Follower(ABC):
             if first is None:
                 del events[:-MAX_MARKET_EVENTS]
                 return  # no desk has started the book yet
-            self.timelines[book] = Timeline(book_of(first.settings))
+            self.timelines[book] = Timeline(book_of(first.settings), Shelf())
             self.timelines[book].first_seq = self._skipped.get(book, 0) + 1
         timeline = self.timelines[book]
         add_events(timeline, self._pending.pop(book))
@@ -133,7 +159,7 @@ class Follower(ABC):
             return
         if sum(map(len, timeline.market.values())) > MAX_MARKET_EVENTS:
             timeline.forget_before((timeline.first_seq + timeline.last_seq + 1) // 2)
-        elif timeline.now - timeline.time_at(timeline.first_seq + 1) > 2 * self._history_ns:
+        elif timeline.now - timeline.time_at(timeline.first_seq + 1) > SLACK * self._history_ns:
             timeline.forget_before(timeline.seq_at(timeline.now - self._history_ns))
 
     def _on_entries(self, entries: Iterable[Event]) -> None:
@@ -153,7 +179,7 @@ class Follower(ABC):
         if not event.book or not event.seq:
             return
         if TOPIC_OF[type(event)] == ORDERS:
-            self.orders[event.book].setdefault(event.id, event)
+            self.orders[event.book].add(event)
         elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired):
             self.overview.apply(event)
         self._processed[event.book] = max(self._processed[event.book], event.seq)

@@ -180,6 +180,13 @@ def test_the_terminal_prints_plain_text_and_outlives_its_reader(capsys: pytest.C
         assert flush.called
 
 
+def test_status_has_the_equity_before_the_first_mark(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.cli.cluster._has_local_broker", lambda: False)
+    with running(now=recently()) as rig:
+        (shown,) = json.loads(quorum("status", "--json").out)["books"]
+    assert (Decimal(shown["equity"]), shown["equity_at"]) == (BOOK.cash, rig.now)
+
+
 def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.cli.cluster._has_local_broker", lambda: False)
     with running(now=recently()) as rig, running(replace(BOOK, name="second"), recently()):
@@ -264,6 +271,7 @@ def test_a_request_with_one_bad_event_or_without_the_scope_stores_nothing() -> N
 
 def test_a_program_gets_every_order_once_by_its_offset(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.api.routes.events.PAGE", 2)
+    monkeypatch.setattr("quorum.streams.ops.following.RECENT_ORDERS", 3)
     with served() as (rig, server), ThreadPoolExecutor(1) as pool:
         client = server.client()
 

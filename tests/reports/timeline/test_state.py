@@ -14,7 +14,8 @@ from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline import timeline as module
 from quorum.reports.timeline.reading import add_events
-from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.shelf import Shelf
+from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.events.actions import ActionTaken
@@ -39,16 +40,16 @@ def _many_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(module, "CHECKPOINT_EVENTS", 7)
 
 
-def empty(run: SimulatedRun) -> Timeline:
+def empty(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
     first = run.answers[0][0]
     assert isinstance(first, BookChanged)
-    timeline = Timeline(book_of(first.settings))
+    timeline = Timeline(book_of(first.settings), shelf)
     timeline.last_seq = len(run.journal)
     return timeline
 
 
-def filled(run: SimulatedRun) -> Timeline:
-    timeline = empty(run)
+def filled(run: SimulatedRun, shelf: Shelf | None = None) -> Timeline:
+    timeline = empty(run, shelf)
     add_events(timeline, [event for answers in run.answers for event in answers] + run.journal)
     return timeline
 
@@ -121,6 +122,29 @@ def test_forgetting_the_past_changes_no_later_state(seed: int) -> None:
     assert sum(map(len, timeline.market.values())) < sum(map(len, expected.market.values()))
     for seq in range(timeline.first_seq, timeline.last_seq + 1):
         assert timeline.state_at(seq) == expected.state_at(seq)
+
+
+@some_seeds
+def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(seed: int) -> None:
+    timeline, expected = filled(run_of(seed), shelf := Shelf()), filled(run_of(seed))
+    file, last = shelf._open(), timeline.last_seq
+    for quarter, pages in ((1, 10**6), (2, 1), (3, 10**6)):
+        file.execute(f"PRAGMA max_page_count = {pages}")
+        for each in (timeline, expected):
+            each.forget_before(quarter * last // 4)
+        timeline.add(each for each in expected.events if type(each) not in BULKY)  # as a restarted desk sends them
+        assert timeline.between(0, last, Event) == expected.events
+    assert timeline.events == expected.between(timeline.first_seq, last, Event) != expected.events
+    assert timeline.state_at(last) == expected.state_at(last)
+    kinds = list(dict.fromkeys(map(type, expected.events)))
+    assert timeline.of(*kinds) == expected.of(*kinds)
+    for event in expected.events[::7]:
+        assert chain_of(timeline, event) == chain_of(expected, event)
+        assert timeline.answers_to(event.id) == expected.answers_to(event.id)
+        assert timeline.time_at(event.seq) == expected.time_at(event.seq)
+        for types in (kinds, [type(event)]):
+            assert timeline.up_to(event.seq, 3, types) == expected.up_to(event.seq, 3, types)
+            assert timeline.after(event.seq, 3, types) == expected.after(event.seq, 3, types)
 
 
 @some_seeds

@@ -1,0 +1,42 @@
+"""Lets a desk's turn go before the web UI in the same process. The interpreter lock knows no priorities.
+
+Two busy threads get less than half of the speed each, so the UI's long loops wait while the desk decides.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from time import perf_counter
+
+MAX_WAIT_S = 0.01
+OWN_SHARE = 0.25
+"""Share of the time in which others do not wait, so that an overloaded book can still be watched and stopped."""
+
+
+class Priority:
+    """One thread does urgent work, and any others give way."""
+
+    def __init__(self) -> None:
+        self._free, self._exempt_until_s = threading.Event(), 0.0
+        self._free.set()
+
+    @contextmanager
+    def urgent(self) -> Iterator[None]:
+        """Go first within the block."""
+        self._free.clear()
+        try:
+            yield
+        finally:
+            self._free.set()
+
+    def give_way(self) -> None:
+        """Wait for the end of urgent work, if there is any, for up to `MAX_WAIT_S`."""
+        if not self._free.is_set() and (began := perf_counter()) >= self._exempt_until_s:
+            self._free.wait(MAX_WAIT_S)
+            self._exempt_until_s = began + (perf_counter() - began) / (1 - OWN_SHARE)
+
+
+_process = Priority()
+urgent, give_way = _process.urgent, _process.give_way

@@ -468,7 +468,7 @@ def week(folder: Path, _: argparse.Namespace) -> Iterator[str]:
     memory, client, log = result_of(play_week, folder, book), Client(), EmbeddedLog.of(NAME)
     print("MB after each day:", *(f"{each:.0f}" for each in memory))
     if memory[-1] > MAX_GROWTH * memory[1]:
-        yield "memory grows after the two days that the web UI keeps"
+        yield "memory grows after the second day"
     for _start in range(3):
         began = time.time_ns()
         with started(*QUORUM, "paper", book, "--port", client.port):

@@ -5,19 +5,23 @@
 The steps are those of the roles on Kafka. A turn's entries and all that follows from them are committed together, and
 nobody sees them before. So the log has every order exactly once, and never without its cause. If a commit fails, the
 state in memory is dropped and built again from the log, as after a crash.
+
+In a busy market, inputs from which nothing follows wait for a later turn's commit, so the disk is free for an order.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from itertools import chain, islice
+from dataclasses import dataclass, field
+from itertools import chain
 from logging import getLogger
 from operator import attrgetter
 from typing import cast
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.connectors.files.trust import is_trusted
+from quorum.priority import urgent
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -37,9 +41,30 @@ from quorum.streams.records import Record, read_head, refusal
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
+HOLD_S = 0.02
+"""Time after a commit for which entries without consequences wait for the next one."""
 Written = list[tuple[str, Event]]
 """Events to store, each with its topic."""
 log = getLogger("quorum.desk")
+
+
+@dataclass
+class Uncommitted:
+    """The work of the turns since the last commit."""
+
+    written: Written = field(default_factory=list)
+    queued: int = 0
+    """Number of records that were read from the inbox."""
+    inputs_read: int = 0
+    """Position of the last stored input that was read; 0 if none was."""
+
+    def add(self, written: Written, queued: int, stored: Sequence[Row]) -> None:
+        """Add a turn. Its report of the desk's progress replaces the previous one."""
+        if self.written and self.written[-1][0] == PROGRESS and any(topic == PROGRESS for topic, _ in written):
+            self.written.pop()
+        self.written += written
+        self.queued += queued
+        self.inputs_read = stored[-1].position if stored else self.inputs_read
 
 
 class Trading:
@@ -149,9 +174,12 @@ class Host(Part):
                 while not self.trading.desk.running.is_retired:
                     yield 0
                     due = min(self._next_tick, self.trading.due)
-                    self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, POLL_S))
+                    self.inbox.wake.wait(
+                        min(max(due - self._clock(), 0) / NS_PER_S, HOLD_S if self._open.written else POLL_S)
+                    )
                     self.inbox.wake.clear()
-                    self.turn()
+                    with urgent():
+                        self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
                     if (code := self.trading.desk.untrusted) and is_trusted(code):
                         self._resume_trading()
             self.turn(is_last=True)
@@ -166,11 +194,11 @@ class Host(Part):
         self._entries, self._intake = Entries(), Intake(())
         self._intake.deployment = self._log.deployment()
         self._settings: Book | None = None
-        newest = islice(chain.from_iterable(map(reversed, store.newest(JOURNAL))), REMEMBERED_IDS)
-        identities = []
-        for head in (read_head(row.value) for row in newest):
-            self._entries.seqs.setdefault(head.book, head.seq)
-            identities.append(self._entries.recall(head))
+        self._open, self._committed_s = Uncommitted(), 0.0
+        identities: list[str] = []
+        for heads in store.entries(read_head, store.position_before(JOURNAL, 0, most=REMEMBERED_IDS)):
+            self._entries.seqs[heads[-1].book] = heads[-1].seq
+            identities += map(self._entries.recall, heads)
         self._intake.remember(identities)
         self._clock = JournalClock(self._steady, self._entries.last.get(self._name, 0))
         self._inputs = Cursor(store, dict.fromkeys(INPUTS, store.fact("inputs_read")))
@@ -198,9 +226,10 @@ class Host(Part):
 
     # One turn
 
-    def turn(self, *, is_last: bool = False) -> None:
+    def turn(self, *, is_last: bool = False, may_hold: bool = False) -> None:
         """Journal the inputs that wait, add a clock entry if one is due, decide, and commit. The last turn saves."""
-        stored, queued = self._inputs.read(), self.inbox.oldest(PAGE)
+        may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
+        stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)
         records, now = [*queued, *map(_record_of, stored)], self._clock()
         entries, letters = self._sequence(sorted(records, key=attrgetter("timestamp_ms")), now)
         if max(len(stored), len(queued)) == PAGE:
@@ -217,14 +246,22 @@ class Host(Part):
         written += [(PAPER_FILLS, answer) for answer in answers]
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
-        if written or stored:
-            self._store.append(written, now, inputs_read=stored[-1].position if stored else 0)
-        self.inbox.remove(len(queued))
+        self._open.add(written, len(queued), stored)
+        is_quiet = all(topic in (JOURNAL, PROGRESS) for topic, _ in written) and not self.trading.desk.failure
+        if not (may_hold and is_quiet) or self.inbox.is_awaited:
+            self._commit(now)
         self._follow_settings()
         self._sequenced.processed(record.topic for record in records)
         self._sequenced.wrote(self._entries.seqs, letters)
         self._decided.sent(self._steady())
         metrics.executed(answers)
+
+    def _commit(self, now: int) -> None:
+        done, self._open = self._open, Uncommitted()
+        if done.written or done.inputs_read:
+            self._store.append(done.written, now, inputs_read=done.inputs_read)
+            self._committed_s = time.monotonic()
+        self.inbox.remove(done.queued)
 
     def _sequence(self, records: Iterable[Record], now: int) -> tuple[list[Event], list[RecordRefused]]:
         """Return the entries of the records that concern the book, and the dead letters of those that are refused."""

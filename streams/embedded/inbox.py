@@ -1,6 +1,6 @@
 """Market data and texts on their way from this process's feeds to its journal.
 
-They are stored only there, so a price costs one commit. A crash loses what has waited here, as it would lose what is in
+They are stored only there, so a price is written once. A crash loses what has waited here, as it would lose what is in
 a socket's buffer, and the feeds continue from the newest entries.
 """
 
@@ -22,10 +22,10 @@ class Inbox:
 
     def __init__(self) -> None:
         self.wake = threading.Event()
-        """Set when a record arrives."""
+        """Set when a record arrives, or somebody begins to wait for one."""
         self._records = deque[Record]()
         self._changed = threading.Condition()
-        self._is_closed = False
+        self._is_closed, self._awaited = False, 0
         self._first = time.time_ns()
         """Offset of the oldest record. Offsets name dead letters, so those of two processes must differ."""
 
@@ -39,10 +39,15 @@ class Inbox:
         self.wake.set()
         return offset
 
-    def oldest(self, count: int) -> list[Record]:
-        """Return up to `count` records, which stay here."""
+    def oldest(self, count: int, skipped: int = 0) -> list[Record]:
+        """Return up to `count` records after the first `skipped`. They stay here."""
         with self._changed:
-            return list(islice(self._records, count))
+            return list(islice(self._records, skipped, skipped + count))
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether somebody waits for a record's removal."""
+        return self._awaited >= self._first
 
     def remove(self, count: int) -> None:
         """Drop the oldest records."""
@@ -61,5 +66,8 @@ class Inbox:
     def wait_past(self, offset: int, wait_s: float) -> bool:
         """Wait until a record has been removed, and return whether it has."""
         with self._changed:
+            if wait_s and offset >= self._first:
+                self._awaited = max(self._awaited, offset)
+                self.wake.set()
             self._changed.wait_for(lambda: self._first > offset or self._is_closed, wait_s)
             return self._first > offset

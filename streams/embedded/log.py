@@ -8,8 +8,9 @@ from itertools import chain, islice, takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+from quorum.priority import give_way
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.codec import encode
+from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.operations import RecordRefused, StateSaved
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, FILLS, JOURNAL, ORDERS, REQUESTS, SNAPSHOTS, TOPIC_OF
@@ -235,17 +236,22 @@ class EmbeddedFollower(Follower):
             for stream in (CONTROL, FILLS):
                 inputs = chain.from_iterable(store.newest(stream, by_stream=True))
                 self._pending[skipped.book] += (store.event(row) for row in inputs if row.position <= start)
+        end = max(start, store.position_before(JOURNAL, 0, most=1))  # the last entry is read as a row, for its time
         letters = store.position_before(DEAD_LETTERS, 0, most=MAX_NOTICES)
         cursor.after = {topic: 0 for topic in READ if topic != JOURNAL} | {DEAD_LETTERS: letters, REQUESTS: start}
         for rows in cursor.catch_up():
             self._sort(rows)
-        cursor.after[JOURNAL] = start
+        for entries in store.entries(decode_own, start, end):
+            self._on_entries(entries)
+            self.apply(())
+        cursor.after[JOURNAL] = end
         for rows in cursor.catch_up():
             self.apply(rows)
 
     def _sort(self, records: Sequence[Row]) -> None:
         entries, written_at = [], 0
         for row in records:
+            give_way()
             if row.topic == JOURNAL:
                 entries.append(self._store.event(row))
                 written_at = row.written_at

@@ -12,10 +12,13 @@ import sqlite3
 import threading
 import time
 import weakref
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import groupby, islice
+from math import inf
+from operator import attrgetter
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from quorum.connectors.files.locks import lock_file
 from quorum.schemas.base import NS_PER_MS, Event
@@ -24,6 +27,7 @@ from quorum.schemas.errors import LogError, QuorumError, ReplacedError
 from quorum.schemas.topics import EXECUTORS, JOURNAL, TOPIC_OF, TOPICS
 from quorum.streams.journal.intake import PUBLIC
 
+T = TypeVar("T")
 FILE = "log.sqlite"
 FORMAT = 1
 PAGE = 2_000
@@ -61,6 +65,9 @@ _SELECT = "SELECT position, topic, written_at, value FROM events"
 _INSERT = "INSERT OR REPLACE INTO events (topic, written_at, value, stream, slot) VALUES "
 _MAX_INSERTED = 150
 """Rows per statement. Each statement gives up the interpreter lock once, however many rows it has."""
+_LARGE_BYTES = 4_096
+"""Size from which a row has a statement of its own. A cached statement keeps a copy of its last values."""
+_CACHED_STATEMENTS = 40
 _LAST = 1 << 62
 
 
@@ -187,7 +194,9 @@ class Store:
 
     def _connect(self) -> sqlite3.Connection:
         uri = f"{self._path.absolute().as_uri()}?mode=rw"
-        connection = sqlite3.connect(uri, BUSY_S, isolation_level=None, check_same_thread=False, uri=True)
+        connection = sqlite3.connect(
+            uri, BUSY_S, isolation_level=None, check_same_thread=False, cached_statements=_CACHED_STATEMENTS, uri=True
+        )
         try:
             connection.executescript("PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; PRAGMA cache_size = -512;")
             if connection.execute("PRAGMA user_version").fetchone()[0] != FORMAT:
@@ -222,10 +231,11 @@ class Store:
             )
             for topic, event in events
         ]
-        statements: list[tuple[str, Sequence[object]]] = [
-            (_INSERT + ",".join(["(?,?,?,?,?)"] * len(some)), [value for row in some for value in row])
-            for some in (rows[at : at + _MAX_INSERTED] for at in range(0, len(rows), _MAX_INSERTED))
-        ]
+        statements: list[tuple[str, Sequence[object]]] = []
+        for is_large, alike in groupby(rows, lambda row: len(row[2]) >= _LARGE_BYTES):
+            while some := list(islice(alike, 1 if is_large else _MAX_INSERTED)):
+                values = [value for row in some for value in row]
+                statements.append((_INSERT + ",".join(["(?,?,?,?,?)"] * len(some)), values))
         statements += [("DELETE FROM events WHERE slot = ?", [f"{slot}/"]) for slot in deleted]
         if inputs_read:
             statements.append(("UPDATE facts SET value = ? WHERE name = 'inputs_read'", [inputs_read]))
@@ -243,6 +253,7 @@ class Store:
         topics = {row[0] for row in rows}
         for cursor in self._cursors:
             if not topics.isdisjoint(cursor.wakes_on):
+                cursor.read_s = -inf
                 cursor.wake.set()
         return last
 
@@ -269,9 +280,10 @@ class Store:
         try:
             return decode_own(row.value)
         except UNREADABLE:
-            raise LogError(
-                f"{self._path}: event {row.position:,} cannot be read; use the version of Quorum that wrote it"
-            ) from None
+            raise self._unreadable(f"event {row.position:,}") from None
+
+    def _unreadable(self, what: str) -> LogError:
+        return LogError(f"{self._path}: {what} cannot be read; use the version of Quorum that wrote it")
 
     def page(self, after: Mapping[str, int]) -> list[Row]:
         """Return the next rows of some topics in order, each topic's after its own position."""
@@ -281,6 +293,23 @@ class Store:
     def pages(self, after: Mapping[str, int]) -> Iterator[list[Row]]:
         """Yield such pages up to the end."""
         return Cursor(self, after).catch_up()
+
+    def entries(self, decode: Callable[[bytes], T], after: int, until: int = _LAST) -> Iterator[list[T]]:
+        """Yield the journal between two positions in blocks, faster than `pages`.
+
+        Each block is one result, because every row of a query gives up the interpreter lock.
+        """
+        lines = "CAST(group_concat(value, char(10)) AS BLOB)"
+        block = f"{_SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
+        while after < until:
+            ((after, found),) = self._query(f"SELECT max(position), {lines} FROM ({block})", JOURNAL, after, until)  # noqa: S608
+            if after is None:
+                return
+            try:
+                entries = sorted(map(decode, found.split(b"\n")), key=attrgetter("seq"))
+            except UNREADABLE:
+                raise self._unreadable(f"an event up to {after:,}") from None
+            yield entries
 
     def newest(self, name: str, *, by_stream: bool = False) -> Iterator[list[Row]]:
         """Yield the rows of a topic, or a stream of the journal, in growing blocks: newest first, each in order."""
@@ -300,7 +329,8 @@ class Store:
     def position_before(self, topic: str, at: int = _LAST, *, least: int = 0, most: int = _LAST) -> int:
         """Return the position after which a topic has its rows written since `at`, but between `least` and `most`."""
         newest = "SELECT position, written_at FROM events WHERE topic = ? ORDER BY position DESC LIMIT ? OFFSET ?"
-        older = self._query(f"SELECT position FROM ({newest}) WHERE written_at < ? LIMIT 1", topic, most, least, at)  # noqa: S608
+        sql = f"SELECT position FROM ({newest}) WHERE written_at < ? LIMIT 1"  # noqa: S608
+        older = self._query(sql, topic, most, least, at) if at else []
         return next((row[0] for row in older or self._query(newest, topic, 1, most)), 0)
 
     def watch(self, cursor: Cursor, *, is_watching: bool) -> None:
@@ -321,11 +351,18 @@ class Cursor:
         self._store, self.after = store, dict(after)
         self.wakes_on = frozenset(after if wakes_on is None else wakes_on)
         self.wake = threading.Event()
+        self.read_s = -inf
+        """Monotonic time of the last read, unless more rows are known to wait."""
 
-    def read(self) -> list[Row]:
-        """Return the next rows, at most `PAGE`."""
+    def read(self, every_s: float = 0.0) -> list[Row]:
+        """Return the next rows, at most `PAGE`. A watching cursor may look for other processes' only `every_s`."""
+        if (now := time.monotonic()) < self.read_s + every_s:
+            return []
+        self.read_s = now
         rows = self._store.page(self.after)
         self.after.update((row.topic, row.position) for row in rows)
+        if len(rows) == PAGE:
+            self.read_s = -inf
         return rows
 
     def catch_up(self) -> Iterator[list[Row]]:

@@ -93,6 +93,51 @@ def test_a_failed_commit_shows_nothing_and_loses_no_input(rig: Rig, tmp_path: Pa
     rig.audit(tmp_path / "run")
 
 
+def test_quiet_prices_wait_for_a_commit_and_survive_its_failure(rig: Rig, tmp_path: Path) -> None:
+    rig.trade(1, 1_000)
+    for _ in range(3):
+        rig.send(TradeTicked(**rig.stamp(), key=BOOK.instruments[0].id, price=1_000.0, size=1.0))
+        rig.host.turn(may_hold=True)
+    assert len(rig.entries(TradeTicked)) == 1
+    with full_disk(rig), pytest.raises(LogError):
+        rig.host.turn()
+    rig.host.recover()
+    rig.settle()
+    assert len(rig.entries(TradeTicked)) == 4
+    assert not rig.events(RecordRefused)
+    rig.audit(tmp_path / "run")
+
+
+def test_a_price_that_its_sender_waits_for_is_committed_at_once(rig: Rig) -> None:
+    rig.trade(1, 1_000)
+    publisher = rig.log.publisher(lambda: rig.now)
+    publisher.send(TradeTicked(**rig.stamp(), key=BOOK.instruments[0].id, price=1_000.0, size=1.0))
+    rig.host.turn(may_hold=True)
+    publisher.poll(1e-9)
+    rig.host.turn(may_hold=True)
+    assert len(rig.entries(TradeTicked)) == 2
+
+
+def test_no_order_waits_for_a_commit_and_a_crash_loses_no_answer_that_does(rig: Rig, tmp_path: Path) -> None:
+    with running(replace(BOOK, name="calm")) as calm:
+        calm.trade(30)
+    rig.log.store.watch(rig.host._inputs, is_watching=True)
+    for _ in range(30):
+        rig.tick()
+        for _ in range(3):
+            rig.host.turn(may_hold=True)
+            rig.now += NS_PER_S // 100
+            assert len(rig.events(Event, ORDERS)) == rig.host.trading.desk.orders
+        rig.now -= rig.now % NS_PER_S - NS_PER_S // 20
+        rig.restart()
+        rig.log.store.watch(rig.host._inputs, is_watching=True)
+    rig.settle()
+    answers = [each.id for each in rig.events(Event, PAPER_FILLS)]
+    assert [each.id for each in rig.entries(Event) if each.id in answers] == answers
+    assert trades_of(rig) == trades_of(calm)
+    rig.audit(tmp_path / "run")
+
+
 def test_prices_that_waited_through_an_outage_open_no_position(rig: Rig) -> None:
     for _ in range(40):
         rig.tick()

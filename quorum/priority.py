@@ -11,15 +11,15 @@ from contextlib import contextmanager
 from time import perf_counter
 
 MAX_WAIT_S = 0.01
-OWN_SHARE = 0.25
-"""Share of the time in which others do not wait, so that an overloaded book can still be watched and stopped."""
+MAX_SHARE, BURST_S = 0.8, 0.1
+"""Others wait for at most this share of the time, after a burst. So the UI can still stop an overloaded book."""
 
 
 class Priority:
     """One thread does urgent work, and any others give way."""
 
     def __init__(self) -> None:
-        self._free, self._exempt_until_s = threading.Event(), 0.0
+        self._free, self._paid_until_s = threading.Event(), 0.0
         self._free.set()
 
     @contextmanager
@@ -33,9 +33,9 @@ class Priority:
 
     def give_way(self) -> None:
         """Wait for the end of urgent work, if there is any, for up to `MAX_WAIT_S`."""
-        if not self._free.is_set() and (began := perf_counter()) >= self._exempt_until_s:
+        if not self._free.is_set() and (began := perf_counter()) >= self._paid_until_s - BURST_S:
             self._free.wait(MAX_WAIT_S)
-            self._exempt_until_s = began + (perf_counter() - began) / (1 - OWN_SHARE)
+            self._paid_until_s = max(self._paid_until_s, began) + (perf_counter() - began) / MAX_SHARE
 
 
 _process = Priority()

@@ -198,6 +198,7 @@ class Market(dict[str, Prices]):
         is_whole = times <= min((at for name, at in still_since.items() if name in held), default=times.max())
         is_later = times > max(still_since.values(), default=-1)
         for name, each in moved.items():
+            give_way()
             before = each.seqs.searchsorted(seqs) - 1
             is_later &= (before < 0) | (each.times[before] < times)
             if name in needed:

@@ -158,6 +158,7 @@ class Timeline:
 
     def get(self, id: str, topics: Iterable[str] = _BY_TRUST) -> Event | None:
         """Return the event with an id, from the first of the topics that has one."""
+        give_way()
         for topic in topics:
             if found := self._by_id[topic].get(id) or (self._shelf and self._shelf.get(id, topic)):
                 return found
@@ -192,6 +193,7 @@ class Timeline:
         """Return the last `count` events of these types up to a journal entry."""
         found: list[E] = []
         for kind in types:
+            give_way()
             end = bisect_right(self._by_type[kind], seq, key=seq_of)
             newest = self._by_type[kind][max(0, end - count) : end]
             found += self._shelved(newest[0].seq if end >= count > 0 else 0, seq, kind, -count) + newest

@@ -248,10 +248,11 @@ class Host(Part):
             written += self._snapshots()
         self._open.add(written, len(queued), stored)
         is_quiet = all(topic in (JOURNAL, PROGRESS) for topic, _ in written) and not self.trading.desk.failure
-        if not (may_hold and is_quiet) or self.inbox.is_awaited:
-            self._commit(now)
-        self._follow_settings()
         self._sequenced.processed(record.topic for record in records)
+        if may_hold and is_quiet and not self.inbox.is_awaited:
+            return
+        self._commit(now)
+        self._follow_settings()
         self._sequenced.wrote(self._entries.seqs, letters)
         self._decided.sent(self._steady())
         metrics.executed(answers)

@@ -222,6 +222,7 @@ class EmbeddedFollower(Follower):
         if not self._is_behind:
             time.sleep(POLL_S)  # a busy book's decisions are read in batches, which leaves more time to its desk
             self._cursor.wake.wait(FOLLOW_S)
+        give_way()
         self._cursor.wake.clear()
         rows = self._cursor.read()
         self._is_behind = len(rows) == PAGE

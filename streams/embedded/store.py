@@ -13,8 +13,8 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from itertools import groupby, islice
+from contextlib import contextmanager, suppress
+from itertools import count, groupby, islice
 from math import inf
 from operator import attrgetter
 from pathlib import Path
@@ -37,6 +37,8 @@ POLL_S = 0.1
 BUSY_S = 10.0
 CHECK_NS = 100 * NS_PER_MS
 """Interval at which the owner looks for its files. No second process starts that fast."""
+CHECKPOINT_COMMITS = 32
+"""Commits between checkpoints. SQLite's own are several times as large, and run before a commit returns."""
 INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input)
 _KEYED = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
@@ -104,7 +106,7 @@ class Store:
         self._joining = threading.Lock()
         self._owned: dict[Path, int] = {}
         """Inodes of the lock and the file, while this process decides."""
-        self._checked_at = 0
+        self._checked_at, self._commits = 0, count(1)
         self.failure = ""
         """Why this process's last write has failed; empty if it has not."""
         weakref.finalize(self, _close, self._idle)
@@ -255,6 +257,9 @@ class Store:
             if not topics.isdisjoint(cursor.wakes_on):
                 cursor.read_s = -inf
                 cursor.wake.set()
+        if next(self._commits) % CHECKPOINT_COMMITS == 0:
+            with suppress(LogError):  # the events are stored, and a full disk also fails a later commit
+                self._query("PRAGMA wal_checkpoint(PASSIVE)")
         return last
 
     def seal(self, moved_to: str, now: int) -> bool:

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -70,8 +71,8 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
     callback = ctypes.CFUNCTYPE(None, ctypes.c_int)(disk.sync)
     hook = ctypes.c_void_p.in_dll(ctypes.CDLL(None), "on_sync")
     hook.value = ctypes.cast(callback, ctypes.c_void_p).value
-    with running() as rig:
-        rig.log.store._query(f"PRAGMA {pragma}")
+    with patch("quorum.streams.embedded.store.CHECKPOINT_COMMITS", 4), running() as rig:
+        rig.log.store._query(pragma)
         before: list[list[Row]] = [[], rows_of(rig.log)[:1], rows_of(rig.log)]
         while not rig.position:
             rig.tick()
@@ -87,7 +88,7 @@ def trade_through_power_cuts(scratch: Path, pragma: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs Linux and a C compiler")
-@pytest.mark.parametrize(("pragma", "is_safe"), [("wal_autocheckpoint = 20", True), ("synchronous = NORMAL", False)])
+@pytest.mark.parametrize(("pragma", "is_safe"), [("", True), ("PRAGMA synchronous = NORMAL", False)])
 def test_a_power_cut_after_any_sync_loses_nothing_that_was_seen(pragma: str, is_safe: bool, tmp_path: Path) -> None:
     shim = tmp_path / "shim.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-", "-o", shim], input=SHIM, text=True, check=True)

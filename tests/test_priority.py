@@ -1,0 +1,22 @@
+"""Other threads wait for urgent work, but never all of the time."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorum import priority
+
+
+def test_others_wait_only_during_urgent_work_and_keep_their_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    shared, waits, worked_s = priority.Priority(), list[float](), 0.0
+    monkeypatch.setattr(priority, "perf_counter", lambda: worked_s + sum(waits))
+    monkeypatch.setattr(shared._free, "wait", waits.append)
+    with pytest.raises(KeyError), shared.urgent():
+        raise KeyError
+    shared.give_way()
+    assert not waits
+    with shared.urgent():
+        for _ in range(2_000):
+            shared.give_way()
+            worked_s += 0.001
+    assert sum(waits) / (worked_s + sum(waits)) == pytest.approx(priority.MAX_SHARE, abs=0.02)

@@ -174,9 +174,8 @@ class Host(Part):
                 while not self.trading.desk.running.is_retired:
                     yield 0
                     due = min(self._next_tick, self.trading.due)
-                    self.inbox.wake.wait(
-                        min(max(due - self._clock(), 0) / NS_PER_S, HOLD_S if self._open.written else POLL_S)
-                    )
+                    longest_s = HOLD_S if self._open.written else POLL_S
+                    self.inbox.wake.wait(min(max(due - self._clock(), 0) / NS_PER_S, longest_s))
                     self.inbox.wake.clear()
                     with urgent():
                         self.turn(may_hold=time.monotonic() < self._committed_s + HOLD_S)
@@ -227,7 +226,11 @@ class Host(Part):
     # One turn
 
     def turn(self, *, is_last: bool = False, may_hold: bool = False) -> None:
-        """Journal the inputs that wait, add a clock entry if one is due, decide, and commit. The last turn saves."""
+        """Journal the inputs that wait, add a clock entry if one is due, decide, and commit. The last turn saves.
+
+        With `may_hold`, a turn without consequences leaves its commit to a later one, and the inputs of other processes
+        may wait for `HOLD_S`.
+        """
         may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
         stored, queued = self._inputs.read(HOLD_S if may_hold else 0), self.inbox.oldest(PAGE, self._open.queued)
         records, now = [*queued, *map(_record_of, stored)], self._clock()

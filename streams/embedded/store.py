@@ -308,7 +308,7 @@ class Store:
         block = f"{_SELECT} WHERE topic = ? AND position > ? AND position <= ? ORDER BY position LIMIT {PAGE}"
         while after < until:
             ((after, found),) = self._query(f"SELECT max(position), {lines} FROM ({block})", JOURNAL, after, until)  # noqa: S608
-            if after is None:
+            if found is None:
                 return
             try:
                 entries = sorted(map(decode, found.split(b"\n")), key=attrgetter("seq"))

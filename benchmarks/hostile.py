@@ -32,6 +32,7 @@ from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
+from tests.simulation.ladders import false_alarms, with_ladders
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
 from tests.simulation.portfolios import with_portfolio
 from tests.simulation.pretrade import with_checks
@@ -89,6 +90,7 @@ def check_seed(
     checks: bool = False,
     breakers: bool = False,
     exits: bool = False,
+    ladders: bool = False,
     money: bool = False,
     portfolios: bool = False,
     actions: bool = False,
@@ -99,6 +101,7 @@ def check_seed(
         scenario = with_exits(styled_scenario_of(seed)) if exits else styled_scenario_of(seed)
     else:
         scenario = managed_scenario_of(seed) if exits else scenario_of(seed)
+    scenario = with_ladders(scenario) if ladders else scenario
     scenario = with_odd_prices(scenario) if money and seed % 3 == 0 else scenario
     scenario = with_costs(with_currencies(scenario)) if money else scenario
     scenario = with_breakers(scenario) if breakers else scenario
@@ -120,6 +123,7 @@ def check_seed(
         *violations(scenario.book, market_run.events),
         *ignored_actions(market_run),
         *wrong_fees(market_run),
+        *(false_alarms(market_run) if ladders else ()),
     ]
 
 
@@ -145,6 +149,7 @@ def main() -> None:
     parser.add_argument("--styles", action="store_true", help="use every execution style, and routing")
     parser.add_argument("--breakers", action="store_true", help="use every breaker, action and reset")
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
+    parser.add_argument("--ladders", action="store_true", help="trade rules that ask for every kind of order")
     parser.add_argument("--actions", action="store_true", help="add splits, dividends and delistings")
     parser.add_argument("--portfolios", action="store_true", help="trade towards the weights of a portfolio")
     parser.add_argument("--calendar", action="store_true", help="close the market for a part of every hour")

@@ -145,7 +145,7 @@ class KafkaStage(Stage):
 
     def _journal(self, event: Event) -> Event:
         """Write the next entry of the journal, and return it."""
-        self._seq += 1
+        self._seq, self._entry_at = self._seq + 1, event.observed_at
         entry = msgspec.structs.replace(event, book=self._book.name, seq=self._seq)
         self._producer.produce(
             self._kafka.name(JOURNAL),
@@ -157,7 +157,7 @@ class KafkaStage(Stage):
 
     def report(self) -> None:
         report_id = derived_id(self.run, PROGRESS, self._seq)
-        progress = processed(report_id, self._book.name, self._seq, time.time_ns(), orders=len(self.seen.sent))
+        progress = processed(report_id, self._book.name, self._seq, self._entry_at, orders=len(self.seen.sent))
         self._produce(PROGRESS, progress, partition=self._partition)
         if self._producer.flush(CONFIRM_S):
             raise KafkaError(f"Kafka at {self._kafka.bootstrap} does not accept orders; check the broker")

@@ -91,6 +91,7 @@ class Action:
         request = order.request
         left = self.lots(request.quantity - order.filled, ROUND_UP if request.reduce_only else ROUND_DOWN)
         order.filled, order.held = self.lots(order.filled), self.lots(order.held)
+        order.widest = order.widest and self.price(order.widest) - self._instrument.tick_size
         levels = {
             name: self.level(getattr(request, name)) for name in ("limit_price", "trigger_price", "trigger_distance")
         }

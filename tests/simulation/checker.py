@@ -32,7 +32,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, RulesChanged, TradeConfirmed
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, StopApproved, TradeApproved
 from quorum.schemas.events.execution import (
     CancelRequested,
     FundingPaid,
@@ -128,6 +128,7 @@ class Checker:
             RulesChanged: self._on_rules,
             TradeConfirmed: lambda event: self._confirmed.add(event.id),
             TradeApproved: self._on_approved,
+            StopApproved: self._on_widened,
             OrderRequested: self._on_order,
             CancelRequested: self._on_cancel,
             OrderFilled: self._on_filled,
@@ -250,6 +251,13 @@ class Checker:
         if asked is not None and notional > asked * SLACK and approval.cause not in self._confirmed:
             self._report("unconfirmed", approval, approval.instrument, f"nobody confirmed a trade of {notional:.2f}")
 
+    def _on_widened(self, approval: StopApproved) -> None:
+        if self.halted(approval.key):
+            self._report("widened in a halt", approval, approval.key, "a wider stop is new risk")
+        for order in self._orders_on(approval.key):
+            level = approval.stop_price * order.sign if approval.stop_price else Decimal("-Infinity")
+            order.widest = min(level, order.widest or level)
+
     def _on_order(self, request: OrderRequested) -> None:
         decision, name = self._decisions.get(request.approval), request.instrument
         others = self._orders_on(name)
@@ -273,7 +281,12 @@ class Checker:
             approved = f"{decision.approval.side} {decision.approval.quantity}"
             text = f"asked to {request.side} {asked} where {approved} was approved"
             self._report("beyond approval", request, name, text)
-        if any(other.left and other.request.side == request.side for other in siblings):
+        order.rungs = [other for other in siblings if other.left and other.request.side == request.side]
+        order.widest = next((other.widest for other in siblings if other.decision is decision), None)
+        for other in order.rungs:
+            other.rungs.append(order)
+        is_rung = self.book.strategy.code and decision.approval.adds_to
+        if any(not is_rung or other.decision is decision for other in order.rungs):
             self._report("two entries", request, name, "another entry on this side is still working")
 
     def _on_cancel(self, request: CancelRequested) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from decimal import Decimal
 
+from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected, OrderRequested
 from tests.simulation.accounts import ZERO
@@ -43,6 +44,10 @@ class Order:
     end: End | None = None
     cancel_at: int | None = None
     """Time at which the first cancel request was observed, in ns."""
+    rungs: list[Order] = field(default_factory=list)
+    """Entries on its side that have worked at the same time."""
+    widest: Decimal | None = None
+    """For an entry: the widest stop that risk has approved since its request, times `sign`; -Infinity for none."""
 
     @property
     def sign(self) -> int:
@@ -56,9 +61,18 @@ class Order:
 
     @property
     def aim(self) -> Decimal:
-        """Approved position on the order's side: the position held, less exits, plus the order's quantity."""
+        """Approved position on the order's side: the position held, less exits, plus the order and its rungs."""
         held = self.held
-        for order in self.exits:
+        for order in (each for each in self.exits if each.request.order_type == "market"):
             closed = min(order.request.quantity, abs(held)) if held * order.sign < 0 else ZERO
             held += order.sign * closed
-        return held * self.sign + self.request.quantity
+        return held * self.sign + sum(order.request.quantity for order in (self, *self.rungs))
+
+    def trigger(self, entry: Order, instrument: Instrument) -> Decimal:
+        """Return the trigger of a stop whose entry has filled."""
+        request, first = self.request, entry.fills[0]
+        tick = instrument.at(first.occurred_at).tick_size
+        distance = (
+            request.trigger_distance or max(round(first.price * (request.trigger_pct or 0) / 100 / tick), 1) * tick
+        )
+        return request.trigger_price or first.price + self.sign * distance

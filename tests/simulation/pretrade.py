@@ -65,6 +65,8 @@ def faults(event: Event, checker: Checker) -> Iterator[str]:
         if is_barred(checker.book, event.key, checker.traded_at(event)):
             yield "filled while closed or restricted"
         collar, last = checker.limits["collar_last_bps"], order.decision.prices[event.key]
+        if trigger := order.request.trigger_price:  # a stop entry's collar counts from there
+            last = max(last, trigger) if order.sign > 0 else min(last, trigger)
         if collar and order.sign * (event.price - last) > last * (collar / 10_000 + ROUNDING):
             yield "filled outside the collar"
 

@@ -2,8 +2,8 @@
 
 For books with `stop_atr` and entries approved with a stop, unless the stop of a long position would be below zero:
 
-- From one latency after the entry's first fill, the stops, exits and reversals working at the venue cover the whole
-  position.
+- From one latency after the entry's first fill, the stops and market orders working at the venue cover the whole
+  position, unless risk has approved removing the stop. A stop covers only what its own entry still holds.
 - After the market has touched a working stop, every event that offers at least one lot closes part of the position.
 
 After the kill switch, exits cover the whole open position as soon as the book can have known of it.
@@ -71,7 +71,11 @@ class Position:
         self._seen: deque[tuple[Decimal, Decimal]] = deque(maxlen=RECENT_ROWS)
         self._by_id = {order.request.id: order for order in orders}
         self._lifetimes = {order.request.id: self._lifetime(order) for order in orders}
-        self._closers = [order for order in orders if order.request.role != "target"]
+        self._closers = [
+            order for order in orders if order.request.role == "stop" or order.request.order_type == "market"
+        ]
+        self._lots: dict[str, Decimal] = {}
+        """What each entry still holds, oldest first."""
         fills = [(fill.occurred_at, fill.seq, order, fill) for order in orders for fill in order.fills]
         self._fills = sorted(fills, key=lambda entry: entry[:2], reverse=True)
         self._left = {order.request.id: order.request.quantity for order in orders}
@@ -94,6 +98,13 @@ class Position:
             elif order.request.role == "entry":
                 self._entry, self._opened_at, self._known_at = order, fill.occurred_at, fill.observed_at
         self._fills, self.held = [each for each in self._fills if each[1] > seq], held
+        traded = {name: order.request.quantity - self._left[name] for name, order in self._by_id.items()}
+        entries = [each for each in self._by_id.values() if each.request.role == "entry" and each.fills]
+        for entry in sorted(entries, key=lambda each: -each.fills[0].seq):
+            name = entry.request.id
+            closed = sum(traded[each] for each in traded if self._by_id[each].request.protects == name)
+            if (lot := min(traded[name] - closed, held * entry.sign - sum(self._lots.values()))) > 0:
+                self._lots = {name: lot} | self._lots
 
     def process(self, row: Event, halts: Sequence[Halt]) -> Iterator[Violation]:
         """Advance to a market event and yield the violations at its time."""
@@ -106,9 +117,11 @@ class Position:
         if not self.held or self._entry is None:
             return
         closing = [order for order in self._closers if order.sign * self.held < 0 and self._works(order, now)]
+        closing = [order for order in closing if not order.request.protects or order.request.protects in self._lots]
         if self._has_stop(self._entry) and now > self._opened_at + self._latency_ns:
             replaced = {order.request.replaces for order in closing}
-            covered = sum((self._left[each.request.id] for each in closing if each.request.id not in replaced), ZERO)
+            standing = [each.request for each in closing if each.request.id not in replaced]
+            covered = sum(min(self._left[each.id], self._lots.get(each.protects, each.quantity)) for each in standing)
             if covered < abs(self.held):
                 yield from self._report_once(
                     "unprotected", row, f"{self.held} held, orders to close {covered} at the venue"
@@ -127,6 +140,12 @@ class Position:
         before = self.held
         self.held += order.sign * fill.quantity
         self._left[order.request.id] -= fill.quantity
+        rest = fill.quantity
+        for name in (order.request.protects, *self._lots) if before * order.sign < 0 else ():
+            taken = min(rest, self._lots.get(name, ZERO))
+            rest, self._lots[name] = rest - taken, self._lots.get(name, ZERO) - taken
+        self._lots[order.request.id] = self._lots.get(order.request.id, ZERO) + rest
+        self._lots = {name: lot for name, lot in self._lots.items() if lot}
         if self.held * order.sign > 0:
             if before * order.sign <= 0:
                 self._entry, self._opened_at = order, fill.occurred_at
@@ -179,7 +198,9 @@ class Position:
         return start <= now < end
 
     def _has_stop(self, entry: Order) -> bool:
-        if entry.decision is not None and entry.decision.approval.stop_price is not None:
+        if entry.widest is not None and entry.widest.is_infinite():
+            return False
+        if entry.decision is not None and (entry.decision.approval.stop_price or entry.decision.approval.stop_pct):
             return True
         widest = max(high for _, high in self._seen) - min(low for low, _ in self._seen)
         below_zero = self.held > 0 and widest * self._stop_atr >= entry.fills[0].price
@@ -191,11 +212,7 @@ class Position:
     def _level(self, order: Order) -> Decimal | None:
         """Return the trigger price of a stop, or None for other orders."""
         request = order.request
-        if request.role != "stop":
-            return None
-        if request.trigger_distance is None:
-            return request.trigger_price
-        return self._by_id[request.protects].fills[0].price + order.sign * request.trigger_distance
+        return order.trigger(self._by_id[request.protects], self._instrument) if request.role == "stop" else None
 
 
 def _shown(row: Event, *, sells: bool) -> tuple[int, Decimal, Decimal, Decimal]:

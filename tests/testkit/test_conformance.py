@@ -8,12 +8,16 @@ from decimal import Decimal
 import msgspec
 import pytest
 
+from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import encode
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.testkit.conformance.player import Settings
 from quorum.testkit.conformance.requirements import REQUIREMENTS, judge
 from quorum.testkit.conformance.script import play
+from tests.replay.venue import T0, frame_of, quote, send, settle
 from tests.streams.executors import (
+    BOOK,
     BROKEN,
     SETTINGS,
     Ahead,
@@ -111,3 +115,24 @@ def test_a_breach_names_its_order_scenario_and_record() -> None:
     assert breach.text == "OrderCanceled, but the order is filled"
     assert json.loads(breach.record)["order"] == breach.order
     assert breach.position.startswith("paper-fills/3/")
+
+
+class Simulated(Honest):
+    """Passes everything on to the simulated exchange."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.exchange = SimulatedExchange(BOOK)
+
+    def deliver(self, event: OrderRequested | CancelRequested) -> None:
+        for answer in send(self.exchange, event, self.now):
+            self.write(encode(answer))
+
+    def on_quote(self, price: Decimal, size: Decimal) -> None:
+        row = quote((self.now - T0) / NS_PER_S, float(price), float(price), float(size), float(size))
+        for answer in settle(self.exchange, self.now) + self.exchange.on_row(frame_of([row]), 0):
+            self.write(encode(answer))
+
+
+def test_the_simulated_exchange_passes_every_requirement() -> None:
+    assert [finding for finding in judge(played_to(Simulated())) if finding.result != "kept"] == []

@@ -78,6 +78,8 @@ KINDS: dict[str, tuple[Code, dict[str, Any]]] = {
     "limit, stop": (rule(**LIMIT, **STOP), {}),
     "limit, target": (rule(**LIMIT, **TARGET), {}),
     "limit, stop and target": (rule(**LIMIT, **STOP, **TARGET), {}),
+    "stop entry, stop and target": (rule(trigger="price + near", stop_pct="0.15", target_pct="0.2"), {}),
+    "stop entry with a limit, stop": (rule(trigger="price + near", limit="price + near + side / 50", **STOP), {}),
     **{
         f"style {style}, stop": (rule(**STOP), {"execution": {"style": style, "steps": 2, "then": "cross"}})
         for style in ("limit", "post_only", "chase", "twap")

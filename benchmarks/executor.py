@@ -24,13 +24,18 @@ def main() -> int:
     parser.add_argument("--exits", action="store_true", help="also move stops, take profits in parts and add")
     parser.add_argument("--collars", action="store_true", help="send entries as limit orders at a price collar")
     parser.add_argument("--others", action="store_true", help="the owner uses the account, the venue changes rules")
+    parser.add_argument("--ladders", action="store_true", help="trade rules that ask for every kind of order")
     options = parser.parse_args()
+    if options.ladders and (options.exits or options.collars):
+        parser.error("--ladders chooses its own orders; leave out --exits and --collars")
     logging.disable(logging.WARNING)
     counts: Counter[str] = Counter()
     longest: dict[str, float] = {}
     failed, started = 0, time.process_time()
     for seed in range(options.first, options.first + options.seeds):
-        session = Session(seed, exits=options.exits, collars=options.collars, others=options.others)
+        session = Session(
+            seed, exits=options.exits, collars=options.collars, others=options.others, ladders=options.ladders
+        )
         try:
             session.run()
         except AssertionError as error:

@@ -41,6 +41,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     add("--seeds", type=int, default=1_000, metavar="N", help="number of seeds; with --planted, at most per bug (1000)")
     add("--first", type=int, default=0, metavar="N", help="the first seed (0)")
     add("--workers", type=int, default=os.cpu_count() or 1, metavar="N", help="processes (one per core)")
+    add("--ladders", action="store_true", help="trade rules that ask for every kind of order")
     mode = parser.add_mutually_exclusive_group()
     mode.add_argument("--seed", type=int, metavar="N", help="run this seed alone, and print its trace")
     mode.add_argument("--planted", action="store_true", help="search for each planted bug, or for those of --bug")
@@ -53,15 +54,20 @@ def main(arguments: Sequence[str] | None = None) -> int:
         parser.error("--show adds to the trace of one seed; add --seed")
     if options.bug and not options.planted and (options.seed is None or len(options.bug) > 1):
         parser.error("--bug needs --planted, or --seed and a single bug")
+    variants = {"ladders": True} if options.ladders else {}
+    if variants and options.planted:
+        parser.error("--planted chooses its own books")
     seeds = range(options.first, options.first + options.seeds)
     if options.seed is not None:
-        return show(options.seed, options.bug, options.show)
-    return hunt(options.bug or list(BUGS), seeds, options.workers) if options.planted else sweep(seeds, options.workers)
+        return show(options.seed, options.bug, options.show, variants)
+    if options.planted:
+        return hunt(options.bug or list(BUGS), seeds, options.workers)
+    return sweep(seeds, options.workers, variants)
 
 
-def show(seed: int, bugs: Sequence[str], topics: Sequence[str]) -> int:
+def show(seed: int, bugs: Sequence[str], topics: Sequence[str], variants: dict[str, bool]) -> int:
     """Print the plan, the trace and the result of a seed."""
-    simulation = Simulation(seed)
+    simulation = Simulation(seed, plan_of(seed, **variants))
     with planted(bugs[0]) if bugs else nullcontext():
         outcome = simulation.run()
     print(simulation.plan, "", *simulation.trace(topics), "", sep="\n")
@@ -69,21 +75,23 @@ def show(seed: int, bugs: Sequence[str], topics: Sequence[str]) -> int:
     return int(bool(outcome.failure))
 
 
-def sweep(seeds: range, workers: int) -> int:
+def sweep(seeds: range, workers: int, variants: dict[str, bool]) -> int:
     """Print each seed that fails, then what the seeds have reached and how fast they ran."""
     times: Counter[str] = Counter()
     reached: Counter[str] = Counter()
     done = failed = 0
     simulated_s = cpu_s = settled_s = 0.0
     with suppress(KeyboardInterrupt):
-        for outcome, took_s in _each(_timed, seeds, workers, "seeds"):
+        for outcome, took_s in _each(partial(_timed, variants), seeds, workers, "seeds"):
             done, simulated_s, cpu_s = done + 1, simulated_s + outcome.simulated_s, cpu_s + took_s
             settled_s = max(settled_s, outcome.settled_s)
             times += outcome.counts
             reached.update(outcome.counts.keys())
             if outcome.failure:
                 failed += 1
-                print(f"{outcome.failure}\n    {COMMAND} --seed {outcome.seed}", flush=True)
+                print(
+                    f"{outcome.failure}\n    {COMMAND} --seed {outcome.seed}", *(f"--{x}" for x in variants), flush=True
+                )
     if done:
         print(f"{'times':>10} {'seeds':>7}")
         print(*(f"{times[name]:>10,} {reached[name]:>7,}  {name}" for name in sorted(times)), sep="\n")
@@ -124,10 +132,10 @@ def _first_failure(seeds: range, name: str) -> tuple[str, Outcome | None]:
     return name, None
 
 
-def _timed(seed: int) -> tuple[Outcome, float]:
+def _timed(variants: dict[str, bool], seed: int) -> tuple[Outcome, float]:
     _warm_up()
     began = time.process_time()
-    return Simulation(seed).run(), time.process_time() - began
+    return Simulation(seed, plan_of(seed, **variants)).run(), time.process_time() - began
 
 
 @cache

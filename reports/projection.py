@@ -72,7 +72,7 @@ class Projection:
         """Texts that wait for review, by their id. Some may have expired."""
         self._failure: operations.ProcessingFailed | None = None
         self._entry_prices: dict[str, dict[str, Decimal]] = {}
-        """By instrument: the first prices of its last entry and of those with a stop or target. Never changed in place."""
+        """By instrument: the first prices of its last entry and of those that are protected. Replaced, not changed."""
         self._placements: dict[str, Placed] | None = None
 
     def copy(self) -> Projection:

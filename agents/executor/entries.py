@@ -38,9 +38,7 @@ AGAINST_OWNER = "the account's owner holds a position on the other side, which t
 
 def settle(state: State, inst: InstrumentState) -> None:
     """Withdraw entries whose stop or target has triggered, and end those that are over or can never be sent."""
-    for order in list(inst.orders.values()):
-        if order.role != "entry":
-            continue
+    for order in [each for each in inst.orders.values() if each.role == "entry"]:
         for other in inst.orders.values():
             if other.is_triggered and other.lot == order.lot:
                 order.cancel_reason = order.cancel_reason or f"its {other.role} has triggered"

@@ -331,9 +331,8 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
         is_due = order.request.place_from <= state.now  # until then, the stops stay at the venue
         if order.is_market_exit and order.is_wanted and is_due and not _awaits_entry(inst, order):
             wanted.append((order, min(order.left, inst.closable(order.request.side))))
-    for order in _held_limits(state, inst):
-        if order.passed_at:
-            wanted.append((order, _tradable(inst, min(order.left, inst.closable(order.request.side)))))
+    reached = (order for order in _held_limits(state, inst) if order.passed_at)
+    wanted += [(order, _tradable(inst, min(order.left, inst.closable(order.request.side)))) for order in reached]
     ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
     ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)

@@ -306,11 +306,7 @@ class Listing:
             return  # a trade can trigger an order, but if there are quotes, only a quote fills it
         price = self._costs.price(order, hit, at)
         allowed, reason = self._allowed(order, hit, moment, price)
-        quantity = allowed
-        if allowed and self._costs.share:
-            traded = self._traded.get(request.side, ZERO)
-            quantity = self._costs.capped(allowed, request.side, moment, traded)
-            self._traded[request.side] = add(traded, quantity)
+        quantity = self._take_volume(allowed, request.side, moment) if allowed and self._costs.share else allowed
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
@@ -322,6 +318,13 @@ class Listing:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
+
+    def _take_volume(self, wanted: Decimal, side: Side, moment: Moment) -> Decimal:
+        """Return the part of a quantity that the book's share of a row still has room for, and count it as traded."""
+        traded = self._traded.get(side, ZERO)
+        quantity = self._costs.capped(wanted, side, moment, traded)
+        self._traded[side] = add(traded, quantity)
+        return quantity
 
     def _with_cancels(self, request: OrderRequested, fill: Event, bar: Moment) -> list[Event]:
         """Return a fill, and cancel the resting entries that the book cancels as soon as it learns of that fill.

@@ -108,7 +108,11 @@ class Player:
         return self.order("sell", order_type=order_type, role=role, reduce_only=True, **fields)
 
     def enter(
-        self, worth: Decimal = Decimal(2), times: int = 1, stop_price: Decimal | None = None, **fields: Any
+        self,
+        worth: Decimal = Decimal(2),
+        times: int = 1,
+        stop_price: Decimal | None = None,
+        **fields: Any,  # noqa: ANN401
     ) -> Order:
         """Send an entry with its stop, at a price or a distance, and its target, in percent.
 

@@ -48,7 +48,7 @@ class Stage(ABC):
         self.price = self.size = ZERO
         """Price and size of the market, on both sides. Set them before the first quote."""
         self._book, self._instrument = book, book.instruments[0].id
-        self._seq = self._quotes = 0
+        self._seq = self._entry_at = self._quotes = 0
 
     def next_id(self, ahead: int = 0) -> str:
         """Return the id of the next request, or of the one `ahead` places after it."""

@@ -33,6 +33,7 @@ from tests.executor.invariants import OUTSIDERS, check_agreement, check_ownershi
 from tests.executor.others import Owner, change_rules
 from tests.executor.world import ACCOUNT, KINDS, PLENTY, Clock, KilledError, World, market_of
 from tests.simulation.hostile import random_exits
+from tests.simulation.ladders import random_rule
 
 T = TypeVar("T")
 CALM_BOUND_S = 15
@@ -72,9 +73,12 @@ class _FreezingVenue(DirectVenue):
 
 
 class Session:
-    def __init__(self, seed: int, *, exits: bool = False, collars: bool = False, others: bool = False) -> None:
+    def __init__(
+        self, seed: int, *, exits: bool = False, collars: bool = False, others: bool = False, ladders: bool = False
+    ) -> None:
         """With `exits`, votes open the positions, and the desk manages them. `collars` limit the entries. With
-        `others`, the owner uses the account too, or the venue changes its rules, or both.
+        `others`, the owner uses the account too, or the venue changes its rules, or both. With `ladders`, a rule asks
+        for every kind of order, and may remove its stops in a quarter of the sessions.
         """
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
@@ -103,6 +107,11 @@ class Session:
             book["strategy"] |= {"stop_atr": 3, "target_atr": None}
             book["exits"] |= {"max_hold_min": 1, "trail_atr": 2, "trail_pct": None, "break_even_atr": None}
             self.trade_rate = 0.03
+        self.keeps_stops = not ladders or random.random() < 0.75
+        if ladders:
+            rule = {"rule": random_rule(random, 5, 0.15), "stop_atr": 5 if self.keeps_stops else None}
+            book |= {"strategy": rule, "features": {"bar_s": 5}, "risk": {"order_quantity": "2"}}
+            self.trade_rate = 0.002
         self.collar_bps = random.choice((2, 10, 50)) if collars else None
         book["risk"] = book.get("risk", {}) | {"collar_last_bps": self.collar_bps}
         self.world = World(self.engine, venue, self.clock.advance, account, **book)
@@ -140,7 +149,7 @@ class Session:
         world.journal()
         for _ in range(RECOVERY_BOUND_S + 2 + (REOPENING_S if any(self.closed_at.values()) else 0)):
             self._pass_a_second()
-        if self.has_tiny_fills and not (self.has_outsiders or self.change_rate):
+        if self.has_tiny_fills and self.keeps_stops and not (self.has_outsiders or self.change_rate):
             self._crash()
         world.tell(KillSwitchPulled, "book", operator="ann")
         assert world.driver
@@ -159,6 +168,7 @@ class Session:
         self.counts.update(orders=len(self.engine.orders), fills=len(world.written(OrderFilled)), lost=lost)
         self.counts.update(faults=self.wire.struck.total())
         self.counts.update(order.exit_kind for order in world.written(OrderRequested) if order.exit_kind)
+        self.counts.update("stop entries" for order in world.written(OrderRequested) if order.is_stop_entry)
         self.counts.update("adds" for approval in world.written(TradeApproved) if approval.adds_to)
         if self.collar_bps:
             self._check_collars(Decimal(self.collar_bps) / 10_000)
@@ -279,13 +289,13 @@ class Session:
             world.journal()
         if self.wire.struck.total() > struck or world.driver is None:
             self.troubled_at = self.clock.now
-        if not self.has_outsiders:
+        if self.keeps_stops and not self.has_outsiders:
             self._check_stops()
         self.clock.advance(1)
 
     def _advance_schedules(self) -> None:
         world = self.world
-        if world.desk.orders.state.schedules or self.has_exits:
+        if world.desk.orders.state.schedules or self.has_exits or world.desk.book.code:
             for key, quote in self.engine.quotes.items():
                 world.tell(TradeTicked, key, price=float(quote.bid), size=1.0)
             world.tell(ClockTicked, "book")

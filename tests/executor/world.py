@@ -11,13 +11,14 @@ from msgspec.structs import replace
 from quorum.agents.desk import Desk
 from quorum.agents.executor.messages import Request
 from quorum.connectors.venues.protocol import Venue
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import TradeRequested, WriteOffRequested
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.market import BarClosed, TradeTicked
 from quorum.schemas.venue import Market
+from quorum.strategies.runtime import live
 from quorum.streams.executor.driver import Driver
 from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import T0, make_book
@@ -109,12 +110,13 @@ class World:
         """The desk's last price at each approval."""
         risk = {"manual_trades": True} | book.pop("risk", {})
         settings = make_book(instruments, models=book.pop("models", 0), cash=str(PLENTY), risk=risk, **book)
-        self.desk = Desk(replace(settings, accounts={"x": account}))
-        for minutes in range(4, 0, -1):
+        self.desk = Desk(replace(settings, accounts={"x": account}), live(settings.code))
+        bar_ns = settings.features.bar_s * NS_PER_S
+        for bars in range(4, 0, -1):
             for key in self.markets:
                 price = float(engine.quotes[key].bid)
                 prices = {"open": price, "high": price * 1.005, "low": price * 0.995, "close": price}
-                self.tell(BarClosed, key, minutes * NS_PER_MIN, volume=1.0, interval_ns=NS_PER_MIN, **prices)
+                self.tell(BarClosed, key, bars * bar_ns, volume=1.0, interval_ns=bar_ns, **prices)
         self.restart()
 
     def tell(self, kind: type[Event], key: str, age_ns: int = 0, **fields: Any) -> None:

@@ -123,9 +123,16 @@ def _protected(rng: Random, name: str) -> list[OrderRequested]:
     """Return an entry with a stop and a target, each at a distance or at a price the market may have passed."""
     sides: list[Side] = ["buy", "sell"]
     side, other = rng.sample(sides, 2)
-    above, below = (rng.choice([f"{rng.randint(190, 210) / 2}", f"{rng.randint(1, 8) / 2} away"]) for _ in range(2))
+    above, below = (
+        rng.choice([f"{rng.randint(190, 210) / 2}", f"{rng.randint(1, 8) / 2} {rng.choice(['away', '%'])}"])
+        for _ in range(2)
+    )
+    limit, trigger = (rng.choice([None, None, f"{rng.randint(190, 210) / 2}"]) for _ in range(2))
     quantity, where = rng.choice(["0.5", "1", "4"]), rng.choice(IDS)
-    entry = order(name, side, quantity, most=rng.choice([None, "120", "410"]), instrument=where)
+    entry = order(
+        name, side, quantity, limit=limit, stop=trigger, most=rng.choice([None, "120", "410"]), instrument=where
+    )
+    entry = msgspec.structs.replace(entry, expires_at=rng.choice([0, 0, ns(900) - 1]))
     stop = guard(f"{name}s", other, quantity, stop=below, entry=name, instrument=where)
     target = guard(f"{name}t", other, quantity, target=above, entry=name, instrument=where)
     return [entry, stop, target]
@@ -266,6 +273,7 @@ def test_positions_sum_the_fills_and_respect_reduce_only_and_short_limits(case: 
             note("a reduce-only order filled")
     assert list(held.values()) == [each.quantity for each in exchange._state.held]
     assert held[IDS[1]] >= 0
+    assert all(sum(lot.quantity for lot in each.lots.values()) == abs(each.quantity) for each in exchange._state.held)
 
 
 @given(cases)
@@ -276,7 +284,7 @@ def test_protective_orders_fill_only_after_the_last_fill_of_their_entry(case: Ca
         closed = [n for n, fill in enumerate(fills) if fill.order == name]
         if request.protects and closed:
             opened = [n for n, fill in enumerate(fills) if fill.order == request.protects]
-            assert opened
+            assert sum(fills[n].quantity for n in closed) <= sum(fills[n].quantity for n in opened)
             assert max(opened) < closed[0]
             assert fills[opened[0]].occurred_at <= fills[closed[0]].occurred_at
             note(f"a {request.role} filled")
@@ -305,7 +313,7 @@ def test_fills_pay_their_fee_and_respect_tick_limit_and_trigger_prices(case: Cas
         assert fill.price % STEP == 0
         if request.limit_price is not None:
             assert sign * fill.price <= sign * request.limit_price
-        has_gaps = request.order_type == "take_profit" and case.rows[0].kind == BAR
+        has_gaps = request.limit_price or (request.order_type == "take_profit" and case.rows[0].kind == BAR)
         if request.trigger_price and not has_gaps and case.venue["max_volume_pct"] is None and not _mixed(case):
             assert sign * fill.price >= sign * request.trigger_price
 

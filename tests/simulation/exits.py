@@ -40,7 +40,7 @@ def _of_approval(event: TradeApproved, checker: Checker) -> Iterator[str]:
     has_stop = event.stop_price or (
         checker.book.strategy.code and (event.stop_distance or not checker.book.strategy.stop_atr)
     )
-    if event.adds_to and (event.adds_to != held or not has_stop):
+    if event.adds_to and (event.adds_to != held or not (has_stop or checker.book.has_portfolio)):
         yield f"an add has no stop, or counts {event.adds_to} where {held} is held or on order"
     resting = (each for each in checker.orders.values() if each.request.key == event.key and each.left)
     approvals = {each.request.approval for each in resting if each.cancel_at is None} if event.adds_to else ()

@@ -8,6 +8,7 @@ from random import Random
 from msgspec.structs import replace
 
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised
 from tests.simulation.accounts import Violation
@@ -39,12 +40,12 @@ ANSWERS = {
 }
 
 
-def with_rule(book: Book, random: Random, pct: float, without: tuple[str, ...] = ()) -> Book:
-    """Return a book whose rule jumps between a few of the answers. Its levels are `pct` percent apart."""
-    names = random.sample([name for name in ANSWERS if name not in without], random.choice((1, 2, 3, 6)))
+def random_rule(random: Random, bar_s: int, pct: float) -> Code:
+    """Return a rule that jumps between a few of the answers. Its levels are `pct` percent apart."""
+    names = random.sample(list(ANSWERS), random.choice((1, 2, 3, 6)))
     side = "LONG if bar.close > mean else SHORT"
     lines = [
-        f"n = int(bar.time / {book.features.bar_s}) % 9973",
+        f"n = int(bar.time / {bar_s}) % 9973",
         f"dice, pct, close = (n * n * {random.randrange(1, 999)} + n) % 1009, {pct}, abs(bar.close)",
         f"side = {random.choice((side, f'held.side or ({side})', 'LONG'))}",
         "entry, rung = held.entry or close, round(held.fraction * 4) if held.side == side else 0",
@@ -52,7 +53,11 @@ def with_rule(book: Book, random: Random, pct: float, without: tuple[str, ...] =
         f"if dice % 11 < {random.choice((0, 5, 9))}:\n    return last",
         *(f"if dice // 11 % {len(names)} == {k}:\n    return {ANSWERS[name]}" for k, name in enumerate(names)),
     ]
-    code = rule_file("\n".join(lines), "held=position, mean=ema(5)")
+    return rule_file("\n".join(lines), "held=position, mean=ema(5)")
+
+
+def with_rule(book: Book, random: Random, pct: float) -> Book:
+    code = random_rule(random, book.features.bar_s, pct)
     return replace(book, strategy=replace(book.strategy, rule=code), exits=replace(book.exits, add_every_atr=None))
 
 

@@ -20,6 +20,7 @@ from quorum.schemas.book.hours import WEEKDAYS, TradingHours
 from quorum.schemas.venue import Market
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.live import ROLES
+from tests.simulation.ladders import with_rule
 from tests.simulation.money import PAIRS
 from tests.strategies.portfolios import portfolio_file
 
@@ -76,13 +77,15 @@ class Plan:
         )
 
 
-def plan_of(seed: int) -> Plan:
+def plan_of(seed: int, *, ladders: bool = False) -> Plan:
     rng = Random(f"plan {seed}")
     kinds = rng.choice([["paper"], ["paper"], ["real"], ["real"], ["paper", "real"], ["paper", "other"]])
     partitions = [rng.randrange(2) for _ in kinds]
     books = tuple(_book(rng, kind, partition) for kind, partition in zip(kinds, partitions, strict=True))
-    books = tuple(map(_with_portfolio, books)) if seed % 8 == 7 else books
+    books = tuple(map(_with_portfolio, books)) if seed % 8 == 7 and not ladders else books
     books = tuple(_with_real_markets(Random(f"markets {seed} {book.name}"), book) for book in books)
+    if ladders:
+        books = tuple(with_rule(book, Random(f"rule {seed}"), 0.1) for book in books)
     topics = ["ticks", "journal", "orders", "fills", "paper-fills", "progress", "snapshots", "dead-letters"]
     archived = tuple(rng.sample(topics, 2)) if rng.random() < 0.4 else ()
     roles = [role for role in ROLES if role != "gateway" or any(book.asked for book in books)]

@@ -32,7 +32,7 @@ from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.changing import run_with_changes
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
-from tests.simulation.ladders import false_alarms, with_ladders
+from tests.simulation.ladders import false_alarms, floods, with_ladders
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
 from tests.simulation.portfolios import with_portfolio
 from tests.simulation.pretrade import with_checks
@@ -123,6 +123,7 @@ def check_seed(
         *violations(scenario.book, market_run.events),
         *ignored_actions(market_run),
         *wrong_fees(market_run),
+        *floods(market_run),
         *(false_alarms(market_run) if ladders else ()),
     ]
 

@@ -94,7 +94,9 @@ class Checks:
         instrument, equity = view.book.instruments[index].at(now), max(view.equity(), ZERO)
         highest = view.highest_price(index, price)
         if terms.limit_price or terms.trigger_price:
-            highest = max(highest, exact(expected_fill(terms, price, side)))
+            level, way = (terms.trigger_price, side) if terms.trigger_price else (terms.limit_price, -side)
+            waits_for = level_on_tick(_decimal(level or price), instrument.tick_size, way) or price
+            highest = max(highest, waits_for)
         unit = view.unit(index, highest)
         entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity)
         if quantity := view.open_on(index, side):
@@ -176,7 +178,7 @@ class Checks:
         )
         equity = max(view.equity(), ZERO)
         entry = Entry(view, False, terms, now, index, instrument, side, price, unit, equity)  # noqa: FBT003
-        if multiply(view.portfolio.quantity(index), side) > ZERO:  # the bounds of an add count what is in flight
+        if entries[1:] or multiply(view.portfolio.quantity(index), side) > ZERO:  # an add counts what is in flight
             entry.adds_to, entry.held, quantity = quantity, multiply(quantity, unit), ZERO
         room = min(map(_MOST, self._bounds(entry)))
         return room >= ZERO and floor_to_step(divide(room, unit), instrument.lot_size) >= quantity

@@ -56,6 +56,8 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
         if not all(risk.checks.still_fits(now, index, side) for side in SIGN.values()):
             lead = risk.listings[index][0]
             name, bars = view.instruments[lead], int(view.market.rows.item(lead, BARS))
+            if view.market.seen[:, SEEN_AT].max() < now:  # with no new price, it could be approved and refused forever
+                bars += 1
             risk.impose(Constraint("refusal", NO_LONGER_FITS, "no_increase", name, until_bar=bars, since=now))
     risk.time_refusals()
     return ()

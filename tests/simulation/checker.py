@@ -317,6 +317,8 @@ class Checker:
         before = self.accounts.quantity[name]
         self._realised = self.accounts.fill(name, fill)
         after = self.accounts.quantity[name]
+        if order.request.is_stop_entry and not order.request.limit_price and before * order.sign < 0:
+            self._report("opposed", fill, name, f"a stop entry traded against a position of {before}")
         if after * order.sign > 0:
             self._check_opening(order, fill, before, after)
         self._last_fill[name] = (fill.seq, fill.price)

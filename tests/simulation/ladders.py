@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from random import Random
 
@@ -9,12 +10,13 @@ from msgspec.structs import replace
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
-from quorum.schemas.events.decisions import BreakerTripped
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
-from tests.simulation.accounts import Violation
+from tests.simulation.accounts import MARKET, Violation
 from tests.simulation.hostile import Run, Scenario
 from tests.strategies.rules import rule_file
 
+FLOOD = 25
 ANSWERS = {
     "grid": "[Want(side * i / 4, limit=close - away * (i - rung), stop_pct=9 * pct) for i in range(5) if i != rung]",
     "safety orders": """[
@@ -65,6 +67,18 @@ def with_ladders(scenario: Scenario) -> Scenario:
     """Return a scenario with such a rule."""
     random = Random(f"{scenario.seed}/ladders")
     return scenario._replace(book=with_rule(scenario.book, random, random.choice((0.05, 0.3, 1.0, 3.0))))
+
+
+def floods(run: Run) -> Iterator[Violation]:
+    """Yield the instruments in which the desk keeps approving trades without a new price."""
+    approvals: Counter[str] = Counter()
+    for event in run.events:
+        if isinstance(event, MARKET):
+            approvals.clear()
+        elif isinstance(event, TradeApproved):
+            approvals[event.key] += 1
+            if approvals[event.key] == FLOOD:
+                yield Violation("flood", event.observed_at, event.key, f"{FLOOD} approvals at the same prices")
 
 
 def false_alarms(run: Run) -> Iterator[Violation]:

@@ -66,6 +66,8 @@ class Order:
         for order in (each for each in self.exits if each.request.order_type == "market"):
             closed = min(order.request.quantity, abs(held)) if held * order.sign < 0 else ZERO
             held += order.sign * closed
+        if self.request.is_stop_entry and held * self.sign < 0:  # it waits behind the position's stop
+            held = ZERO
         return held * self.sign + sum(order.request.quantity for order in (self, *self.rungs))
 
     def trigger(self, entry: Order, instrument: Instrument) -> Decimal:

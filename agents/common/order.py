@@ -107,10 +107,16 @@ class Order(msgspec.Struct, kw_only=True, gc=False):
     """Whether an entry was approved as an add to an open position."""
     price: Decimal | None = None
     """The trigger or the limit that a rule's or a person's entry or exit waits for."""
+    has_trigger: bool = False
+    """Whether that is a trigger."""
     coin_fees: Decimal = ZERO
     """Quantity that the venue has kept of its fills."""
     is_emptied: bool = False
     """Whether reductions have taken all that an entry has filled, so that it needs no stop any more."""
+
+    def expected_price(self, market: Decimal) -> Decimal:
+        """Return the price that it waits for, or the market's if that has passed it."""
+        return (max if self.has_trigger == (self.side == "buy") else min)(self.price or market, market)
 
     @property
     def closes_all(self) -> bool:

@@ -93,10 +93,8 @@ class Checks:
         view, side = self._view, SIGN[terms.side] if isinstance(terms, Sizing) else SIDE_OF[terms.target]
         instrument, equity = view.book.instruments[index].at(now), max(view.equity(), ZERO)
         highest = view.highest_price(index, price)
-        if terms.limit_price or terms.trigger_price:
-            level, way = (terms.trigger_price, side) if terms.trigger_price else (terms.limit_price, -side)
-            waits_for = level_on_tick(_decimal(level or price), instrument.tick_size, way) or price
-            highest = max(highest, waits_for)
+        if above := terms.trigger_price if side > 0 else not terms.trigger_price and terms.limit_price:
+            highest = max(highest, level_on_tick(_decimal(above), instrument.tick_size, 1) or ZERO)
         unit = view.unit(index, highest)
         entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity)
         if quantity := view.open_on(index, side):
@@ -164,7 +162,7 @@ class Checks:
         if not entries:
             return True
         price, quantity = exact(view.price(index)), view.open_on(index, side)
-        unit = view.unit(index, max(each.price or price for each in entries))
+        unit = view.unit(index, max(each.expected_price(price) for each in entries))
         if unit <= ZERO:
             return False
         terms = Sizing(

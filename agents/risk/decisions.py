@@ -63,7 +63,7 @@ def on_trade_proposed(risk: Risk, event: TradeProposed) -> list[Event]:
     if risk.state.waiting:
         answers = _reject_all(risk, event, _DISPLACED, lambda other: other.index in listings and not other.manual)
     exits = [] if event.either_side else _close(risk, event, event, index, price)
-    for other in listings[1:]:
+    for other in () if event.either_side else listings[1:]:
         exits += _close(risk, event, event, other, last_price(risk, other))
     if not wanted or (risk.view.orders.sides[index] == wanted and not event.adds):
         return answers + (exits or [_reject(risk, event, Denial(ALREADY[event.target]))])

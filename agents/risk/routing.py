@@ -23,6 +23,8 @@ _LASTING = {"the venue is closed": 1, "restricted": 2, "not shortable": 3}
 def choose_listing(risk: Risk, event: TradeProposed) -> tuple[int, tuple[Route, ...]] | Denial:
     """Return the cheapest listing that can take an entry, and the comparison. The earlier listing wins a tie."""
     listings, side = risk.listings[risk.index_of[event.instrument]], SIDE_OF[event.target]
+    if event.either_side and (used := [k for k in listings if risk.view.largest_quantity(k)]):
+        return used[0], ()  # only the same venue can keep the two sides from both filling
     newest, seen = max(map(risk.view.priced_at, listings)), risk.view.market.seen[listings[0]]
     lagging = [k for k in listings if newest - risk.view.priced_at(k) > MAX_LAG_NS]
     if lagging and seen[SEEN_KIND] == BAR and event.observed_at < seen[SEEN_AT] + BAR_WAIT_NS:

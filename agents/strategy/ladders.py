@@ -246,6 +246,8 @@ def _must_wait(strategy: Strategy, k: int, ladder: Ladder, change: float) -> boo
         if (is_wanted and change > 0.0) if trade.left is None else not is_wanted:
             return True
     view = strategy.view
+    if change > 0.0 and (misfit := view.risk.misfit(view.instruments[k])) and _bars(strategy, k) < misfit.until_bar:
+        return True
     if change > 0.0 and any(each.index in view.listings[k] for each in view.orders.schedules.values()):
         return True
     orders = (order for each in view.listings[k] for order in view.orders.under_way(each))

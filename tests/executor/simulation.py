@@ -102,7 +102,7 @@ class Session:
         if exits:
             book |= {"exits": json.decode(json.encode(random_exits(random))), "risk": {"order_quantity": "2"}}
             book |= {"strategy": strategy | {"mode": "consensus"}, "models": 3}
-        self.has_exits, self.trade_rate = exits, 0.1
+        self.has_exits, self.trade_rate = exits, 0.002 if ladders else 0.1
         if exits and random.random() < 0.25:  # positions last until their time is up
             book["strategy"] |= {"stop_atr": 3, "target_atr": None}
             book["exits"] |= {"max_hold_min": 1, "trail_atr": 2, "trail_pct": None, "break_even_atr": None}
@@ -111,7 +111,6 @@ class Session:
         if ladders:
             rule = {"rule": random_rule(random, 5, 0.15), "stop_atr": 5 if self.keeps_stops else None}
             book |= {"strategy": rule, "features": {"bar_s": 5}, "risk": {"order_quantity": "2"}}
-            self.trade_rate = 0.002
         self.collar_bps = random.choice((2, 10, 50)) if collars else None
         book["risk"] = book.get("risk", {}) | {"collar_last_bps": self.collar_bps}
         self.world = World(self.engine, venue, self.clock.advance, account, **book)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from decimal import Decimal
 from typing import Any
 
@@ -10,6 +11,7 @@ import pytest
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OPPOSED, REMOVED
+from tests.executor.simulation import Session
 from tests.executor.test_duties import Case, every_kind
 
 D = Decimal
@@ -144,3 +146,16 @@ def test_rungs_fill_in_any_order_and_keep_their_own_stops(kind: str) -> None:
     assert case.stops() == [(1, 93), (2, 91)]
     case.move(92)
     assert (case.held(), case.stops()) == (D(2), [(2, 91)])
+
+
+@pytest.mark.slow
+def test_sessions_with_ladders_keep_every_invariant() -> None:
+    counts: Counter[str] = Counter()
+    for seed in range(20):
+        session = Session(seed, ladders=True)
+        try:
+            session.run()
+        except AssertionError as error:
+            pytest.fail(f"{error}; see `python -m benchmarks.executor --ladders --first {seed} --seeds 1`")
+        counts += session.counts
+    assert all(counts[name] for name in ("stop entries", "limit_exit", "rule_stop", "rule_target", "adds"))

@@ -43,7 +43,7 @@ class Entries:
             self.found += [Violation("entry", event.observed_at, event.key, t) for t in self._faults(event, checker)]
 
     def _is_scheduled(self, approval: TradeApproved) -> bool:
-        return self._book.execution.style != "market" and approval.limit_price is None
+        return self._book.execution.style != "market" and not (approval.limit_price or approval.trigger_price)
 
     def _faults(self, event: Event, checker: Checker) -> Iterator[str]:
         if isinstance(event, TradeApproved) and not event.reduce_only:
@@ -82,7 +82,11 @@ class Entries:
     def _of_routing(self, approval: TradeApproved, checker: Checker) -> Iterator[str]:
         symbol, side = approval.instrument.split("@")[0], 1 if approval.side == "buy" else -1
         for name, held in checker.accounts.quantity.items():
-            if name != approval.instrument and name.split("@")[0] == symbol and (held or self.is_running(name)):
+            working = (each for each in checker.orders.values() if each.left and each.request.key == name)
+            is_entering = self.is_running(name) or any(
+                each.request.is_stop_entry and not each.cancel_at for each in working
+            )
+            if name != approval.instrument and name.split("@")[0] == symbol and (held or is_entering):
                 yield f"the symbol is still held as {name}"
         able = {route.instrument: side * route.net_price for route in approval.routes if not route.excluded}
         if approval.routes and able[approval.instrument] > min(able.values()):

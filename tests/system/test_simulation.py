@@ -36,6 +36,11 @@ def test_the_system_survives_its_faults(capsys: pytest.CaptureFixture[str]) -> N
         assert state in printed
 
 
+@pytest.mark.slow
+def test_ladders_survive_them_too() -> None:
+    assert main(["--ladders", "--seeds", "3", "--workers", "1"]) == 0
+
+
 @pytest.mark.nightly
 def test_a_seed_repeats_in_another_process_with_another_hash_seed() -> None:
     seeds = (2, 1, 0)

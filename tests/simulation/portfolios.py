@@ -112,7 +112,10 @@ class Weights:
         accounts = self._checker.accounts
         if not self._weights.get(name) or accounts.price[name] <= 0:
             return ZERO
-        lot = self._instruments[name].lot_size * accounts.price[name] * accounts.units[name] * accounts.rate(name)
+        try:
+            lot = self._instruments[name].lot_size * accounts.price[name] * accounts.units[name] * accounts.rate(name)
+        except KeyError:  # its currency has no rate yet
+            return ZERO
         return self._weights[name] * max(accounts.equity(), ZERO) / lot
 
     def _is_voted_down(self, name: str, side: int, now: int) -> bool:
@@ -139,6 +142,8 @@ class Weights:
 
     def _of_bar(self, bar: BarClosed) -> Iterator[str]:
         checker, name = self._checker, bar.key
+        if not trading_time(checker.book, bar.occurred_at - bar.interval_ns, bar.occurred_at):
+            return
         held, weight = checker.accounts.quantity[name], self._weights.get(name, ZERO)
         is_unwanted = held and held * weight <= 0
         is_large = abs(weight) * checker.accounts.equity() > 10 * self._instruments[name].min_notional

@@ -69,7 +69,8 @@ class Timetable:
 
     def _last_open(self, at: int) -> Ints:
         """Return the last time up to `at` at which each instrument's market was open."""
-        return np.array([_last_open(calendar, at) for calendar in self._all])[self._places]
+        times: Ints = np.array([_last_open(calendar, at) for calendar in self._all])[self._places]
+        return times
 
     def has_closed(self, at: int) -> NDArray[np.bool_]:
         """Return, by instrument, whether its last bar up to this time has closed. A tick may precede its bar."""

@@ -65,7 +65,7 @@ def weights_section(results: Results, attribution: Attribution) -> dict[str, Any
         name = fill.position.instrument
         notional = fill.bought * fill.event.price * results.trading.multiplier[name] * (fill.position.rate or 1)
         traded[name] += abs(float(notional / fill.equity))
-    pnl = {part.name: part.pnl for part in attribution.by["instrument"]}
+    pnl = {part.name: 100 * float(part.pnl / results.book.cash) for part in attribution.by["instrument"]}
     rows = [
         {
             "name": name,
@@ -73,9 +73,9 @@ def weights_section(results: Results, attribution: Attribution) -> dict[str, Any
             "held": per_rebalance * fsum(each.held for each in own[name]),
             "gap": 100 * max(abs(each.held - each.wanted) for each in own[name]),
             "turnover": per_rebalance * traded[name],
-            "contribution": 100 * float(pnl.get(name, 0) / results.book.cash),
+            "contribution": pnl.get(name, 0.0),
         }
-        for name in sorted(own, key=lambda name: (-abs(pnl.get(name, 0)), name))[:LISTED]
+        for name in sorted(own, key=lambda name: (-abs(pnl.get(name, 0.0)), name))[:LISTED]
     ]
     return {
         "count": len(rebalances),

@@ -287,7 +287,7 @@ def across(of: Any = close) -> Series:
 
 
 @formula
-def series(name: str, default: float | None = None) -> Series:
+def series(name: object, default: float | None = None) -> Series:
     """A number from outside, as it was known when the bar closed; `default` until the first one is published."""
     if not isinstance(name, str) or not name.isprintable() or not (default is None or isfinite(default)):
         raise TypeError('series takes a name and, if wanted, a number: series("funding", default=0.0)')

@@ -145,7 +145,7 @@ def _zone_shown(local: Ints, batch: Batch, subject: Subject | None) -> tuple[str
 
 def _session(local: Ints, interval_ns: int) -> tuple[str, bool]:
     """Return the zone of the exchange whose hours most days have, or "", and whether bars are dated by their close."""
-    local, step = np.unique(local), max(interval_ns, NS_PER_MIN)
+    local, step = _distinct(local), max(interval_ns, NS_PER_MIN)
     firsts = np.flatnonzero(np.diff(local // NS_PER_DAY, prepend=-1))
     minutes = local % NS_PER_DAY // NS_PER_MIN * NS_PER_MIN
     first, last = _most_common(minutes[firsts]), _most_common(minutes[firsts - 1])
@@ -156,6 +156,11 @@ def _session(local: Ints, interval_ns: int) -> tuple[str, bool]:
         if lunch == has_lunch and (is_close or (first == start and end - step <= last <= end)):
             return zone, is_close
     return "", False
+
+
+def _distinct(at: Ints) -> Ints:
+    """Return sorted times, each once. With counts, numpy sorts instead of hashing, which is far faster here."""
+    return np.unique(at, return_counts=True)[0]
 
 
 def _most_common(values: Ints) -> int:
@@ -234,7 +239,7 @@ def _around(at: Ints, batch: Batch, *, is_close: bool) -> tuple[Ints, Ints]:
 
 def _end_sessions(at: Ints, batch: Batch) -> bool:
     """Return whether times are those of closes: sessions begin one bar after a round time, and end at one."""
-    interval_ns, at = batch.report.interval_ns, np.unique(at)
+    interval_ns, at = batch.report.interval_ns, _distinct(at)
     zone, is_close = _session(at, interval_ns)
     if batch.vendor.dates_close or zone:
         return batch.vendor.dates_close or is_close

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.actions import splits_among, without_splits
-from quorum.agents.frame import Frame, Published
+from quorum.agents.frame import Columns, Frame, Published
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
 from quorum.connectors.importers.report import Report
@@ -161,7 +161,8 @@ class Archive:
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed
                 for lo in range(passed, len(rows), batch_rows):
-                    yield Frame(self.instruments, *rows.at(slice(lo, lo + batch_rows)).columns, series=self._series)
+                    columns = Columns(*rows.at(slice(lo, lo + batch_rows)).columns)
+                    yield Frame(self.instruments, *columns, series=self._series)
 
     @cached_property
     def _series(self) -> dict[str, Published]:

@@ -26,7 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.market import SeriesPublished, TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
 from quorum.schemas.events.texts import NewsPublished
 from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
@@ -229,6 +229,14 @@ def test_prices_are_in_the_journal_when_the_answer_comes_and_a_repeat_counts_onc
         for _ in range(2):
             assert client.post("/api/v1/events", content=sent).json() == {"count": 2}
             assert [each.id for each in rig.entries(TradeTicked)] == ["a", "b"]
+
+
+def test_a_series_for_all_instruments_reaches_the_journal() -> None:
+    now = time.time_ns()
+    sent = SeriesPublished(id="a", key="market", occurred_at=now // 2, observed_at=now, name="rate", reading=-0.5)
+    with served() as (rig, server), turning(rig):
+        assert server.client("publish").post("/api/v1/events", content=body(sent)).json() == {"count": 1}
+        assert [each.reading for each in rig.entries(SeriesPublished)] == [-0.5]
 
 
 def test_a_request_with_one_bad_event_or_without_the_scope_stores_nothing() -> None:

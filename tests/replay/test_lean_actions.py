@@ -116,4 +116,5 @@ def test_fill_outside_hours_minute_resolution(tmp_path: Path, shared_data: Calla
     """An order after the close gets no stale price. Ours trades at the open, LEAN's on the first minute's quotes."""
     risk = {"order_quantity": 1}
     equity, fill = adjusted(tmp_path, shared_data("lean/equity/usa"), "spy", "20131007", "20131009", risk=risk)
-    assert (equity, moment(fill.occurred_at)) == (pytest.approx(99_997.25, abs=0.05), "2013-10-08 13:30:00")
+    assert equity == pytest.approx(99_997.25, abs=0.05)
+    assert moment(fill.occurred_at) == "2013-10-08 13:30:00"

@@ -65,7 +65,9 @@ def seen(parameters: str, rows: list[Row], step: int = 1000, *, as_events: bool 
     book = parse_book({"name": "b", "instruments": [{"id": each} for each in IDS[:2]], "strategy": {"rule": rule}})
     at, about, k, values = np.array([[*map(int, row)] for row in rows], np.int64).reshape(-1, 4).T.copy()
     frame = Frame(
-        FRAME.instruments, *FRAME.columns, series={} if as_events else {"x": Published(at, about, k, values * 1.0)}
+        FRAME.instruments,
+        *FRAME.columns,
+        series={} if as_events else {"x": Published(at, about, k, values.astype(float))},
     )
     events = [
         SeriesPublished(id=f"{n}", key=[*IDS, MARKET][k], occurred_at=about, observed_at=at, name="x", reading=value)

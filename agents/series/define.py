@@ -94,6 +94,8 @@ class Position(NamedTuple):
     """Gain from `entry` to the bar's close, before fees."""
     peak: float = 0.0
     """Best price since the first fill: the highest of a long position, the lowest of a short one."""
+    bars: float = 0.0
+    """Number of the book's bars that have closed since then, including the one in which it filled."""
 
 
 @dataclass(frozen=True)
@@ -258,7 +260,7 @@ def valued(bar: Bar, last: Position = Position(), minute: float = 0.0, bar_minut
     best = bar.close if minutes < bar_minutes else bar.high if last.side > 0.0 else bar.low
     gain = last.side * (bar.close - last.entry) / abs(last.entry) if last.entry else 0.0
     peak = best if last.side * (best - last.peak) > 0.0 else last.peak
-    return last._replace(minutes=minutes, profit_pct=100.0 * gain, peak=peak)
+    return last._replace(minutes=minutes, profit_pct=100.0 * gain, peak=peak, bars=last.bars + 1.0)
 
 
 def single(of: object) -> Series:

@@ -239,7 +239,7 @@ class Managed(msgspec.Struct, kw_only=True):
     is_stopped: bool = False
     """Whether a stop or a target has traded."""
     is_leftover: bool = False
-    """Whether an add has filled after a stop or a target traded, or after the position was closed."""
+    """Whether an add has filled after the position was closed, or a stop or a target has closed only some entries."""
     may_add: bool = True
     fraction: float
     """Part of a full position that the rule has got. The book's own adds and partial exits do not change it."""

@@ -99,7 +99,8 @@ class Ahead:
         if held[:booked] != tuple(self._before[0][k, columns].tolist())[:booked]:
             values = self.rewind()[0]
             before = Position(*values[k, columns].tolist())
-            values[k, columns] = held._replace(peak=before.peak if before.side == held.side else held.entry)
+            peak, bars = (before.peak, before.bars) if before.side == held.side else (held.entry, 0.0)
+            values[k, columns] = held._replace(peak=peak, bars=bars)
 
     def next_row(self, frame: Frame, lo: int) -> int:
         """Return the first row from `lo` on at which the rule has a new answer, fails, or was not evaluated."""

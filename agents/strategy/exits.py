@@ -245,6 +245,7 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
                 position.pauses.pop("leftover", None)
         elif position and order.protects in position.entries:
             position.is_stopped, position.may_add = True, False
+            position.is_leftover |= bool(strategy.ahead) and _trades_alone(strategy, position, order)
         elif position and order.exit_kind and order.closes_all and strategy.book.strategy.mode != "advisory":
             # A vote may have come while the exit was under way.
             strategy.lock(strategy.lead_of[event.key], position.side)
@@ -252,6 +253,12 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         text = f"{event.key}: the ATR is not measured yet; any exits and adds that count in ATRs wait for it"
         return (strategy.emit(AlertRaised, event, event.key, severity="info", text=text),)
     return ()
+
+
+def _trades_alone(strategy: Strategy, position: Managed, order: Order) -> bool:
+    """Return whether a stop or a target has traded before all entries of its position had it."""
+    entries = filter(None, map(strategy.view.orders.known, position.entries))
+    return len({each.trigger_of(order.role) for each in entries if not each.is_emptied}) > 1
 
 
 def _note_entry(strategy: Strategy, position: Managed, fill: OrderFilled, order: Order) -> None:
@@ -368,11 +375,12 @@ def _plan_next_move(strategy: Strategy, cause: Event, position: Managed) -> list
 
 
 def _close_leftover(strategy: Strategy, cause: Event, position: Managed) -> Iterable[Event]:
-    """Close a position if an add was filled after it had been stopped out or closed. Retry a failure after a bar."""
+    """Close what a stop or a target has not covered, such as a late add. Retry a failure after a bar."""
     if not position.is_leftover or "leftover" in position.pauses or not strategy.view.is_staying_open(position):
         return ()
     position.pauses["leftover"] = cause.observed_at + strategy.book.features.bar_s * NS_PER_S
-    return _hold(strategy, cause, position, ZERO, "an add has filled after its position was stopped or closed")
+    reason, kind = "the rest of its position was stopped or closed", "early_exit" if strategy.ahead else None
+    return _hold(strategy, cause, position, ZERO, reason, exit_kind=kind)  # as after its stop, a rule may enter again
 
 
 def _reset_due(strategy: Strategy, cause: Event) -> None:

@@ -138,6 +138,11 @@ CASES = {
         [100, 89, 99],
         "2:50@100 2:50@90 3:-50@96.9 3:-50@96.9",
     ),
+    "a target that an add meets first closes all": (
+        "return last or [0.5, Want(1, trigger=105, target=108)] if n < 4 else last",
+        [100, 109, 100, 100],
+        "2:50@100 2:50@105 2:-50@108 3:-50@109 4:50@100",
+    ),
     "and end with it": (once("[Want(0.5, target=101), Want(1, limit=90)]"), [100, 102, 80], "2:50@100 2:-50@101"),
     "scaling out": (
         once("[Want(LONG, limit=98, stop=90), Want(0.5, limit=110, stop=98), Want(FLAT, limit=120)]"),
@@ -156,8 +161,9 @@ def test_the_book_holds_what_the_rule_returns(body: str, closes: list[float], ex
 
 def test_a_rule_sees_its_position_as_of_the_close() -> None:
     facts = "held.side, held.quantity, held.fraction, held.entry, held.adds, held.minutes, held.profit_pct, held.peak"
+    facts += ", held.bars"
     events = replay(once("-0.5", "-1.0", "last", f"Want(FLAT, reason=f'{{[{facts}]}}')"), [110, 90, 80, 95])
-    assert all_of(PositionWanted, events)[-1].reason.endswith("[-1.0, 100.0, 1.0, 100.0, 1.0, 3.0, 5.0, 80.0]")
+    assert all_of(PositionWanted, events)[-1].reason.endswith("[-1.0, 100.0, 1.0, 100.0, 1.0, 3.0, 5.0, 80.0, 3.0]")
 
 
 def test_thirds_of_three_contracts_are_whole_contracts() -> None:

@@ -96,7 +96,8 @@ def fills(lines: Lines) -> list[tuple[int, str, str]]:
 def results(lines: Lines, until_day: int = 100) -> list[list[Any]]:
     """Return signals, orders, positions and equity. Ids depend on how many bars the journal has."""
     names = "type", "observed_at", "key", "position", "weights", "reason", "side", "quantity", "cash", "equity"
-    events = (json.loads(line) for topic in ("signals", "orders", "portfolio") for line in lines[topic])
+    topics = "signals", "proposals", "orders", "portfolio"
+    events = (json.loads(line) for topic in topics for line in lines.get(topic, ()))
     return [[each.get(name) for name in names] for each in events if each["observed_at"] < at(1440 * until_day)]
 
 

@@ -6,6 +6,7 @@ A full position is 100 units, and nothing costs anything. A rule's `n` is the nu
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 from itertools import accumulate
 from math import copysign
 from random import Random
@@ -53,7 +54,7 @@ def replay(
     events = sorted((decode(line) for lines in whole.lines.values() for line in lines), key=lambda each: each.seq)
     assert not all_of(BreakerTripped, events)
     alerts = [each for each in all_of(AlertRaised, events) if each.severity != "info"]
-    assert inputs or not (alerts or all_of(OrderRejected, events))
+    assert inputs or not [*alerts, *all_of(OrderRejected, events)]
     return events
 
 
@@ -206,7 +207,7 @@ def test_a_wider_stop_must_pass_risk(risk: dict[str, Any], inputs: list[Event], 
     body = once("0", "0", "0", "Want(LONG, stop=95, target=110)", "last", f"Want(LONG, stop={wider})")
     events = replay(body, [101, 100, 101, 100, 100, 100, 90], inputs, risk=risk)
     refusal = only(TradeRejected, events)
-    assert (refusal.limit or refusal.reason, all_of(OrderFilled, events)[-1].price) == (why, 95)
+    assert (refusal.limit or refusal.reason, all_of(OrderFilled, events)[-1].price) == (why, Decimal(95))
 
 
 def test_a_ladder_stays_within_the_limits_at_the_prices_of_its_rungs() -> None:
@@ -310,7 +311,7 @@ SEEING = """
 @pytest.mark.parametrize("seed", range(4))
 def test_the_future_changes_nothing_that_a_rule_with_a_position_has_done(seed: int) -> None:
     closes = random_rule(seed)[0]
-    futures = closes[20:], [], [each - 9 for each in closes[20:]]
+    futures = closes[20:], closes[:0], [each - 9 for each in closes[20:]]
     first, *others = ([e for e in replay(SEEING, closes[:20] + each) if e.observed_at <= at(20)] for each in futures)
     assert all_of(OrderFilled, first)
     assert all(sorted(map(repr, each)) == sorted(map(repr, first)) for each in others)

@@ -348,7 +348,8 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     if position is None:
         return ()
     if strategy.view.portfolio.quantity(position.index) * position.side > ZERO:
-        return _plan_next_move(strategy, event, position)
+        has_moves = strategy.exits_in_use or position.trail_pct or position.stop_kind or position.target_kind
+        return _plan_next_move(strategy, event, position) if has_moves or position.is_leftover else ()
     del strategy.state.exits.positions[event.key]
     strategy.state.exits.levels[position.index] = NO_LEVEL
     if position.due < NEVER:

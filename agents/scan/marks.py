@@ -36,8 +36,8 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
     def events(self) -> Iterator[tuple[ClockTicked, EquityMarked]]:
         """Yield each tick with its mark."""
         marked = self.accounts.marked
-        for tick, prices in zip(self.journaled(), map(memoryview, self.prices), strict=True):
-            yield tick, marked(tick, prices)
+        for tick, prices in zip(self.journaled(), self.prices, strict=True):
+            yield tick, marked(tick, prices.data)
 
     def equities(self) -> Iterator[Decimal]:
         """Return the equity of each mark, without building its event."""

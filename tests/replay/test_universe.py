@@ -107,7 +107,7 @@ def changing(seed: int) -> tuple[dict[str, list[int]], dict[str, list[float]]]:
     for n in range(7):
         name, first, end = f"S{n}/USD@x", rng.choice((0, 0, 5, 20)), rng.choice((12, 30, 30))
         days[name] = sorted(rng.sample(range(30), rng.randint(1, 4))) if n > 2 else [0]
-        prices[name] = [rng.randint(95, 105) * (first <= day < end and rng.random() > 0.1) for day in range(30)]
+        prices[name] = [float(rng.randint(95, 105) * (first <= day < end and rng.random() > 0.1)) for day in range(30)]
     return days, prices | {"S0/USD@x": [rng.uniform(95, 105) for _ in range(30)]}
 
 
@@ -258,7 +258,7 @@ def test_a_pattern_names_delisted_stocks_too_and_a_renamed_one_once(tmp_path: Pa
     file = tmp_path / "book.yaml"
     file.write_text(f"name: all\ninstruments: [{{id: '*@x', lot_size: 5, tick_size: 1}}, {{id: {C}, lot_size: 7}}]")
     found = load_book(file, archive=str(archive)).instruments
-    assert [(each.id, each.lot_size, each.tick_size) for each in found] == [(A, 5, 1), (C, 7, 1)]
+    assert [(each.id, int(each.lot_size), int(each.tick_size)) for each in found] == [(A, 5, 1), (C, 7, 1)]
     with pytest.raises(BookError, match=r"\*@y matches no instrument"):
         load_book(file, ["instruments.0.id='*@y'"], str(archive))
 

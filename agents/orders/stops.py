@@ -34,7 +34,7 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
             }
             for role, levels in wanted.items():
                 for entry_id in position.entries if levels.kind and role not in position.pauses else ():
-                    answers += _move(orders, entry, entry_id, role, levels, may_widen=position.was_widened)
+                    answers += _move(orders, entry, entry_id, role, levels, may_widen=entry_id in position.widened)
     return answers
 
 

@@ -212,7 +212,8 @@ class Managed(msgspec.Struct, kw_only=True):
     """Set once the stop has moved."""
     widest_stop: Decimal
     """The stop that the book's settings, the vote or trailing have set. The rule cannot widen it beyond that."""
-    was_widened: bool = False
+    widened: list[str] = []
+    """The entries that it had when risk last allowed a wider stop. A later one keeps its own if that is nearer."""
     reverses_at: float = 0.0
     """Trigger of the rule's stop entry on the other side; not signed. The stop is no farther away."""
     trail_pct: float = 0.0

@@ -174,7 +174,11 @@ def on_stop_approved(strategy: Strategy, event: StopApproved) -> Iterable[Event]
     """Widen the stop, or remove it."""
     position = strategy.state.exits.positions[event.instrument]
     stop = CONTEXT.multiply(event.stop_price, position.side) if event.stop_price else ANY_PRICE
-    position.stop, position.stop_kind, position.was_widened = max(stop, position.widest_stop), "rule_stop", True
+    position.stop, position.stop_kind, position.widened = (
+        max(stop, position.widest_stop),
+        "rule_stop",
+        [*position.entries],
+    )
     return _plan_next_move(strategy, event, position)
 
 

@@ -8,7 +8,7 @@ from quorum.portfolios import top
 @portfolio(every="day", tolerance_pct=1)
 def funding_carry(day, rate=across(sma(24, of=series("funding"))), least_bps=0.5, hold=1, gross=0.9):
     """Only perpetuals have a rate. The spot pair of BTC/USDT:USDT@binance is BTC/USDT."""
-    weights = {}
+    weights: dict[str, float] = {}
     for perpetual in top(rate, hold):
         if 10_000 * rate[perpetual] > least_bps:
             weights |= {perpetual: -gross / hold / 2, perpetual.split(":")[0]: gross / hold / 2}

@@ -70,7 +70,7 @@ def test_an_order_waits_over_a_holiday_and_the_audit_needs_no_calendar(
 ) -> None:
     import_steps(tmp_path, JANUARY)
     book = book_on(tmp_path, "NASDAQ", "bar.weekday == 4")
-    assert fills_of(book) == [("01-16 14:30", 106), ("01-17 14:30", 108), ("01-18 14:30", 110)]
+    assert fills_of(book) == [("01-16 14:30", 106), ("01-17 14:30", 108)]
     entry = logged(book, OrderRequested)[0]
     assert (entry.observed_at, entry.place_from) == (ns("01-12 21:00"), ns("01-16 14:30"))
     assert (entry.place_by, entry.expires_at) == (ns("01-16 14:30:10"), ns("01-17 21:00"))

@@ -43,8 +43,10 @@ def touched(monkeypatch: pytest.MonkeyPatch) -> Touched:
             seen.groups += len(places)
             return super().read_row_groups(places, **options)
 
-        def iter_batches(self, rows: int, row_groups: list[int], **options: object) -> Iterator[pa.RecordBatch]:
-            seen.groups += len(row_groups)
+        def iter_batches(
+            self, rows: int, row_groups: list[int] | None = None, **options: object
+        ) -> Iterator[pa.RecordBatch]:
+            seen.groups += self.num_row_groups if row_groups is None else len(row_groups)
             return iter(super().iter_batches(rows, row_groups=row_groups, **options))
 
     def footer(path: Path) -> pq.FileMetaData:

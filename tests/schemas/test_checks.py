@@ -45,13 +45,13 @@ def refusal_of(event: Event, now: int | None = None) -> RefusedError:
         (OrderRequested, {"order_type": "limit", "limit_price": None}, "limit_price", "is missing on a limit order"),
         (
             OrderRequested,
-            {"order_type": "stop", "trigger_price": None, "trigger_distance": None},
+            {"order_type": "stop", "trigger_price": None, "trigger_distance": None, "trigger_pct": None},
             "trigger_price",
             "is missing on a stop order",
         ),
         (
             OrderRequested,
-            {"order_type": "take_profit", "trigger_price": None, "trigger_distance": None},
+            {"order_type": "take_profit", "trigger_price": None, "trigger_distance": None, "trigger_pct": None},
             "trigger_price",
             "is missing on a take_profit order",
         ),

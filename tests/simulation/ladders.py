@@ -83,8 +83,9 @@ def floods(run: Run) -> Iterator[Violation]:
 
 def false_alarms(run: Run) -> Iterator[Violation]:
     """Yield what the desk holds against the simulated exchange, which keeps the contract. Only prices may be absurd."""
+    absurd = {each.cause for each in run.events if isinstance(each, AlertRaised) and "the price was" in each.text}
     for event in run.events:
-        if isinstance(event, BreakerTripped) and event.rule == "invariant" and "the price was" not in event.reason:
+        if isinstance(event, BreakerTripped) and event.rule == "invariant" and event.cause not in absurd:
             yield Violation("false alarm", event.observed_at, event.key, event.reason)
         elif isinstance(event, AlertRaised) and ("reconcile" in event.text or "is still open" in event.text):
             yield Violation("false alarm", event.observed_at, event.key, event.text)

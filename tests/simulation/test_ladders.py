@@ -18,7 +18,7 @@ from tests.simulation.hostile import INPUTS, Run
 
 pytestmark = pytest.mark.slow
 
-SEEDS = (*range(8), 239, 254, 271)
+SEEDS = (*range(8), 239, 254, 271, 10305)
 """The last two once approved and canceled the same entry without end."""
 
 

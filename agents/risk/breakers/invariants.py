@@ -59,7 +59,8 @@ def is_owners(fill: OrderFilled, held: Decimal) -> bool:
 def implausible(fill: OrderFilled, view: View) -> str:
     """Return what is implausible about a fill's price, or an empty string.
 
-    A stop may have filled anywhere in the last bar, so the last two closes count as well as the last price.
+    A stop may have filled anywhere in the last bar, so the last two closes count as well as the last price. So does the
+    price that the order has waited for, which a wick may have reached.
     """
     k, item = view.index_of[fill.key], view.market.rows.item
     price = item(k, PRICE)
@@ -67,7 +68,10 @@ def implausible(fill: OrderFilled, view: View) -> str:
         return ""
     tick, growth = float(view.book.instruments[k].tick_size), 1.0 + item(k, RETURN)
     close = item(k, CLOSE) or price
-    recent = price, close, close / growth if growth > 0.0 else close
+    order = view.orders.known(fill.order)
+    entry = view.orders.known(order.protects) if order else None
+    own = entry.trigger_of(order.role) if order and entry else order and order.price
+    recent = price, close, close / growth if growth > 0.0 else close, float(own) if own and own > ZERO else price
     if min(*recent, growth, float(fill.price)) < 0.0:  # ratios say nothing around zero
         return ""
     low, high = min(recent) / MOST_MOVE - tick, max(recent) * MOST_MOVE + tick

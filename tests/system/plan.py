@@ -148,7 +148,7 @@ def _book(rng: Random, kind: str, partition: int) -> Book:
 
 
 def _with_real_markets(rng: Random, book: Book) -> Book:
-    """Give some books a calendar, and some on paper a stock, which may be quoted in another currency."""
+    """Add a calendar to some books, and to some on paper a stock, which may be quoted in another currency."""
     if not (book.accounts or book.has_portfolio) and rng.random() < 0.4:
         stock = Instrument(id=STOCK, lot_size=Decimal("0.01"), currency=rng.choice(["", "EUR", "CHF", "GBP"]))
         pairs = [Instrument(id=name, tick_size=Decimal("0.00001"), traded=False) for name in PAIRS if stock.currency]

@@ -79,6 +79,8 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
         elif isinstance(given, m.Answer):
             state.now, state.turn = given.now, state.turn + 1
             _on_answer(state, given)
+        elif isinstance(given, m.Pause):
+            state.paused_at = max(state.paused_at, given.at)
         elif isinstance(given, m.Kill):
             state.killed_at = max(state.killed_at, given.at)
         else:
@@ -126,7 +128,7 @@ def _settle(state: State, inst: InstrumentState) -> None:
         markets.release(state, inst)
         return
     protection.keep_stops(inst)
-    protection.obey_kill(state, inst)
+    protection.obey_halts(state, inst)
     for order in list(inst.orders.values()):
         if _is_over(state, order) and not inst.placed(order):
             log.end(state, order, OrderCanceled if order.cancel_reason else OrderExpired, order.cancel_reason)

@@ -88,6 +88,12 @@ class Tick(Struct, frozen=True):
     now: int
 
 
+class Pause(Struct, frozen=True):
+    """An operator paused the book at this time, whether or not the desk has heard of it."""
+
+    at: int
+
+
 class Kill(Struct, frozen=True):
     """An operator pulled the kill switch at this time, whether or not the desk has heard of it."""
 
@@ -107,4 +113,5 @@ class Answer(Struct, frozen=True):
 
 
 Request = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied
-Input = Request | Kill | Tick | Answer
+Halt = Pause | Kill
+Input = Request | Halt | Tick | Answer

@@ -96,16 +96,17 @@ def keep_stops(inst: InstrumentState) -> None:
             stop.cancel_reason, stop.refused_cancel = ("", reason) if is_kept else (reason, "")
 
 
-def obey_kill(state: State, inst: InstrumentState) -> None:
-    """Do what a desk has left undone after a kill: withdraw the entries from before it, and trigger their stops.
+def obey_halts(state: State, inst: InstrumentState) -> None:
+    """Withdraw the entries from before a pause or a kill. If no desk follows the kill up, trigger their stops too.
 
     A position without a stop or a target stays open, since no approved order could close it.
     """
+    halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))
+    for order in inst.orders.values():
+        if order.role == "entry" and order.request.observed_at <= halted_at:
+            order.cancel_reason = order.cancel_reason or reason
     if state.now < state.killed_at + POLL_NS or any(order.is_market_exit for order in inst.orders.values()):
         return
-    for order in inst.orders.values():
-        if order.role == "entry" and order.request.observed_at <= state.killed_at:
-            order.cancel_reason = order.cancel_reason or "kill switch"
     for order, _, _ in sorted(covers(inst), key=lambda cover: cover.order.role != "stop"):
         is_closing = any(other.is_triggered and other.lot == order.lot for other in inst.orders.values())
         if order.request.observed_at <= state.killed_at and not is_closing:

@@ -362,6 +362,8 @@ class State(Struct):
     is_read_only: bool = False
     entry_ban: str = ""
     """Why the worker allows no entries; empty if it does."""
+    paused_at: int = 0
+    """When an operator last paused the book."""
     killed_at: int = 0
     """When an operator last pulled the kill switch."""
     pause: Backoff = field(default_factory=Backoff)

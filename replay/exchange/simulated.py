@@ -23,7 +23,7 @@ from quorum.replay.exchange.costs import Costs
 from quorum.replay.exchange.listing import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.path import moment_of
-from quorum.replay.exchange.state import ExchangeState, empty_state
+from quorum.replay.exchange.state import ExchangeState, Working, empty_state
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.actions import ActionApplied
@@ -181,12 +181,23 @@ class SimulatedExchange:
 
     def cancel(self, request: CancelRequested) -> list[Event]:
         """Send a cancel to the venue. `on_time` or the next row confirms it, unless the order fills first."""
-        listing, arrives_at = self._by_name.get(request.instrument), request.observed_at + self._latency_ns
-        if listing and (order := listing.held.orders.get(request.order)) and arrives_at < order.ends_at:
-            order.ends_at, order.cancel_reason = arrives_at, request.reason
+        listing = self._by_name.get(request.instrument)
+        if listing and (order := listing.held.orders.get(request.order)):
+            self._end_by(listing, order, request.observed_at, request.reason)
+        return []
+
+    def hasten_cancels(self, sent_at: int) -> None:
+        """Treat the cancels of entries that are on their way as sent no later than this time, in ns."""
+        for listing in [self._listings[k] for k in sorted(self._with_orders)]:
+            for order in listing.held.orders.values():
+                if order.request.role == "entry" and order.cancel_reason is not None:
+                    self._end_by(listing, order, sent_at, order.cancel_reason)
+
+    def _end_by(self, listing: Listing, order: Working, sent_at: int, reason: str) -> None:
+        if (arrives_at := sent_at + self._latency_ns) < order.ends_at:
+            order.ends_at, order.cancel_reason = arrives_at, reason
             listing.await_row(order)
             self._refresh(listing)
-        return []
 
     # Market data
 

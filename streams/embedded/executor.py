@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 
-from quorum.agents.executor.messages import Kill
+from quorum.agents.executor.messages import Halt
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.topics import CONTROL, EXECUTORS, FILLS, ORDERS, PROGRESS
 from quorum.streams.embedded.log import EmbeddedLog, EmbeddedTail
 from quorum.streams.embedded.store import Cursor, Store
-from quorum.streams.executor.executing import Executing, kill_of
+from quorum.streams.executor.executing import Executing, halt_of
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
@@ -33,8 +32,8 @@ class VenueExecutor(Executing):
     def _take_over(self) -> DriverLog:
         return DriverLog(self._store, self._clock)
 
-    def _kills(self) -> Kills:
-        return Kills(self._store, self._event_log.deployment())
+    def _halts(self) -> Halts:
+        return Halts(self._store, self._event_log.deployment())
 
 
 class DriverLog:
@@ -59,19 +58,18 @@ class DriverLog:
         self._store.append([(EXECUTORS, report)], self._clock())
 
 
-class Kills:
-    """Follows the kills that the desk may not have processed. A repeated one closes only what was decided before it."""
+class Halts:
+    """Follows the halts that the desk may not have processed. A repeated one closes only what was decided before it."""
 
     def __init__(self, store: Store, deployment: str) -> None:
         progress = store.last(PROGRESS)
         start = store.position_before(CONTROL, store.event(progress).observed_at - MAX_CLOCK_SKEW_NS) if progress else 0
         self._store, self._deployment, self._cursor = store, deployment, Cursor(store, {CONTROL: start})
 
-    def poll(self, book: Book, now: int) -> Iterator[Kill]:
+    def poll(self, book: Book, now: int) -> Iterator[Halt]:
         for row in self._cursor.read():
-            command = self._store.event(row)
-            if isinstance(command, KillSwitchPulled):
-                yield from filter(None, [kill_of(command, book, self._deployment, row.written_at, now)])
+            if halt := halt_of(self._store.event(row), book, self._deployment, row.written_at, now):
+                yield halt
 
     def close(self) -> None:
         """Nothing is open."""

@@ -41,8 +41,8 @@ class Driver:
         self.failure, self.failed_at = "", 0
         """The last error of a call to the venue, and its time."""
 
-    def submit(self, request: m.Request | m.Kill) -> None:
-        """Take a record of `orders` or a kill, for `work` to act on. Repeats and other venues' orders are ignored."""
+    def submit(self, request: m.Request | m.Halt) -> None:
+        """Take a record of `orders` or a halt, for `work` to act on. Repeats and other venues' orders are ignored."""
         step(self.state, request)
 
     def work(self) -> bool:

@@ -18,16 +18,16 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from quorum.agents.common.authority import MAX_AGE_NS, Authority
-from quorum.agents.executor.messages import Kill
+from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
 from quorum.output import printable
-from quorum.schemas.base import NS_PER_S, derived_event
+from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.errors import BookError, VenueError
-from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.venue import Market
@@ -91,11 +91,11 @@ class Orders(Protocol):
         """Disconnect."""
 
 
-class Kills(Protocol):
-    """Follows the kill switch on `control`, so that it works while the desk does not."""
+class Halts(Protocol):
+    """Follows pauses and kills on `control`, so that they work while the desk does not."""
 
-    def poll(self, book: Book, now: int) -> Iterable[Kill]:
-        """Return the new kills that the book's desk would obey. Never waits."""
+    def poll(self, book: Book, now: int) -> Iterable[Halt]:
+        """Return the new halts that the book's desk would obey. Never waits."""
 
     def close(self) -> None:
         """Disconnect."""
@@ -111,12 +111,15 @@ class OwnLog(Log, Protocol):
         """Write a sign of life. It fails when `append` would."""
 
 
-def kill_of(command: KillSwitchPulled, book: Book, deployment: str, written_at: int, now: int) -> Kill | None:
-    """Return the kill if the command is of the last hour, and the book's desk would obey it."""
+def halt_of(command: Event, book: Book, deployment: str, written_at: int, now: int) -> Halt | None:
+    """Return the halt if the command is a pause or a kill of the last hour, and the book's desk would obey it."""
+    if not isinstance(command, BookPaused | KillSwitchPulled):
+        return None
     is_recent = now - MAX_AGE_NS <= command.occurred_at <= min(now, written_at) + MAX_CLOCK_SKEW_NS
     is_for_here = command.key == book.name and (not command.signature or command.deployment == deployment)
     is_obeyed = is_recent and is_for_here and not Authority().refuse(book, replace(command, observed_at=now))
-    return Kill(min(command.occurred_at, now)) if is_obeyed else None
+    kind = Pause if isinstance(command, BookPaused) else Kill
+    return kind(min(command.occurred_at, now)) if is_obeyed else None
 
 
 class Executing(Part):
@@ -163,8 +166,8 @@ class Executing(Part):
         """Become the only executor of the book at the venue."""
 
     @abstractmethod
-    def _kills(self) -> Kills:
-        """Start to follow the kill switch."""
+    def _halts(self) -> Halts:
+        """Start to follow pauses and kills."""
 
     def _on_failure(self, reason: str) -> None:
         self._problem = reason
@@ -177,7 +180,7 @@ class Executing(Part):
         self._report(fenced, self._problem)
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
         self._health.running(PART)
-        with closing(fenced.new_orders()) as orders, closing(self._kills()) as kills, until_stopped():
+        with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts, until_stopped():
             self._follow_settings(driver)
             while True:
                 yield 0
@@ -187,8 +190,8 @@ class Executing(Part):
                     log.info("exiting: the book has been retired", extra={"book": book})
                     return
                 self._vet_instruments(driver)
-                for kill in kills.poll(self._running_book(), self._clock()):
-                    driver.submit(kill)
+                for halt in halts.poll(self._running_book(), self._clock()):
+                    driver.submit(halt)
                 problem = _problem_of(driver) or driver.state.entry_ban
                 if self._report_age_s() >= REPORT_S or problem != self._problem:
                     self._report(fenced, problem, has_difference=bool(problem) and problem == _difference_of(driver))

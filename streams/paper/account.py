@@ -5,8 +5,11 @@ each order right after the entry that caused it, as in `replay.engine`. Duplicat
 only on journal and orders, never on arrival order, and reprocessing repeats them.
 
 An order reaches the venue no earlier than its record's Kafka timestamp: a desk that was down or behind trades at the
-prices since then. Unlike in a replay, a fill observed at the time of the row that shows it (a stop in a bar) is
-journaled after that row, not before it. The fills that follow from either journal are exact.
+prices since then. But the cancel of an entry counts from an operator's command at the latest, so a book that was paused
+during an outage opens nothing when it comes back.
+
+Unlike in a replay, a fill observed at the time of the row that shows it (a stop in a bar) is journaled after that
+row, not before it. The fills that follow from either journal are exact.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.control import BookChangeRequested, ClockTicked
+from quorum.schemas.events.control import BookChangeRequested, ClockTicked, Command
 from quorum.schemas.events.execution import (
     CancelRequested,
     FundingPaid,
@@ -259,6 +262,8 @@ class PaperBook:
             if entry.seq in orders:
                 self._process_rows()
                 self._execute(orders.pop(entry.seq))
+            if isinstance(entry, Command) and self._exchange:
+                self._exchange.hasten_cancels(entry.observed_at)  # also those that the backlog before it has caused
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:

@@ -15,7 +15,13 @@ from quorum.replay.software import Software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import LogError, ReplacedError
-from quorum.schemas.events.control import BacklogFound, BookPaused, BookRetirementRequested, KillSwitchPulled
+from quorum.schemas.events.control import (
+    BacklogFound,
+    BookPaused,
+    BookRetirementRequested,
+    KillSwitchPulled,
+    TradeRequested,
+)
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
@@ -27,7 +33,7 @@ from quorum.streams.embedded import host
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import FILE, AlreadyRunningError, Store
 from quorum.streams.paper.account import PaperBook
-from tests.agents.builders import at
+from tests.agents.builders import at, make_book
 from tests.embedded.rig import BOOK, Rig, running
 
 
@@ -327,3 +333,21 @@ def test_a_member_that_leaves_while_the_book_is_down_is_closed(tmp_path: Path) -
         assert not rig.position
         assert [each.role for each in rig.events(OrderRequested) if each.observed_at >= at(1440)] == ["exit"]
         rig.audit(tmp_path / "run")
+
+
+@pytest.mark.parametrize(("halt", "buys"), [(None, True), (BookPaused, False), (KillSwitchPulled, False)])
+def test_a_halt_during_an_outage_cancels_entries_before_the_first_price(halt: type[Event] | None, buys: bool) -> None:
+    with running(make_book(models=0, strategy={"mode": "advisory"}, risk={"manual_trades": True})) as rig:
+        rig.trade(2, 1_000)
+        terms = {"target": "long", "limit_price": 995.0, "stop_price": 900.0}
+        rig.command(TradeRequested, instrument=BOOK.instruments[0].id, **terms)
+        rig.trade(2, 1_000)
+        assert rig.host.trading.account.exchange.working
+        if halt:
+            rig.command(halt)
+        rig.now += 10 * NS_PER_S
+        rig.restart()
+        rig.trade(2, 994)
+        rig.restart()
+        rig.trade(1, 994)
+        assert bool(rig.entries(OrderFilled)) == buys

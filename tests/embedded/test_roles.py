@@ -17,6 +17,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.executor.messages import Pause
 from quorum.api.sources import Sources
 from quorum.cli.live.terminal import Terminal
 from quorum.connectors.alerts.channels import open_channels
@@ -34,7 +35,7 @@ from quorum.schemas.topics import ORDERS, VERDICTS
 from quorum.streams.alerts.courier import Dispatch
 from quorum.streams.embedded import log as embedded_log
 from quorum.streams.embedded.alerter import Alerter
-from quorum.streams.embedded.executor import Kills
+from quorum.streams.embedded.executor import Halts
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.supervision import Threads
 from quorum.testkit.venue.server import Request, Response, serve
@@ -139,9 +140,10 @@ def test_an_executor_sees_the_kills_that_the_desk_has_not_processed() -> None:
         rig.command(KillSwitchPulled)
         rig.trade(120)
         pending = rig.command(KillSwitchPulled)
-        kills = Kills(rig.log.store, rig.log.deployment())
+        kills = Halts(rig.log.store, rig.log.deployment())
         assert [*map(msgspec.structs.astuple, kills.poll(BOOK, rig.now))] == [(pending.occurred_at,)]
-        assert not [*kills.poll(BOOK, rig.now)]
+        rig.command(BookPaused)
+        assert [*kills.poll(BOOK, rig.now)] == [Pause(rig.now)]
 
 
 # Viewers and commands

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.executor.messages import Kill
+from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OPPOSED, REMOVED
 from tests.executor.simulation import Session
@@ -159,3 +159,15 @@ def test_sessions_with_ladders_keep_every_invariant() -> None:
             pytest.fail(f"{error}; see `python -m benchmarks.executor --ladders --first {seed} --seeds 1`")
         counts += session.counts
     assert all(counts[name] for name in ("stop entries", "limit_exit", "rule_stop", "rule_target", "adds"))
+
+
+@pytest.mark.parametrize("halt", [Pause, Kill])
+def test_a_halt_withdraws_entries_without_waiting_for_the_desk(halt: type[Halt]) -> None:
+    case = Case()
+    stop_entry(case)
+    case.order("resting", limit_price=D(95))
+    case.driver.submit(halt(case.engine.clock()))
+    case.move(110)
+    assert not (case.engine.fills or case.engine.open_orders())
+    case.order("after the resume")
+    assert case.held() == 2

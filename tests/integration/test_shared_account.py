@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.executor.messages import Kill
+from quorum.agents.executor.messages import Halt, Kill
 from quorum.cli.cluster import NOT_YET
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
@@ -19,29 +19,22 @@ from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import AccountReconciled, DifferenceFound, OtherHoldingChanged
 from quorum.streams.executor.topics import history
-from quorum.streams.executor.worker import Kills
+from quorum.streams.executor.worker import Halts
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka
 from tests.connectors.venues.rig import SPOT
 from tests.integration.venues import trading
-from tests.patience import PATIENCE_S, wait_for
+from tests.patience import PATIENCE_S
 from tests.streams.accounts import REAL_BOOK
 
 BTC, SOL = SPOT.instrument, "SOL/USDT@test"
 WAIT = "--wait", str(PATIENCE_S)
 
 
-def first_kills(kafka: Kafka, book: Book, now: int) -> list[Kill]:
-    """Return the first kills that a new executor obeys."""
-    obeyed: list[Kill] = []
-
-    def has_obeyed() -> bool:
-        obeyed.extend(kills.poll(book, now))
-        return bool(obeyed)
-
-    with closing(Kills(kafka, book.name)) as kills:
-        wait_for(has_obeyed)
-    return obeyed
+def first_kills(kafka: Kafka, book: Book, now: int) -> list[Halt]:
+    """Return the kills that a new executor knows of before its first call to the venue."""
+    with closing(Halts(kafka, book.name)) as halts:
+        return list(halts.poll(book, now))
 
 
 def test_the_executor_obeys_only_kills_that_the_desk_would(kafka: Kafka) -> None:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, NamedTuple
 
 import typer
 
@@ -25,12 +26,22 @@ if TYPE_CHECKING:
 SPARE_SHARE = 0.02
 """Share of the time that kernels may take before they are compiled: about 200 prices a second."""
 STOPPED = "its positions stay open, and the same command continues it"
+UNCHANGED = "the file is not applied, and the book continues as it was"
 START_S = 15.0
 """How long the start waits for the book to take its settings. They apply later if it is still recovering."""
 PagePort = Annotated[int | None, typer.Option(min=0, max=65_535, help="Of the web UI. Default: 8600, or a free one.")]
 VenueUrl = Annotated[
     str, typer.Option("--venue-url", help="A test venue for prices and orders. It gets the keys.", metavar="URL")
 ]
+
+
+class Start(NamedTuple):
+    """The settings to run with, and those of the file unless they were refused."""
+
+    book: Book
+    file: Book | None
+    is_changed: bool
+    is_new: bool
 
 
 def paper(
@@ -61,9 +72,10 @@ def paper(
     Example: quorum paper btc.yaml --feeds feeds.yaml --alerts alerts.yaml
     """
     _require_extra()
+    from quorum.cli.live.books import confirm_changes
     from quorum.cli.live.executing import AccountOptions
-    from quorum.cli.live.process import Process, keys_of
-    from quorum.storage.book.files import load_book
+    from quorum.cli.live.process import Process
+    from quorum.storage.book.files import load_book, trust_books
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.supervision import tune_interpreter
@@ -74,44 +86,39 @@ def paper(
         refuse_options(ctx, "a book without `accounts`", "confirm", "cannot_withdraw")
     event_log = EmbeddedLog.of(book.name)
     store = event_log.store
-    with closing(store), Process(event_log, book.name, metrics_port, "127.0.0.1", keys_of([book])) as process:
+    with closing(store), Process(event_log, book.name, metrics_port, "127.0.0.1") as process:
         if is_known := store.exists:
             process.opened.enter_context(store.owned())
             if not event_log.has_book:
                 raise store.moved_away()
             process.registry.load()
-        process.add_feeds([book], feeds, url, past=event_log if is_known else None)
+        past = event_log if is_known else None
+        start = _settings(process, event_log, book, lambda each: process.add_feeds([each], feeds, url, past=past))
         if warm_up:
-            process.add_warm_up(warm_up, [book])
+            process.add_warm_up(warm_up, [start.book])
         if alerts:
             _add_alerts(process, event_log, alerts)
-        is_changed = _confirm_changes(process, book, yes=yes)
-        for venue in (venue for venue, account in book.accounts.items() if account.kind != "own"):
+        confirm_changes([book] if start.is_changed and not start.is_new else [], yes=yes)
+        trust_books([book] if start.file else [])
+        for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
             options = AccountOptions(venue, url, confirm, cannot_withdraw, shadow=False)
-            _add_executor(process, event_log, book, options, clock)
-        _trade(process, event_log, book, port, clock, is_changed=is_changed, is_owned=is_known)
+            _add_executor(process, event_log, _within(start.book, book), options, clock)
+        _trade(process, event_log, start, port, clock, is_owned=is_known)
 
 
 def _trade(
-    process: Process,
-    event_log: EmbeddedLog,
-    book: Book,
-    port: int | None,
-    clock: SteadyClock,
-    *,
-    is_changed: bool,
-    is_owned: bool,
+    process: Process, event_log: EmbeddedLog, start: Start, port: int | None, clock: SteadyClock, *, is_owned: bool
 ) -> None:
     """Take the ports, then create the log if it is new, and run until a signal comes."""
     from quorum.cli.live.terminal import Terminal
     from quorum.streams.embedded.worker import Worker
 
-    terminal = Terminal()
+    book, terminal = start.book, Terminal()
     announce = process.add_page("127.0.0.1", port, show=terminal.show)
     with process.serving() as stopping, nullcontext() if is_owned else event_log.store.owned():
         worker = Worker(event_log, process.registry, process.health, clock)
         with worker.deciding(stopping):
-            _start(event_log, book, is_changed=is_changed)
+            _start(event_log, start)
             announce()
             with terminal:
                 worker.run(process.parts, stopping)
@@ -130,29 +137,54 @@ def _require_extra() -> None:
             raise QuorumError(not_installed(module, "feeds"))
 
 
-def _confirm_changes(process: Process, book: Book, *, yes: bool) -> bool:
-    """Show what the file changes, ask, and return whether the book is new or changed."""
-    from quorum.cli.live.books import changes_of, confirm_changes
-    from quorum.storage.book.files import trust_books
+def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object]) -> Start:
+    """Show and return the settings to start with, and add their feeds. Only a new book can fail for its file."""
+    from quorum.agents.common.changes import differences
+    from quorum.cli.live.books import changes_of
+    from quorum.cli.live.process import keys_of
+    from quorum.strategies.runtime import check_live_code
+    from quorum.streams.ops.changes import with_edits
 
-    changed = changes_of(process.event_log, process.registry, [book])
-    confirm_changes(changed if process.registry.books else [], yes=yes)
-    trust_books([book])
-    return bool(changed)
+    running = next(iter(process.registry.books), None)
+    try:
+        book = with_edits(running, event_log.store.fact("file"), file) if running else file
+        if is_changed := bool(changes_of(event_log, process.registry, [book])):
+            check_live_code(book)
+        process.hide(keys_of([book]))
+        add_feeds(book)
+    except QuorumError as error:
+        if running is None:
+            raise
+        process.hide(keys_of([running]))
+        changes_of(event_log, process.registry, [running])  # another book may have taken its account
+        add_feeds(running)
+        tell(f"{UNCHANGED}: {error}")
+        return Start(running, None, is_changed=False, is_new=False)
+    if kept := [path for path, _, _ in differences(file, book)]:
+        say(f"  keeps what was changed while it ran: {', '.join(kept)}; `quorum books apply` returns to the file")
+    return Start(book, file, is_changed, is_new=running is None)
 
 
-def _start(event_log: EmbeddedLog, book: Book, *, is_changed: bool) -> None:
-    """Give the book its settings if they are new. Raises QuorumError if it refuses them."""
+def _start(event_log: EmbeddedLog, start: Start) -> None:
+    """Send the book its settings if they have changed. Raises QuorumError if a new book refuses them."""
     from getpass import getuser
 
     from quorum.cli.cluster import is_kafka_chosen
+    from quorum.schemas.book.book import settings_of
     from quorum.streams.ops.changes import change_request
     from quorum.streams.ops.commands import command
 
-    if is_changed:
-        request = change_request(book, getuser(), "the book's file was new or had changed at start-up")
-        if (outcome := command(event_log, request, START_S)).status == "refused":
-            raise QuorumError(outcome.sentence(request, START_S))
+    try:
+        if start.is_changed:
+            request = change_request(start.book, getuser(), "the book's file was new or had changed at start-up")
+            if (outcome := command(event_log, request, START_S)).status == "refused":
+                raise QuorumError(outcome.sentence(request, START_S))  # noqa: TRY301
+        if start.file:
+            event_log.store.set_fact("file", settings_of(start.file))
+    except QuorumError as error:
+        if start.is_new:
+            raise
+        tell(f"{UNCHANGED}: {error}")
     say(f"Its log is in {event_log.where}")
     if is_kafka_chosen():
         tell("QUORUM_KAFKA_BOOTSTRAP or _NAMESPACE is set; `status` and `control` reach this book only without them")
@@ -165,6 +197,14 @@ def _add_alerts(process: Process, event_log: EmbeddedLog, routes: Path) -> None:
     dispatch = process.dispatch_of(routes)
     process.parts["alerts"] = lambda: Alerter(event_log, dispatch)
     process.parts["sentinel"] = lambda: Sentinel(event_log.where, lambda: event_log.store.failure, dispatch, "disk")
+
+
+def _within(book: Book, file: Book) -> Book:
+    """Return the book with account limits no higher than the file's, because no command may raise an executor's."""
+    from msgspec.structs import replace
+
+    accounts = {name: each.tightened(file.accounts.get(name, each)) for name, each in book.accounts.items()}
+    return replace(book, accounts=accounts)
 
 
 def _add_executor(

@@ -274,10 +274,18 @@ class Store:
             connection.execute("COMMIT")
         return is_read
 
+    def set_fact(self, name: str, value: str) -> None:
+        """Store a fact, also in a sealed file."""
+        if self.fact(name) != value:
+            self._query("INSERT OR REPLACE INTO facts VALUES (?, ?)", name, value)
+
     # Reading
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
-        """Return `id`, `inputs_read`, or of a sealed file `moved_to` and `sealed_at`; None if there is no such fact."""
+        """Return a fact, or None: `id`, `inputs_read`, or `file`, the settings that the last start has read.
+
+        A sealed file has `moved_to` and `sealed_at`.
+        """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 
     def event(self, row: Row) -> Event:

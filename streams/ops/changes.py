@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Iterable, Sequence
 
+from quorum.connectors.files.trust import is_trusted
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
+from quorum.schemas.book.parse import check_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged
@@ -34,6 +37,32 @@ def code_run_by(event_log: EventLog, name: str) -> list[Code]:
     """Return every Python file in the settings that a book has had, oldest first."""
     books = (book_of(each.settings) for each in event_log.events(BOOKS, name) if isinstance(each, BookChanged))
     return list(dict.fromkeys(code for book in books for code in book.code))
+
+
+def with_edits(running: Book, old_file: str | None, file: Book) -> Book:
+    """Return a running book with the edits of its file since that had the settings `old_file`; all of it without those.
+
+    Raises BookError if they contradict the other settings, or if those have code that is not trusted.
+    """
+    books = running, book_of(old_file) if old_file else running, file
+    if books[1] == file:
+        return running
+    book = book_of(json.dumps(_merged(*(json.loads(settings_of(each)) for each in books))))
+    check_book(book)
+    for code in book.code:
+        if code not in file.code and not is_trusted(code):
+            raise BookError(f"{book.name} runs {code}, which is not trusted here; use `quorum books apply`")
+    return book
+
+
+def _merged(running: object, old: object, new: object) -> object:
+    """Merge three versions of a setting. `...` is a missing one. Lists and Python files change as a whole."""
+    if old == new:
+        return running
+    if not (isinstance(running, dict) and isinstance(old, dict) and isinstance(new, dict)) or "sha256" in new:
+        return new
+    merged = {key: _merged(*(each.get(key, ...) for each in (running, old, new))) for key in new | running}
+    return {key: value for key, value in merged.items() if value is not ...}
 
 
 def change_request(book: Book, operator: str, reason: str = "") -> BookChangeRequested:

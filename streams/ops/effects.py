@@ -57,6 +57,8 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
         way = "in" if after.cash > before.cash else "out"
         yield f"  {abs(after.cash - before.cash):,f} {after.currency} are paid {way}"
     yield "  entry orders that are still working are canceled and decided again under the new settings"
+    if any(each.price and each.role != "entry" and not each.canceling for each in desk.view.orders.working.values()):
+        yield "  the rule's limit exits are canceled too, and return once the rule asks for them again"
     yield from rule_effects(desk, after, host.now)
 
 

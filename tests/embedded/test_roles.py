@@ -22,6 +22,7 @@ from quorum.api.sources import Sources
 from quorum.cli.live.terminal import Terminal
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
+from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
@@ -37,6 +38,7 @@ from quorum.streams.embedded import log as embedded_log
 from quorum.streams.embedded.alerter import Alerter
 from quorum.streams.embedded.executor import Halts
 from quorum.streams.embedded.gateway import Gateway
+from quorum.streams.ops.effects import effects
 from quorum.streams.supervision import Threads
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.agents.builders import BTC, make_book
@@ -44,6 +46,7 @@ from tests.api.serving import Server, serving
 from tests.cli.commands import quorum, refusal
 from tests.embedded.rig import BOOK, Rig, running
 from tests.patience import PATIENCE_S, wait_for
+from tests.strategies.rules import rule_book, rule_file
 
 LIMITS = {"max_order_notional": 1e6, "max_position_notional": 1e6, "max_orders_per_day": 9, "max_daily_loss": 1e6}
 OWN = make_book(models=0, accounts={BTC.partition("@")[2]: {"kind": "own", **LIMITS}}, risk={"manual_trades": True})
@@ -205,6 +208,16 @@ def test_commands_find_the_book_without_kafka(monkeypatch: pytest.MonkeyPatch) -
         assert "paused" in quorum("why", BOOK.name).out
         assert "second" in refusal("control", "pause", "third")
         assert msgspec.yaml.decode(quorum("books", "show", BOOK.name).out)["name"] == BOOK.name
+
+
+def test_the_preview_of_a_change_mentions_limit_exits() -> None:
+    code = rule_file("return [Want(1.0, stop=900), Want(FLAT, limit=1100)]")
+    trust(code)
+    book = rule_book(code, features={"bar_s": 1}, venue={"latency_ms": 5})
+    with running(book) as rig:
+        for has_exit in (False, True):
+            assert ("limit exits" in "".join(effects(rig.log, book, replace(book, cash=2 * book.cash)))) == has_exit
+            rig.trade(6, 1_000)
 
 
 # Events over HTTP

@@ -6,7 +6,7 @@ and runs no agent and no strategy file. `timeline.valuation` adds what depends o
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from copy import copy
 from decimal import Decimal
 from typing import NamedTuple
@@ -21,7 +21,6 @@ from quorum.reports.handlers import handlers_of
 from quorum.reports.resting import Placed, resting, track
 from quorum.reports.state import Status, WorkingOrder
 from quorum.schemas.base import NS_PER_DAY, Event
-from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, operations
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import PAYMENTS
@@ -133,9 +132,8 @@ class Projection:
         has_all = instruments and {each.key for each in halting}.issuperset(instruments)
         return self.halt_status or ("halted" if has_all or any(e.key == e.book for e in halting) else "running")
 
-    def working_orders(self, instruments: Collection[Instrument] = ()) -> list[WorkingOrder]:
-        """Return the working orders, each with its price and with what rests at the venue."""
-        ticks = {each.id: each.tick_size for each in instruments}
+    def working_orders(self, ticks: Mapping[str, Decimal | None]) -> list[WorkingOrder]:
+        """Return the working orders, each with its price and with what rests at the venue. `ticks` are tick sizes."""
         return [self._completed(each, ticks.get(each.order.instrument)) for each in self.orders.values()]
 
     def _completed(self, working: WorkingOrder, tick: Decimal | None) -> WorkingOrder:

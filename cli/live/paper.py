@@ -111,9 +111,11 @@ def _trade(
 ) -> None:
     """Take the ports, then create the log if it is new, and run until a signal comes."""
     from quorum.cli.live.terminal import Terminal
+    from quorum.schemas.topics import PROGRESS
     from quorum.streams.embedded.worker import Worker
 
-    book, terminal = start.book, Terminal()
+    decided = event_log.store.last(PROGRESS) if is_owned else None
+    book, terminal = start.book, Terminal(event_log.store.event(decided).seq if decided else 0)
     announce = process.add_page("127.0.0.1", port, show=terminal.show)
     with process.serving() as stopping, nullcontext() if is_owned else event_log.store.owned():
         worker = Worker(event_log, process.registry, process.health, clock)

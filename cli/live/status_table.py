@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from decimal import Decimal
 
 from rich.console import Group, RenderableType
 from rich.table import Table
@@ -11,6 +12,7 @@ from rich.text import Text
 
 from quorum.cli.cluster import money
 from quorum.output import printable
+from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.decisions import BreakerTripped
@@ -59,13 +61,17 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
 def _row(view: BookView, now: int) -> list[Text]:
     state, today, projection = view.state(now), view.profit_today(now), view.projection
     is_off = not -MAX_CLOCK_SKEW_NS <= now - view.entry_at <= OLD_NS
+    stops = {name: f"\n  stop {at}" for name, at in stops_of(projection.working_orders(view.ticks)).items()}
+    held = (
+        f"{e.quantity:f} {printable(name)}{stops.get(name, '')}" for name, e in sorted(projection.positions.items())
+    )
     return [
         Text(printable(view.book), style="bold"),
         Text(state, style={"running": "green", "retired": ""}.get(state, "bold red")),
         Text(_age(now - view.entry_at) if view.entry_at else "-", style="red" if is_off else ""),
         Text(f"{projection.mark.equity:,.2f}" if projection.mark else "-"),
         Text("-" if today is None else f"{today:+,.2f}", style="red" if today and today < 0 else ""),
-        Text("\n".join(f"{e.quantity:f} {printable(name)}" for name, e in sorted(projection.positions.items()))),
+        Text("\n".join(held)),
         Text(f"{len(projection.orders)}"),
     ]
 
@@ -159,6 +165,16 @@ def _age(ns: int) -> str:
     hours, minutes = divmod(minutes, 60)
     span = f"{hours}h {minutes}m" if hours else f"{minutes}m {rest}s" if minutes else f"{rest}s"
     return f"{span} ahead" if ns < 0 else span
+
+
+def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, str]:
+    """Return the prices of the stops by instrument, without those whose entries have not begun to fill."""
+    unfilled = {each.order.id for each in orders if not each.filled}
+    levels: dict[str, set[Decimal]] = {}
+    for each in orders:
+        if each.order.role == "stop" and each.level and not each.is_canceling and each.order.protects not in unfilled:
+            levels.setdefault(each.order.instrument, set()).add(each.level)
+    return {name: ", ".join(f"{each.normalize():f}" for each in sorted(found)) for name, found in levels.items()}
 
 
 def breakers_of(view: BookView) -> dict[str, BreakerTripped]:

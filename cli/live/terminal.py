@@ -18,6 +18,7 @@ from rich.text import Text
 
 from quorum.api.routes.overview import health_of
 from quorum.api.sources import Sources
+from quorum.cli.live.status_table import stops_of
 from quorum.cli.printing import say
 from quorum.console import Console
 from quorum.formats import moment
@@ -51,11 +52,13 @@ MAX_LINES = 200
 class Terminal:
     """A context manager that shows the book between its start and its end. One thread calls `show`."""
 
-    def __init__(self) -> None:
+    def __init__(self, seq: int = 0) -> None:
+        """Print the events after journal entry `seq`."""
         self._console = Console(highlight=False)
         self._live = Live(console=self._console, auto_refresh=False, redirect_stdout=False, redirect_stderr=False)
-        self._seq: int | None = None
+        self._seq = seq
         self._stages: dict[str, list[Stage]] = {}
+        self._stops: dict[str, str] = {}
 
     def __enter__(self) -> Self:
         if self._console.is_terminal:
@@ -89,9 +92,9 @@ class Terminal:
         for source, timeline in sources.live().items():
             seq, health = timeline.last_seq, health_of(sources, source)
             kinds = NOTABLE if self._console.is_terminal else NOTABLE + VOTES
-            for event in timeline.after(seq if self._seq is None else self._seq, MAX_LINES, kinds):
+            for event in timeline.after(self._seq, MAX_LINES, kinds):
                 self._print(_line(event))
-            self._seq, state = seq, timeline.state_at(seq)
+            self._seq, state = max(seq, self._seq), timeline.state_at(seq)
             waits = why_not(timeline, seq, state.at + 1).instruments
             title = _title(state, health.status if health else state.status, health.real_money_at if health else ())
             if self._console.is_terminal:
@@ -101,6 +104,10 @@ class Terminal:
                 for name in (name for name in stages if stages[name] != self._stages.get(name)):
                     self._print(f"  {name}: {_sentences(waits[name])}")
                 self._stages = stages
+            if not self._console.is_terminal:
+                before, self._stops = self._stops, stops_of(state.orders)
+                for name, prices in sorted(self._stops.items() - before.items()):
+                    self._print(f"  {name}: stop at {prices}")
 
     def _print(self, line: str) -> None:
         if self._console.is_terminal:
@@ -123,9 +130,10 @@ def _title(state: BookState, status: str, real_money_at: tuple[str, ...]) -> Tex
 
 def _panel(timeline: Timeline, state: BookState, waits: dict[str, list[Obstacle]]) -> Iterator[RenderableType]:
     table = Table(box=None, padding=(0, 2, 0, 0), header_style="dim")
-    for column in ("instrument", "price", "position", "open PnL"):
+    for column in ("instrument", "price", "position", "stop", "open PnL"):
         table.add_column(column, justify="left" if column == "instrument" else "right", no_wrap=True)
     table.add_column("waiting for")
+    stops = stops_of(state.orders)
     shown = sorted(state.instruments, key=lambda each: not each.quantity)[:MAX_INSTRUMENTS]
     for each in shown:
         pnl = each.unrealised_pnl if each.quantity else None
@@ -133,6 +141,7 @@ def _panel(timeline: Timeline, state: BookState, waits: dict[str, list[Obstacle]
             each.instrument,
             "-" if each.price is None else f"{each.price:,.8g}",
             f"{each.quantity.normalize():f}" if each.quantity else "flat",
+            stops.get(each.instrument, ""),
             Text("" if pnl is None else f"{pnl:+,.2f}", style="red" if pnl and pnl < 0 else "green"),
             printable(_sentences(waits[each.instrument])),
         )

@@ -167,7 +167,7 @@ class Valuation:
             max_price_age_ns=max_age_ns,
             changed_limits=self._limits,
             instruments=[self._instrument(name, seq, clock, max_age_ns) for name, clock in self._clocks.items()],
-            orders=projection.working_orders(self.book.instruments),
+            orders=projection.working_orders({each.id: each.tick_size for each in self.book.instruments}),
             breakers=list(projection.breakers.values()),
             questions=[each for each in self._questions.values() if each.deadline_at >= now],
             schedules=list(projection.schedules.values()),

@@ -32,6 +32,7 @@ State = Literal[Status, "behind", "no worker", "no venue"]
 
 class _Instrument(msgspec.Struct):
     id: str
+    tick_size: Decimal | None = None
 
 
 class _Account(msgspec.Struct):
@@ -82,6 +83,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Expected time at which the book has these bars, in ns."""
     alert: AlertRaised | ProcessingFailed | None = None
     instruments: tuple[str, ...] = ()
+    ticks: dict[str, Decimal | None] = {}
+    """Tick sizes by instrument."""
     accounts: tuple[str, ...] = ()
     """Venues at which the book trades real money."""
     reporting: tuple[str, ...] = ()
@@ -103,6 +106,7 @@ class BookView(msgspec.Struct, kw_only=True):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
+            self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS
             if event.seq == 1 and settings.cash is not None and self.projection.mark is None:
                 self.projection.mark = Mark(event.observed_at, settings.cash, Decimal(0), event.seq)

@@ -220,6 +220,22 @@ def test_the_preview_of_a_change_mentions_limit_exits() -> None:
             rig.trade(6, 1_000)
 
 
+def test_fills_before_the_first_look_and_stops_are_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    with running() as rig, closing(rig.log.follower(3_600)) as follower:
+        rig.open_position()
+        follower.catch_up()
+        sources = Sources(event_log=rig.log)
+        sources.follower = follower
+        (fill,), (stop,) = rig.entries(OrderFilled), rig.host.trading.account.exchange._state.held[0].orders.values()
+        for started_after in (fill.seq - 1, fill.seq):
+            Terminal(started_after).show(sources)
+            out = capsys.readouterr().out
+            assert ("Bought" in out or "Sold" in out) == (started_after < fill.seq)
+            assert f"stop at {stop.level:.10g}" in out
+        with patch("quorum.cli.cluster._has_local_broker", return_value=False):
+            assert f"stop {stop.level:.10g}" in quorum("status").out
+
+
 # Events over HTTP
 
 

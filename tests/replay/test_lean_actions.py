@@ -74,7 +74,7 @@ def test_split_equity(lean: Lean) -> None:
     (_, run), projection = lean("AAPL", "2014-06-05", "2014-06-12", "Want(LONG, limit=5.0)", **terms), Projection()
     for event in run.events("orders", OrderRequested, ActionApplied):
         projection.apply(event)
-    assert [(each.order.quantity, each.level) for each in projection.working_orders()] == [
+    assert [(each.order.quantity, each.level) for each in projection.working_orders({})] == [
         (Decimal(70), Decimal("0.7143"))
     ]
 

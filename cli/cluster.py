@@ -72,6 +72,15 @@ def live_logs(book: str = "") -> list[EventLog]:
     return [*own, KafkaLog(cluster())]
 
 
+def watched_logs() -> list[EventLog]:
+    """Return all live logs, then those of unfinished moves, whose books hold positions but run nowhere."""
+    from quorum.streams.embedded.log import EmbeddedLog
+
+    moving = EmbeddedLog.moving()
+    is_local = moving and not is_kafka_chosen() and not _has_local_broker()
+    return [*(_embedded_logs("") if is_local else live_logs()), *moving]
+
+
 def _embedded_logs(book: str) -> list[EmbeddedLog]:
     if is_kafka_chosen():
         return []

@@ -104,6 +104,7 @@ class Move(Part):
             for _ in self._copy(self._producer(), [BOOKS], at_once=True):
                 pass
             log.info("moved", extra={"book": self._name})
+        self._store.set_fact("arrived", self._target.where)
 
     def _producer(self) -> Producer:
         """Fence off earlier attempts, and abort what they have left unfinished."""

@@ -134,6 +134,7 @@ def _moving(service: Service, books: Sequence[Book]) -> Move:
     create_topics(service.kafka)
     move = Move(source, service.kafka, getuser())
     if move.is_done:
+        source.store.set_fact("arrived", service.event_log.where)
         return move
     for path, _, _ in differences(running_book(loaded_registry(source), book.name), book):
         raise BookError(f"the file differs from the running {book.name} in {path}; change it before or after the move")

@@ -35,13 +35,13 @@ def status(
     """
     from rich.live import Live
 
-    from quorum.cli.cluster import live_logs
+    from quorum.cli.cluster import watched_logs
     from quorum.cli.live.status_table import table_of
     from quorum.console import Console
 
     console = Console()
     with ExitStack() as stack:
-        watchers = [stack.enter_context(each.watcher()) for each in live_logs()]
+        watchers = [stack.enter_context(each.watcher()) for each in watched_logs()]
         if as_json:
             print_json(document(_joined(watchers), time.time_ns(), retired=retired))
         elif once or not console.is_terminal:
@@ -60,7 +60,9 @@ def _joined(watchers: Sequence[Watcher]) -> Overview:
 
     overview = Overview()
     for watcher in reversed(watchers):
-        overview.books |= {view.book: view for view in watcher.overview.in_order(retired=True)}
+        for view in watcher.overview.in_order(retired=True):
+            if view.has_settings or view.book not in overview.books:  # a move copies the settings last
+                overview.books[view.book] = view
         overview.partial |= watcher.overview.partial
     return overview
 

@@ -133,6 +133,8 @@ def reason_of(view: BookView, now: int) -> str:
 
 
 def _why_no_worker(view: BookView, now: int) -> str:
+    if view.is_moving:
+        return "its move to Kafka is not finished; if that was interrupted, repeat `quorum live BOOK.yaml --move`"
     if view.journal_seq is None and view.seq:
         return f"its journal is missing, although a desk had reached entry {view.seq:,}; see docs/runbook/lost-topic.md"
     if view.journal_seq is None:

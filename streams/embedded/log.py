@@ -60,6 +60,11 @@ class EmbeddedLog(EventLog):
         """Return the logs in the user's folder whose books are there."""
         return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.has_book]
 
+    @classmethod
+    def moving(cls) -> list[Self]:
+        """Return the logs in the user's folder whose move to Kafka is not finished."""
+        return [log for log in map(cls, sorted(books_folder().glob("*/"))) if log.store.is_moving]
+
     @property
     def has_book(self) -> bool:
         """Whether the book has been started here, and has not moved away."""
@@ -204,6 +209,7 @@ class EmbeddedWatcher(Watcher):
         if last:
             head = read_head(last.value)
             self.overview.at_end_of_journal({head.book: head.seq}, last.written_at)
+            self.overview.books[head.book].is_moving = self._store.is_moving
 
 
 class EmbeddedFollower(Follower):

@@ -116,6 +116,11 @@ class Store:
         """Whether the book has been started here."""
         return self._path.is_file()
 
+    @property
+    def is_moving(self) -> bool:
+        """Whether the file is sealed, and its book does not run elsewhere yet."""
+        return self.exists and bool(self.fact("moved_to")) and not self.fact("arrived")
+
     def close(self) -> None:
         """Close the connections that are not in use. A later call opens new ones."""
         _close(self._idle)
@@ -284,7 +289,7 @@ class Store:
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
         """Return a fact, or None: `id`, `inputs_read`, or `file`, the settings that the last start has read.
 
-        A sealed file has `moved_to` and `sealed_at`.
+        A sealed file has `moved_to` and `sealed_at`, and `arrived` once the book runs there.
         """
         return next((value for (value,) in self._query("SELECT value FROM facts WHERE name = ?", name)), None)
 

@@ -63,6 +63,8 @@ class BookView(msgspec.Struct, kw_only=True):
     refused: set[str] = set()
     """Ids of refused commands, which have no effect."""
     has_settings: bool = False
+    is_moving: bool = False
+    """Whether its embedded log is sealed, and it does not run on Kafka yet."""
     begun_at: int = 0
     """Time at which its first journal entry was observed, in ns; 0 if unknown."""
     seq: int | None = None
@@ -174,7 +176,7 @@ class BookView(msgspec.Struct, kw_only=True):
         if status in ("retired", "stopped"):
             return status
         is_old = now - self.entry_at > OLD_NS
-        if now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
+        if self.is_moving or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"
         if not is_old and any(self.venue_problems(now)):
             return "no venue"

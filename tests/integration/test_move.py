@@ -164,10 +164,12 @@ def test_a_move_that_is_killed_at_every_step_is_finished_by_repeating_it(
             session.wait_for("the account is restored", lambda: f'"book": "{BOOK.name}"' in session.log_of(workers))
             assert quorum("books", "apply", file, "--yes").code == 2
     assert not found(cluster, BOOK.name, BookChanged)
+    assert "--move" in quorum("status", "--json").out
     mover = session.spawn("live", str(file), "--move", prelude=DIE)
     session.wait_for("the book runs", lambda: bool(found(cluster, BOOK.name, BookChanged)))
     session.wait_for("the vote ends", lambda: bool(found(cluster, BOOK.name, ConsensusFailed)))
     session.stop(mover)
+    assert not source.store.is_moving
 
     orders = found(source, BOOK.name, OrderRequested)
     assert [(each.instrument, each.role) for each in orders] == [

@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 
 DUPLICATE = "duplicate"
+CONFLICT = "conflict"
 UNKNOWN_KEY = "unknown_key"
 """The record is valid, but no book used its key at that time."""
 REASONS: tuple[tuple[str, re.Pattern[str]], ...] = (
     (DUPLICATE, re.compile(r": is a duplicate of an event taken before$")),
-    ("conflict", re.compile(r": is that of another event taken before$")),
+    (CONFLICT, re.compile(r": is that of another event taken before$")),
     ("stale", re.compile(r": is stale: written [\d,]+ s after it was observed$")),
     (UNKNOWN_KEY, re.compile(r": (there is no book .*|.* has been retired)$")),
     ("wrong_topic", re.compile(r"(: belongs on topic|, so it reads only) [a-z-]+$")),

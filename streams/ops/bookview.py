@@ -62,6 +62,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Ids of the events that caused the desk's alerts, including commands."""
     refused: set[str] = set()
     """Ids of refused commands, which have no effect."""
+    unjournaled: set[str] = set()
+    """Ids of commands that the sequencer has refused, so that no desk sees them unless they are sent again."""
     has_settings: bool = False
     is_moving: bool = False
     """Whether its embedded log is sealed, and it does not run on Kafka yet."""
@@ -163,12 +165,13 @@ class BookView(msgspec.Struct, kw_only=True):
 
     @property
     def pending_commands(self) -> list[Event]:
-        """Return the commands that the desk has not processed."""
-        return [each for each in self.commands if not self.has_processed(each)]
+        """Return the commands that the desk has yet to process."""
+        return [each for each in self.commands if not self.has_processed(each) and each.id not in self.unjournaled]
 
     def has_processed(self, command: Event) -> bool:
         """Return whether the desk has processed a command. Its answer may be too old to be read."""
-        return command.id in self.answered or self.entry_at > command.observed_at + ANSWERED_NS
+        is_passed = self.entry_at > command.observed_at + ANSWERED_NS and command.id not in self.unjournaled
+        return command.id in self.answered or is_passed
 
     def state(self, now: int) -> State:
         """Return the state at `now` in one word. Problems that keep a book from trading outrank operator commands."""

@@ -31,10 +31,27 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import AlertRaised, ExecutorReported, JournalProcessed, ProcessingFailed
+from quorum.schemas.events.operations import (
+    AlertRaised,
+    ExecutorReported,
+    JournalProcessed,
+    ProcessingFailed,
+    RecordRefused,
+)
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.schemas.fields import BOOK_NAME
-from quorum.schemas.topics import BOOKS, EXECUTORS, FILL_TOPICS, ORDERS, PAPER_FILLS, PROGRESS, TOPICS_OF
+from quorum.schemas.refusals import CONFLICT, DUPLICATE, reason_class
+from quorum.schemas.topics import (
+    BOOKS,
+    CONTROL,
+    DEAD_LETTERS,
+    EXECUTORS,
+    FILL_TOPICS,
+    ORDERS,
+    PAPER_FILLS,
+    PROGRESS,
+    TOPICS_OF,
+)
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.bookview import BookView
 
@@ -48,8 +65,9 @@ NEWEST = {
     "risk-decisions": 2_000,
     ORDERS: 2_000,
     **dict.fromkeys(FILL_TOPICS, 4_000),
-    "control": 2_000,
+    CONTROL: 2_000,
     "alerts": 500,
+    DEAD_LETTERS: 2_000,
 }
 """Number of newest offsets to read per partition, by topic. Of `portfolio`, everything since yesterday is read too."""
 
@@ -62,6 +80,8 @@ class Overview:
         self.books: dict[str, BookView] = {}
         self.partial: set[int] = set()
         """Partitions of which only the newest records were read."""
+        self._unjournaled: set[str] = set()
+        """Shared by all views, because a dead letter names no book."""
         self._seqs: dict[tuple[str, str], int] = {}
         self._closed: set[tuple[str, str, str]] = set()
         """Book, kind and id of the orders and texts that have ended. Another topic may bring their start later."""
@@ -75,6 +95,10 @@ class Overview:
 
     def apply(self, event: Event) -> None:
         """Process an event from any of the topics."""
+        if isinstance(event, RecordRefused):
+            if event.position.startswith(f"{CONTROL}/") and reason_class(event.reason) not in (DUPLICATE, CONFLICT):
+                self._unjournaled.add(event.key)
+            return
         handler = _HANDLERS.get(type(event))
         book = event.book or event.key
         if handler is None or not BOOK_NAME.fullmatch(book):
@@ -105,7 +129,7 @@ class Overview:
 
     def _view(self, book: str) -> BookView:
         if book not in self.books:
-            self.books[book] = BookView(book=book)
+            self.books[book] = BookView(book=book, unjournaled=self._unjournaled)
             if self.partial_of(book):
                 self.books[book].projection.profit_before_today = None
         return self.books[book]
@@ -193,7 +217,7 @@ _STREAM: dict[type[Event], str] = {
     BreakerReset: "breakers",
 }
 """Streams of events in which only the newest one counts. Older ones that arrive again are skipped."""
-HANDLED_TYPES = frozenset(kind.__name__ for kind in _HANDLERS)
+HANDLED_TYPES = frozenset(kind.__name__ for kind in (*_HANDLERS, RecordRefused))
 
 
 class Watcher(ABC):

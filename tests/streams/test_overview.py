@@ -31,7 +31,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
-from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed, ProcessingFailed, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.overview import Overview
@@ -350,3 +350,16 @@ def test_a_book_is_halted_while_breakers_block_all_its_instruments(key: str, act
     assert state(seen) == expected
     seen.apply(event(BreakerReset, 4, key=key, rule="spread"))
     assert state(seen) == "running"
+
+
+def test_a_command_that_the_sequencer_refused_neither_waits_nor_counts() -> None:
+    pause, resume = command(BookPaused, 1), command(BookResumed, 5)
+    reasons = {pause.id: "id: is a duplicate of an event taken before", resume.id: "book: there is no book b"}
+    letters = [command(RecordRefused, 5, key=id, position="control/0/7", reason=why) for id, why in reasons.items()]
+    for events in ([pause, resume, *letters], [*letters, pause, resume]):
+        overview = Overview()
+        for each in (*events, processed(5)):
+            overview.apply(each)
+        assert not overview.books["b"].pending_commands
+        overview.apply(processed(9))
+        assert state(overview) == "paused"

@@ -41,7 +41,7 @@ class Halts:
         self._reader = Reader(kafka, {(CONTROL, 0): start}, reset="earliest")
 
     def poll(self, book: Book, now: int) -> Iterator[Halt]:
-        """Yield the halts of the last hour that the book's desk would obey. Never waits."""
+        """Yield the new halts that the book's desk would obey. Never waits."""
         messages, self._waiting = self._waiting + self._reader.client.consume(MAX_POLL_RECORDS, 0), []
         for message in messages:  # an error on this topic must not stop orders
             command = None if message.error() else read_own(message, Command)

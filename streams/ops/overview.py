@@ -217,7 +217,7 @@ _STREAM: dict[type[Event], str] = {
     BreakerReset: "breakers",
 }
 """Streams of events in which only the newest one counts. Older ones that arrive again are skipped."""
-HANDLED_TYPES = frozenset(kind.__name__ for kind in (*_HANDLERS, RecordRefused))
+HANDLED_TYPES = frozenset(kind.__name__ for kind in _HANDLERS) | {RecordRefused.__name__}
 
 
 class Watcher(ABC):

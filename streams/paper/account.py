@@ -245,9 +245,7 @@ class PaperBook:
             self._entries.popleft()
             if type(entry) is BookChangeRequested:
                 self._process_rows()
-                _, answer = self._decisions.pop(entry.seq)
-                if isinstance(answer, BookChanged):
-                    self._apply_settings(book_of(answer.settings))
+                self._follow_decision(entry.seq)
             elif type(entry) in MARKET_EVENTS and self._rows_ahead:
                 self._rows_ahead -= 1
             elif type(entry) in MARKET_EVENTS:
@@ -264,6 +262,11 @@ class PaperBook:
                 self._execute(orders.pop(entry.seq))
             if isinstance(entry, Command) and self._exchange:
                 self._exchange.hasten_cancels(entry.observed_at)  # also those that the backlog before it has caused
+
+    def _follow_decision(self, seq: int) -> None:
+        _, answer = self._decisions.pop(seq)
+        if isinstance(answer, BookChanged):
+            self._apply_settings(book_of(answer.settings))
 
     def _execute(self, orders: Iterable[Order]) -> None:
         for order in orders:

@@ -147,6 +147,8 @@ def test_an_executor_sees_the_kills_that_the_desk_has_not_processed() -> None:
         assert [*map(msgspec.structs.astuple, kills.poll(BOOK, rig.now))] == [(pending.occurred_at,)]
         rig.command(BookPaused)
         assert [*kills.poll(BOOK, rig.now)] == [Pause(rig.now)]
+        rig.command(KillSwitchPulled)
+        assert [*kills.poll(BOOK, rig.now + 7_200 * NS_PER_S)] == [Pause(rig.now)]
 
 
 # Viewers and commands

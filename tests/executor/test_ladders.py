@@ -166,8 +166,10 @@ def test_a_halt_withdraws_entries_without_waiting_for_the_desk(halt: type[Halt])
     case = Case()
     stop_entry(case)
     case.order("resting", limit_price=D(95))
+    assert case.driver
     case.driver.submit(halt(case.engine.clock()))
     case.move(110)
-    assert not (case.engine.fills or case.engine.open_orders())
+    assert not case.engine.fills
+    assert not case.engine.open_orders()
     case.order("after the resume")
     assert case.held() == 2

@@ -96,7 +96,10 @@ class Analyst:
         path = f"/books/{book}/what-if"
         if not settings and models is None and rule is None:
             form = await self._api.get(path)
-            rules = [each | {"parameters": _terse(each["parameters"])} for each in form["rules"]]
+            rules = {
+                each["name"]: [each["description"], {one["setting"]: one["value"] for one in each["parameters"]}]
+                for each in form["rules"]
+            }
             return _untrusted(form | {"settings": _terse(form["settings"]), "rules": rules})
         change = {"settings": settings or {}, "models": models, "rule": rule}
         result = await self._api.send("POST", path, {}, change, REPLAY_S)
@@ -112,9 +115,14 @@ def _brief(entry: dict[str, Any]) -> dict[str, Any]:
     return entry | {"event": event["id"], "type": event["type"], "seq": event.get("seq"), "at": event["observed_at"]}
 
 
-def _terse(settings: list[dict[str, Any]]) -> list[dict[str, Any]]:
-    """Return settings without `nullable` and `choices` where these say nothing. Clients cut long results."""
-    return [{key: x for key, x in each.items() if x or key not in ("nullable", "choices")} for each in settings]
+def _terse(settings: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
+    """Return settings by name, without `nullable` and `choices` where these say nothing. Clients cut long results."""
+    return {
+        each["setting"]: {
+            key: x for key, x in each.items() if key != "setting" and (x or key not in ("nullable", "choices"))
+        }
+        for each in settings
+    }
 
 
 def _shortened(comparison: dict[str, Any]) -> dict[str, Any]:

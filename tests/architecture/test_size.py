@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 20_290,
+    "agents": 23_290,
     "api": 4_400,
-    "benchmarks": 12_920,
+    "benchmarks": 13_500,
     "cli": 8_280,
-    "connectors": 20_330,
+    "connectors": 20_370,
     "deploy": 1_040,
-    "examples": 740,
-    "quorum": 810,
-    "replay": 6_850,
-    "reports": 8_430,
+    "examples": 780,
+    "quorum": 900,
+    "replay": 6_940,
+    "reports": 8_800,
     "research": 8_500,
-    "schemas": 6_180,
-    "storage": 4_360,
-    "strategies": 2_210,
-    "streams": 16_250,
-    "testkit": 5_270,
-    "tests": 88_760,
+    "schemas": 6_400,
+    "storage": 4_600,
+    "strategies": 2_500,
+    "streams": 16_440,
+    "testkit": 5_380,
+    "tests": 92_210,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -87,8 +87,8 @@ def test_a_failing_rule_ends_the_replay_and_its_audit_with_bar_and_line() -> Non
 
 @pytest.mark.slow
 def test_a_run_says_that_an_open_position_was_not_resized() -> None:
-    Path("rsi.py").write_text(RULES[0].replace("return LONG", "return strength / 100"))
-    assert "An open position keeps those of its entry" in str(replay()["caveats"])
+    Path("rsi.py").write_text(RULES[0].replace("return LONG", "return 0.50000001 if last else 0.5"))
+    assert "wider stops that risk refused (" in str(replay()["caveats"])
 
 
 @pytest.mark.slow

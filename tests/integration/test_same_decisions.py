@@ -162,7 +162,7 @@ class Roles:
         if event:
             self._publisher.publish([event])
             self._sent += 1
-        self._round()
+        self._round(releases=False)  # a fill would race the clock entry to the sequencer
         if not self._registry.books:
             until(lambda: self._registry.books, lambda: self._registry.refresh(0.1))
         until(lambda: sequencer._next_tick > at, self._sequence)
@@ -170,12 +170,12 @@ class Roles:
         while self._taken < self._sent + self._executor.fills:
             self._round()
 
-    def _round(self) -> None:
+    def _round(self, *, releases: bool = True) -> None:
         sequencer, executor = self._sequencer, self._executor
         until(lambda: self._taken == self._sent + executor.fills, self._sequence)
         until(lambda: self._decided == sequencer.entries, self._decide)
         until(lambda: BOOK.name in executor.books and executor.books[BOOK.name].seq == self._decided, self._execute)
-        if executor.books[BOOK.name].due <= self.now:
+        if releases and executor.books[BOOK.name].due <= self.now:
             self._released_at = self.now
             executor._release()
 

@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 
+from quorum.replay.exchange.listing import Listing
 from quorum.schemas.events.execution import OrderFilled, Side
 from tests.replay.venue import (
     FLAT,
@@ -142,7 +143,9 @@ def brackets(random: Random) -> Iterator[tuple[float, Command]]:
 
 
 @pytest.mark.slow
-def test_a_bar_gives_the_profit_of_the_worse_of_its_two_paths_trade_by_trade() -> None:
+def test_a_bar_gives_the_profit_of_the_worse_of_its_two_paths_trade_by_trade(monkeypatch: pytest.MonkeyPatch) -> None:
+    # No book cancels anything between these trades, so the bar must not do that in its place.
+    monkeypatch.setattr(Listing, "_with_cancels", lambda _self, _request, fill, _bar: [fill])
     differing = 0
     for seed in range(300):
         random = Random(seed)

@@ -49,7 +49,7 @@ def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) 
 
 def test_the_seeds_cover_adds_and_every_kind_of_exit() -> None:
     events = [event for seed in SEEDS for event in came_of(seed).events]
-    built_in = {None, *get_args(ExitKind)} - {"rebalance", "early_exit", "limit_exit", "rule_target"}
+    built_in = {None, *get_args(ExitKind)} - {"rebalance", "limit_exit", "rule_target"}
     assert {order.exit_kind for order in all_of(OrderRequested, events)} == built_in
     assert any(approval.adds_to for approval in all_of(TradeApproved, events))
 

@@ -95,7 +95,7 @@ def assert_equals_replay(folder: Path, source: str, name: str, **changes: Any) -
         {"venue.latency_ms": 0},
         {"strategy.stop_atr": 2, "strategy.target_atr": 4, "exits.trail_atr": 2},
         {"risk.max_orders_per_day": 12, "instruments": [BTC | {"shortable": False}]},
-        {"features.bar_s": 180},
+        {"features.bar_s": 180, "end": "2024-01-01T11:58"},  # an episode ends with its last whole candle
     ],
     ids=["no latency", "stops", "limits", "longer bars"],
 )

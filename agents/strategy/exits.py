@@ -287,11 +287,13 @@ def _measured_atr(strategy: Strategy, index: int) -> Decimal:
 
 def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> Managed:
     side, trigger, lead = SIGN[entry.side], entry.trigger_of("stop"), strategy.lead_of[fill.key]
-    stop, trade = (
-        ANY_PRICE if trigger is None else side * max(trigger, ZERO),
-        strategy.state.ladders.of[lead].trades.get(entry.approval),
-    )
-    levels = trade.levels if trade else None
+    stop = ANY_PRICE if trigger is None else side * max(trigger, ZERO)
+    trade = strategy.state.ladders.of[lead].trades.get(entry.approval)
+    trail_pct = max(trade.levels.trail_pct, 0.0) if trade and trade.levels else 0.0
+    widest = ANY_PRICE if trigger is None else _stop_without_rule(strategy, lead, side, entry.first_price)
+    if trail_pct:
+        tick = strategy.book.instruments[entry.index].at(fill.occurred_at).tick_size
+        widest = max(widest, side * entry.first_price - distance_of(entry.first_price, exact(trail_pct), tick))
     return Managed(
         index=entry.index,
         side=side,
@@ -300,8 +302,8 @@ def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> Managed:
         added_at=side * entry.first_price,
         atr=_measured_atr(strategy, entry.index),
         stop=stop,
-        widest_stop=stop if trigger is None else min(stop, _stop_without_rule(strategy, lead, side, entry.first_price)),
-        trail_pct=max(levels.trail_pct, 0.0) if levels else 0.0,
+        widest_stop=min(stop, widest),
+        trail_pct=trail_pct,
         target_price=entry.trigger_of("target"),
         fraction=0.0 if trade else 1.0,
     )

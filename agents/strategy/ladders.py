@@ -110,7 +110,7 @@ def _orient(rungs: list[Rung], held: float, price: float) -> None:
 def _continue(rung: Rung, old: Rung) -> None:
     """Let a rung take over from the same one in the last answer. A resting entry with new levels is placed anew."""
     rung.increases = old.increases
-    if not (rung.rests and rung.increases) or rung.want.over(old.want) == old.want.over(rung.want):
+    if not (rung.rests and rung.increases) or rung.want.over(old.want) == old.want:
         rung.trade, rung.from_bar, rung.failures = old.trade, old.from_bar, old.failures
 
 

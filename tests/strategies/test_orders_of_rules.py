@@ -122,6 +122,16 @@ CASES = {
         "2:100@100 5:-100@80",
     ),
     "or is overtaken": (once("LONG", "Want(SHORT, trigger=95)", "SHORT"), [100] * 4, "2:100@100 4:-100@100 4:-100@100"),
+    "beyond a trailing stop": (
+        once("Want(LONG, trail_pct=5)", "Want(SHORT, trigger=80)"),
+        [100, 98, 90],
+        "2:100@100 3:-100@95",
+    ),
+    "a resting entry gets a stop": (
+        once("Want(LONG, limit=98)", "Want(LONG, limit=98, stop=95)"),
+        [100, 100, 90],
+        "3:100@98 3:-100@95",
+    ),
     "a limit stands": (once("Want(LONG, limit=98)"), [100] * 130 + [97], "131:100@98"),
     "fills on its last bar": (once("Want(LONG, limit=98, bars=2)"), [100, 100, 97, 97, 97], "3:100@98"),
     "and then lapses": (once("Want(LONG, limit=98, bars=2)"), [100, 100, 100, 97, 97], ""),

@@ -86,5 +86,5 @@ export function select(label, choices, chosen, onchoose) {
 /** Build a chart's legend from triples of a symbol, a colour of the theme and a text. */
 export function legend(...entries) {
   return h("ul.legend", entries.map(([symbol, colour, text]) =>
-    h("li", h("i", { "data-symbol": symbol, "data-colour": colour, "aria-hidden": "true" }), text)));
+    h("li", h("i", { "data-symbol": symbol, ".style": `color: var(--${colour})`, "aria-hidden": "true" }), text)));
 }

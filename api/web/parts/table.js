@@ -1,0 +1,82 @@
+// A table that sorts, searches, turns pages and exports. Its state is in the URL, so a link shows the same rows.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { adjust, current } from "../lib/route.js";
+import { button, caption, empty, field } from "./basics.js";
+
+const collator = new Intl.Collator("en", { numeric: true });
+
+/**
+ * Build a table. `columns` maps each heading to `{ value, show, left }`: `value(row)` is the number, text or null that
+ * is sorted, searched and exported, and `show(value, row)` its cell. A column without `value` only shows something.
+ * `sort` is a heading, after a "-" for the largest first. The URL's parameters are `ID-sort`, `ID-find` and `ID-page`.
+ * `onpick(row)` receives clicks on a row; give the keyboard a link or a button in it. The table opens at `chosen`.
+ */
+export function dataTable({ id, label, rows, columns, sort = "", size = 15, controls, chosen, onpick }) {
+  const { [`${id}-sort`]: order = sort, [`${id}-find`]: words = "", [`${id}-page`]: asked } = current();
+  const set = (name, value) => adjust({ [`${id}-page`]: null, [`${id}-${name}`]: value });
+  const all = Object.entries(columns);
+  const valued = all.filter(([, { value }]) => value);
+  const found = sorted(matching(rows, valued, words), columns[order.replace(/^-/, "")]?.value, order.startsWith("-"));
+  const pages = Math.ceil(found.length / size);
+  const page = Math.max(1, Math.min(pages, parseInt(asked) || Math.floor(found.indexOf(chosen) / size) + 1));
+  const [from, to] = [(page - 1) * size, Math.min(page * size, found.length)];
+
+  const head = ([title, { value, left }]) => {
+    const direction = (order === title && "ascending") || (order === `-${title}` && "descending");
+    const isUp = direction ? direction === "descending" : left;
+    return h("th", { scope: "col", class: left && "left", "aria-sort": direction },
+      value ? button(title, () => set("sort", isUp ? title : `-${title}`)) : title);
+  };
+  const line = (row) => {
+    const onclick = onpick && (({ target }) => { if (!target.closest("a, button, input, label")) onpick(row); });
+    return h("tr", { key: row.id, class: onpick && "pick", "aria-current": row === chosen && "true", onclick },
+      all.map(([, { value, show = (x) => x, left }]) => h("td", { class: left && "left" }, show(value?.(row), row))));
+  };
+  const oninput = ({ target }) => set("find", target.value);
+  return h("div.group", { key: id },
+    h("div.bar",
+      h("div.controls", field("Find", h("input", { type: "search", ".value": words, oninput })), controls),
+      h("div.controls",
+        pages > 1 && [
+          caption(`${format.count(from + 1)} to ${format.count(to)} of ${format.count(found.length)}`),
+          button("‹", () => set("page", page - 1), { disabled: page === 1, "aria-label": "Previous page" }),
+          button("›", () => set("page", page + 1), { disabled: page === pages, "aria-label": "Next page" }),
+        ],
+        button("Export CSV", () => download(`${id}.csv`, valued, found)),
+      ),
+    ),
+    h("div.scroll", { tabindex: 0, role: "group", "aria-label": label },
+      h("table.data", h("thead", h("tr", all.map(head))), h("tbody", found.slice(from, to).map(line))),
+    ),
+    !found.length && empty("Nothing matches."),
+  );
+}
+
+/** Return the rows whose texts contain every word. */
+function matching(rows, columns, words) {
+  const wanted = words.toLowerCase().match(/\S+/g);
+  return !wanted ? rows : rows.filter((row) => {
+    const text = columns.map(([, { value }]) => value(row)).filter((x) => typeof x === "string").join(" ").toLowerCase();
+    return wanted.every((word) => text.includes(word));
+  });
+}
+
+/** Sort rows. Those without a value come last in both directions. */
+function sorted(rows, value, isDown) {
+  if (!value) return rows;
+  const compare = (a, b) => (typeof a === "number" && typeof b === "number" ? a - b : collator.compare(a, b));
+  return rows.map((row) => [value(row), row])
+    .sort(([a], [b]) => (a == null || b == null ? (a == null) - (b == null) : compare(a, b) * (isDown ? -1 : 1)))
+    .map(([, row]) => row);
+}
+
+/** Save rows as CSV. A text that a spreadsheet would run as a formula gets an apostrophe. */
+function download(name, columns, rows) {
+  const cell = (x) => (typeof x === "string" ? `"${x.replace(/^(?=\s*[=+\-@])/, "'").replaceAll('"', '""')}"` : x);
+  const lines = [columns.map(([title]) => title), ...rows.map((row) => columns.map(([, { value }]) => value(row)))];
+  const href = URL.createObjectURL(new Blob(lines.map((line) => `${line.map(cell)}\n`), { type: "text/csv" }));
+  h("a", { href, download: name }).click();
+  URL.revokeObjectURL(href);
+}

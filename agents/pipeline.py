@@ -3,6 +3,7 @@
     market ─▶ voting ─▶ strategy ─▶ risk ─▶ orders ─▶ portfolio
 
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested, asked_id, requests_of
 from it, before the next. A handler runs as the agent whose package it is in. Market data goes to `desk.apply_row`.
 A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
 `breakers_first` adds the `HANDLERS` of each module that the table in `schemas.book.breakers` names.
@@ -66,7 +67,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
     "HistoryGiven": (Market.on_history_given, rule.on_history_given, model.on_started),
     "SeriesPublished": (series.on_published,), "FundingSettled": (series.on_published,),
-    "VerdictRequested": (rounds.on_verdict_requested, screen.on_verdict_requested, consensus.on_verdict_requested),
+    "QuestionAsked": (rounds.on_question_asked, screen.on_question_asked, consensus.on_question_asked),
     "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion),
     "VerdictFailed": (screen.on_answer, consensus.on_answer),
     "QuestionScreened": (consensus.on_question_screened,), "OutcomeMeasured": (accuracy.on_outcome_measured,),

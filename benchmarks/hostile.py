@@ -25,7 +25,7 @@ from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from tests.simulation.accounts import Violation
 from tests.simulation.actions import with_actions
 from tests.simulation.breakers import ignored_actions, with_breakers
@@ -40,7 +40,7 @@ from tests.simulation.sessions import with_calendar
 
 SHOWN_SEEDS = 5
 ENVELOPE = frozenset(("id", "key", "occurred_at", "observed_at", "book", "seq", "cause", "v", "approval"))
-NOT_PRINTED = (ClockTicked, VerdictRequested, OutcomeMeasured)
+NOT_PRINTED = (ClockTicked, QuestionAsked, OutcomeMeasured)
 MARKET = (BarClosed, TradeTicked, QuoteTicked)
 
 

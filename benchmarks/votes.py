@@ -39,7 +39,13 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.texts import NewsPublished
-from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
 from quorum.schemas.topics import REQUESTS, TOPIC_OF, TOPICS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.journal.registry import Registry
@@ -168,7 +174,7 @@ def vote_times(kafka: Kafka) -> np.ndarray:
         raise failures[0]
     asked: dict[str, int] = {}
     for event, at in records(kafka, REQUESTS):
-        if isinstance(event, VerdictRequested):
+        if isinstance(event, QuestionAsked):
             asked[event.question] = min(at, asked.get(event.question, at))
     reached = {event.question: at for event, at in records(kafka, "signals") if isinstance(event, ConsensusReached)}
     return np.array([at - asked[question] for question, at in reached.items()])
@@ -225,7 +231,7 @@ def overruns(kafka: Kafka) -> tuple[np.ndarray, np.ndarray, int]:
     written: list[float] = []
     answered = 0
     deadlines = {
-        event.id: event.deadline_at for event, _ in records(kafka, REQUESTS) if isinstance(event, VerdictRequested)
+        event.id: event.deadline_at for event, _ in records(kafka, REQUESTS) if isinstance(event, QuestionAsked)
     }
     for event, at in records(kafka, "verdicts"):
         if isinstance(event, VerdictFailed) and event.book == book.name:
@@ -236,9 +242,9 @@ def overruns(kafka: Kafka) -> tuple[np.ndarray, np.ndarray, int]:
     return np.array(observed), np.array(written), answered
 
 
-def _request(number: int, model: str, book: str) -> VerdictRequested:
+def _request(number: int, model: str, book: str) -> QuestionAsked:
     now = time.time_ns()
-    return VerdictRequested(
+    return QuestionAsked(
         id=f"request-{number}",
         key=KEY,
         occurred_at=now,
@@ -246,7 +252,7 @@ def _request(number: int, model: str, book: str) -> VerdictRequested:
         book=book,
         question=f"question-{number}",
         instrument=KEY,
-        model=model,
+        models=(model,),
         prompt=(InstructionPart(text="Vote."),),
         prompt_version="v2",
         prompt_sha256=sha256(b"Vote.").hexdigest(),

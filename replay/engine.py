@@ -32,7 +32,7 @@ from quorum.schemas.events.decisions import BreakerTripped, RuleFailed
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.archive.records import RANKS
 from quorum.storage.log import Log
@@ -315,8 +315,8 @@ class Engine:
             kind = type(event)
             if kind is OrderRequested:
                 self._push(*self.exchange.submit(event))  # type: ignore[arg-type]
-            elif kind is VerdictRequested:
-                self._push(self.gateway.answer(event))  # type: ignore[arg-type]
+            elif kind is QuestionAsked:
+                self._push(*map(self.gateway.answer, event.requests()))  # type: ignore[attr-defined]
             elif kind is CancelRequested:
                 self._push(*self.exchange.cancel(event))  # type: ignore[arg-type]
             elif kind is ActionApplied:

@@ -22,7 +22,7 @@ from quorum.connectors.models.prompts import Rendered, render, sent_sha256
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, VerdictRequested, requests_of
 from quorum.storage.log import JOURNAL, log_sha256_of
 from quorum.storage.newfolder import NewFolder, check_new
 from quorum.storage.rundir import RunDir
@@ -102,7 +102,7 @@ def read_examples(runs: Iterable[Path], model: str = "") -> list[Example]:
 def _of_run(run: RunDir) -> Iterator[Example]:
     if run.log_mode() != "full":
         raise ArchiveError(f"{run.root}: its log has no questions and answers; replay it with --log full")
-    requests = {request.id: request for request in run.events("verdict-requests", VerdictRequested)}
+    requests = requests_of(run.events("verdict-requests", QuestionAsked))
     outcomes = {outcome.prediction: outcome for outcome in run.events("portfolio", OutcomeMeasured)}
     for verdict in run.events(JOURNAL, VerdictGiven):
         request = requests.get(verdict.cause)

@@ -42,7 +42,7 @@ class OpenQuestion(msgspec.Struct, frozen=True, kw_only=True):
     """A question whose vote has not ended."""
 
     request: str
-    """Id of its first `VerdictRequested`."""
+    """Id of its first `QuestionAsked`."""
     instrument: str
     deadline_at: int
     waiting_for: tuple[str, ...]

@@ -78,7 +78,7 @@ class Topic(msgspec.Struct, frozen=True, kw_only=True):
     written_by: tuple[Role, ...]
     read_by: tuple[Role, ...] = ()
     """Roles that read this topic, besides those that read every topic."""
-    key: Literal["instrument", "book", "model", "notice"] = "book"
+    key: Literal["instrument", "book", "notice"] = "book"
     partitions: int = PARTITIONS
     retention_days: int = -1
     """Retention in days; -1 keeps records forever."""
@@ -240,10 +240,10 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="verdict-requests",
-        events=(verdicts.VerdictRequested,),
+        events=(verdicts.QuestionAsked,),
         written_by=("desk",),
         read_by=("gateway",),
-        key="model",
+        key="instrument",
         retention_days=30,
     ),
     Topic(

@@ -15,18 +15,24 @@ from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.rollout import VOTING, CandidateScored, Stage
-from quorum.schemas.events.verdicts import Action, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import Action, QuestionAsked, VerdictGiven
 
 SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 
 
-def on_verdict_requested(rollout: Rollout, event: VerdictRequested) -> Iterable[Event]:
+def on_question_asked(rollout: Rollout, event: QuestionAsked) -> Iterable[Event]:
+    """Add the question to the rounds of the candidates that it asks."""
+    for model in event.models:
+        if model in rollout.state.trials:
+            _add_question(rollout, event, model)
+    return ()
+
+
+def _add_question(rollout: Rollout, event: QuestionAsked, model: str) -> None:
     """Open a candidate's round, or add a question to one that has just begun."""
-    trial, now = rollout.state.trials.get(event.model), event.observed_at
-    if trial is None:
-        return ()
+    trial, now = rollout.state.trials[model], event.observed_at
     if not trial.rounds or now >= trial.rounds[-1].deadline_at:
-        horizon, incumbent = rollout.book.rollout.horizon_min * NS_PER_MIN, rollout.incumbent(event.model)
+        horizon, incumbent = rollout.book.rollout.horizon_min * NS_PER_MIN, rollout.incumbent(model)
         weight, trial.asked_at = min(1.0, (now - trial.asked_at) / horizon), now
         trial.rounds.append(
             Round(incumbent=incumbent, deadline_at=event.deadline_at, ends_at=now + horizon, weight=weight)
@@ -35,7 +41,6 @@ def on_verdict_requested(rollout: Rollout, event: VerdictRequested) -> Iterable[
     last.questions[event.question] = Question(event.instrument, event.deadline_at)
     last.due = max(last.due, event.deadline_at)
     rollout.reset_due()
-    return ()
 
 
 def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:

@@ -13,7 +13,12 @@ from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached, Vote
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
-from quorum.schemas.events.verdicts import Action, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    Action,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
 from quorum.schemas.fields import Regime
 
 
@@ -48,7 +53,7 @@ class QuestionsState(Timed, kw_only=True):
 class ScreenState(Timed, kw_only=True):
     """`due` is the next deadline of the screening model."""
 
-    asked: dict[str, VerdictRequested]
+    asked: dict[str, QuestionAsked]
     """Questions that the screening model has not answered yet, by question id."""
 
 

@@ -24,7 +24,7 @@ from quorum.agents.state.voting import (
 from quorum.agents.voting.excursions import Excursions
 from quorum.agents.voting.prompt import instruction_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
-from quorum.schemas.events.verdicts import PricePart, VerdictRequested
+from quorum.schemas.events.verdicts import PricePart, QuestionAsked
 
 Annotate = Callable[[PricePart, int, int], PricePart]
 """Adds to what a question shows about the instrument of an index, at a time."""
@@ -60,10 +60,11 @@ class Voting(Agent[VotingState]):
         self.excursions = Excursions(n)
         self.shown, self.regime_index = Specialized(shown), Specialized(regime_index)
 
-    def requests(self, cause: Event, draft: VerdictRequested) -> list[Event]:
-        """Return a question's request to every voter but the screen, marked if its answer will not be counted."""
+    def put(self, cause: Event, draft: QuestionAsked) -> list[Event]:
+        """Put a question to every voter but the screen, and mark those whose answers will not be counted."""
         _, asked, shadows = self.view.panel(draft.question)
-        return [self.derive(replace(draft, model=name, shadow=name in shadows), cause) for name in asked]
+        shadows = tuple([name for name in asked if name in shadows]) if shadows else ()
+        return [self.derive(replace(draft, models=asked, shadows=shadows), cause)]
 
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
@@ -83,7 +84,7 @@ class Voting(Agent[VotingState]):
                 prediction.regime = prediction.extremes = None
 
 
-def next_deadline(questions: Iterable[OpenQuestion | VerdictRequested], known: int = 0) -> int:
+def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int = 0) -> int:
     """Return the earliest deadline. None lies before `known`, so the search ends at the first that equals it."""
     due = NEVER
     for question in questions:

@@ -25,7 +25,13 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
-from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    Action,
+    PricePart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
 from quorum.schemas.fields import as_name
 
 ACTIONS: tuple[Action, ...] = ("BUY", "SELL", "HOLD")
@@ -44,20 +50,16 @@ def adapt(voting: Voting, before: Book) -> None:
     state.due = next_deadline(state.open.values())
 
 
-def on_verdict_requested(voting: Voting, event: VerdictRequested) -> Iterable[Event]:
-    """Open the question, or add a model to it. A question to the screening model is not opened yet."""
-    if event.shadow:
-        return ()
-    if event.model == voting.screen:
-        if voting.screen_votes:
-            voting.state.consensus.screening[event.question] = None
-        return ()
-    question = voting.state.consensus.open.get(event.question) or _opened(voting, event)
-    question.votes[event.model] = None
+def on_question_asked(voting: Voting, event: QuestionAsked) -> Iterable[Event]:
+    """Open the question. A question to the screening model is not opened yet."""
+    if voting.screen not in event.models:
+        _opened(voting, event).votes |= {model: None for model in event.models if model not in event.shadows}
+    elif voting.screen_votes:
+        voting.state.consensus.screening[event.question] = None
     return ()
 
 
-def _opened(voting: Voting, event: VerdictRequested) -> OpenQuestion:
+def _opened(voting: Voting, event: QuestionAsked) -> OpenQuestion:
     """Open a question, and count the screening model's answer if that model has a vote."""
     state = voting.state.consensus
     question = OpenQuestion(instrument=event.instrument, deadline_at=event.deadline_at, votes={}, verdicts={})

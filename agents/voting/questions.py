@@ -23,7 +23,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import PricePart, PromptPart, VerdictRequested
+from quorum.schemas.events.verdicts import PricePart, PromptPart, QuestionAsked
 from quorum.schemas.zones import DAY_S
 
 Trigger = Literal["cadence", "news"]
@@ -124,7 +124,7 @@ def _news_cooldown(voting: Voting) -> int:
 
 
 def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
-    """Return one question's request to every voter, or only to the screening model if there is one."""
+    """Return a question to every voter, or only to the screening model if there is one."""
     if not (voting.book.instruments[index].traded and voting.view.is_member(index)) or voting.view.price(index) <= 0.0:
         return []
     state, settings, now = voting.state.questions, voting.book.analysts, cause.observed_at
@@ -132,21 +132,21 @@ def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Eve
     state.asked_at[index], state.asked_price[index] = price.observed_at, price.close
     instrument = price.instrument
     prompt: tuple[PromptPart, ...] = (voting.instruction, price, *voting.view.text_parts(instrument, now))
-    draft = VerdictRequested(
+    draft = QuestionAsked(
         id="",
         key=instrument,
         occurred_at=0,
         observed_at=0,
         question=derived_id(cause.id, f"{voting.book.name}/analysts:{instrument}", 0),
         instrument=instrument,
-        model=voting.screen,
+        models=(voting.screen,),
         prompt=prompt,
         prompt_version=settings.prompt.id if settings.prompt else settings.prompt_version,
         prompt_sha256=digest_of(prompt),
         deadline_at=now + (settings.screen_deadline_s * NS_PER_S if voting.screen else voting.deadline),
         trigger=trigger,
     )
-    return [voting.derive(draft, cause)] if voting.screen else voting.requests(cause, draft)
+    return [voting.derive(draft, cause)] if voting.screen else voting.put(cause, draft)
 
 
 def _price_part(voting: Voting, index: int, now: int) -> PricePart:

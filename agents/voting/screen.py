@@ -17,7 +17,12 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import QuestionScreened
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    Question,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
 
 
 def adapt(voting: Voting, before: Book) -> None:
@@ -28,9 +33,9 @@ def adapt(voting: Voting, before: Book) -> None:
     voting.state.screen.due = next_deadline(kept.values())
 
 
-def on_verdict_requested(voting: Voting, event: VerdictRequested) -> Iterable[Event]:
+def on_question_asked(voting: Voting, event: QuestionAsked) -> Iterable[Event]:
     """Remember a question to the screening model."""
-    if event.model == voting.screen:
+    if voting.screen in event.models:
         voting.state.screen.asked[event.question] = event
         voting.state.screen.due = min(voting.state.screen.due, event.deadline_at)
     return ()
@@ -64,19 +69,19 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     return [asked for key in silent for asked in _ask_others(voting, event, _pop(voting, key))]
 
 
-def _pop(voting: Voting, question: str) -> VerdictRequested:
+def _pop(voting: Voting, question: str) -> QuestionAsked:
     state = voting.state.screen
     request = state.asked.pop(question)
     state.due = next_deadline(state.asked.values(), state.due)
     return request
 
 
-def _ask_others(voting: Voting, cause: Event, request: VerdictRequested) -> list[Event]:
+def _ask_others(voting: Voting, cause: Event, request: QuestionAsked) -> list[Event]:
     """Send the same question to the other models. Their deadline counts from the original request."""
-    return voting.requests(cause, replace(request, deadline_at=request.observed_at + voting.deadline))
+    return voting.put(cause, replace(request, deadline_at=request.observed_at + voting.deadline))
 
 
-def ends_question(verdict: VerdictGiven, request: VerdictRequested, min_confidence: float) -> bool:
+def ends_question(verdict: VerdictGiven, request: Question, min_confidence: float) -> bool:
     """Return whether the screening model's verdict is on time, and is an abstention or a confident HOLD."""
     is_sure = not verdict.confidence or verdict.confidence >= min_confidence
     return verdict.action == "HOLD" and is_sure and verdict.observed_at <= request.deadline_at

@@ -16,7 +16,13 @@ from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote
-from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    Action,
+    PricePart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
 
 Result = Literal["consensus", "fallback", "disagreement", "no_quorum", "abstained", "screened"]
 
@@ -72,11 +78,11 @@ class Questions:
     def __init__(self, events: Sequence[Event]) -> None:
         """Index requests, verdicts, votes and outcomes."""
         self._closings: dict[str, list[QuestionEnd]] = defaultdict(list)
-        self._requests: dict[str, VerdictRequested] = {}
+        self._requests: dict[str, QuestionAsked] = {}
         self._answers: dict[str, list[VerdictGiven | VerdictFailed]] = defaultdict(list)
         self._outcomes: dict[str, OutcomeMeasured] = {}
         for event in events:
-            if isinstance(event, VerdictRequested):
+            if isinstance(event, QuestionAsked):
                 self._requests[event.question] = event
             elif isinstance(event, OutcomeMeasured):
                 self._outcomes[event.prediction] = event
@@ -140,7 +146,7 @@ class Questions:
         return PredictionOutcome(horizon_ms=found.horizon_ms, return_pct=found.return_pct, correct=found.correct)
 
 
-QUESTIONS = Derived(Questions, VerdictRequested, VerdictGiven, VerdictFailed, OutcomeMeasured, *get_args(QuestionEnd))
+QUESTIONS = Derived(Questions, QuestionAsked, VerdictGiven, VerdictFailed, OutcomeMeasured, *get_args(QuestionEnd))
 
 
 def answer_of(model: str, said: VerdictGiven | Opinion) -> ModelAnswer:

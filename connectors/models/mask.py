@@ -12,15 +12,23 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from fractions import Fraction
+from typing import TypeVar
 
 from msgspec.structs import replace
 
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
 from quorum.schemas.events.trades import Neighbour
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, PromptPart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    PricePart,
+    PromptPart,
+    Question,
+    TextPart,
+)
 from quorum.schemas.fields import MAX_PRICE, MAX_TEXT_CHARS, MIN_PRICE
 
+Q = TypeVar("Q", bound=Question)
 BASE = 100.0
 """The last price of every masked question. One factor for all questions would keep the shape of the chart."""
 LOWEST, HIGHEST = BASE / 2, BASE * 2
@@ -68,7 +76,7 @@ _INITIALS = re.compile(r"\b([A-Za-z])[a-z]{3,}", re.ASCII)
 _CAPITALIZED = re.compile(r"(?<=[\w,] )[A-Z][a-z]\w*|\b[A-Z][a-z]\w*(?= [A-Z][a-z])", re.ASCII)
 
 
-def masked_close(request: VerdictRequested) -> float | None:
+def masked_close(request: Question) -> float | None:
     """Return the true last price of a request that is to be masked, or None for other requests."""
     match request.prompt:
         case (InstructionPart(mask=True), PricePart(close=close), *_):
@@ -81,7 +89,7 @@ def scaled(price: float, old: float, new: float) -> float:
     return float(Fraction(price) * Fraction(new) / Fraction(old))
 
 
-def as_shown(request: VerdictRequested) -> VerdictRequested:
+def as_shown(request: Q) -> Q:
     """Return a request as an outside model may see it: masked if it asks for that, otherwise unchanged."""
     match request.prompt:
         case (InstructionPart(mask=True) as instruction, PricePart() as price, *rest):
@@ -123,7 +131,7 @@ def _masked_price(price: PricePart) -> PricePart:
     )
 
 
-def relabeled(request: VerdictRequested, instrument: str, at: int) -> VerdictRequested:
+def relabeled(request: Q, instrument: str, at: int) -> Q:
     """Return a request as if it were asked about another instrument at another time. Ages stay the same."""
     shift = at - request.observed_at
 
@@ -148,7 +156,7 @@ def relabeled(request: VerdictRequested, instrument: str, at: int) -> VerdictReq
     )
 
 
-def scaled_back(opinion: Opinion, request: VerdictRequested) -> Opinion:
+def scaled_back(opinion: Opinion, request: Question) -> Opinion:
     """Return the opinion on a request with its stop and target in true prices.
 
     One that is not on the masked scale is dropped: a model that guessed the instrument may answer in true prices, and a

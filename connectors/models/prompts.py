@@ -17,7 +17,12 @@ from typing import Any, NamedTuple
 
 from quorum.connectors.models.mask import as_shown
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    PricePart,
+    Question,
+    TextPart,
+)
 from quorum.schemas.prompts import SLOT, TEXTS, parts_of, slot_of
 
 RULES = """\
@@ -64,7 +69,7 @@ class Rendered(NamedTuple):
     user: str
 
 
-def render(request: VerdictRequested) -> Rendered:
+def render(request: Question) -> Rendered:
     """Return the prompt of a request: instruction and rules, then numbers and quoted texts."""
     request = as_shown(request)
     instruction, question = parts_of(next(p.text for p in request.prompt if isinstance(p, InstructionPart)))

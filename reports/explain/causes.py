@@ -86,7 +86,7 @@ def chain_of(timeline: Timeline, event: Event) -> Chain:
     """Return the causes and the effects of an event."""
     causes, missing = _walk(timeline, event, _causes)
     effects, _ = _walk(timeline, event, _effects)
-    requests = {step.event.question: step.event for step in causes if isinstance(step.event, verdicts.VerdictRequested)}
+    requests = {step.event.question: step.event for step in causes if isinstance(step.event, verdicts.QuestionAsked)}
     prompts = {question: render(request) for question, request in requests.items()}
     return Chain(
         causes=causes,
@@ -125,8 +125,8 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
     elif isinstance(event, _Vote):
         yield from (timeline.get(vote.verdict, ("verdicts",)) or vote.verdict for vote in event.votes if vote.verdict)
     elif isinstance(event, _Verdict):
-        yield timeline.get(event.cause, ("verdict-requests",)) or event.cause
-    elif isinstance(event, verdicts.VerdictRequested):
+        yield timeline.get(verdicts.asked_id(event.cause), ("verdict-requests",)) or event.cause
+    elif isinstance(event, verdicts.QuestionAsked):
         yield from _cited(timeline, event)
     elif isinstance(event, decisions.TradeApproved | decisions.TradeRejected):
         yield from (
@@ -149,7 +149,7 @@ def _at_venue(timeline: Timeline, event: Event) -> Iterator[Event | str]:
         yield rate
 
 
-def _cited(timeline: Timeline, request: verdicts.VerdictRequested) -> Iterator[Event | str]:
+def _cited(timeline: Timeline, request: verdicts.QuestionAsked) -> Iterator[Event | str]:
     for part in request.prompt:
         if isinstance(part, verdicts.TextPart):
             yield timeline.get(part.cites, _TEXTS) or part.cites
@@ -169,12 +169,13 @@ def _effects(timeline: Timeline, event: Event) -> Iterator[Event]:
         yield from timeline.answers_to(event.id)
     for kind in _NAMED_BY.get(type(event), ()):
         for later in timeline.after(event.seq - 1, MAX_SEARCHED, (kind,)):
-            if later.cause == event.id or event.id in (getattr(later, field, "") for field in _REFERENCES):
+            cause = verdicts.asked_id(later.cause) if isinstance(later, _Verdict) else later.cause
+            if cause == event.id or event.id in (getattr(later, field, "") for field in _REFERENCES):
                 yield later
 
 
 _NAMED_BY: dict[type[Event], tuple[type[Event], ...]] = {
-    verdicts.VerdictRequested: (verdicts.VerdictGiven, verdicts.VerdictFailed),
+    verdicts.QuestionAsked: (verdicts.VerdictGiven, verdicts.VerdictFailed),
     verdicts.VerdictGiven: (accounting.OutcomeMeasured,),
     decisions.ConsensusReached: (decisions.TradeProposed, accounting.OutcomeMeasured),
     decisions.TradeProposed: (decisions.TradeApproved, decisions.TradeRejected),

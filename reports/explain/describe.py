@@ -195,9 +195,10 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.NewsVetted: lambda e: f"A text from {e.source} passed the checks (sentiment {signed(e.sentiment)})",
     decisions.NewsDiscarded: lambda e: f"A text from {e.source} was dropped: {_words(e.reason)}",
     decisions.NewsFlagged: lambda e: f"A text from {e.source} was withheld: {_FLAGGED[e.reason]} ({e.claim})",
-    verdicts.VerdictRequested: lambda e: (
-        f"{e.model} was asked about {e.instrument} {'because of news' if e.trigger == 'news' else 'on schedule'}"
-        + (", without a vote" if e.shadow else "")
+    verdicts.QuestionAsked: lambda e: (
+        f"{', '.join(e.models)} {'was' if len(e.models) == 1 else 'were'} asked about {e.instrument}"
+        + (" because of news" if e.trigger == "news" else " on schedule")
+        + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
     ),
     verdicts.VerdictGiven: _verdict,
     verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),

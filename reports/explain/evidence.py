@@ -18,7 +18,15 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
 from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, Side, forced_by
 from quorum.schemas.events.trades import TradesRecalled
-from quorum.schemas.events.verdicts import InstructionPart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+    asked_id,
+    requests_of,
+)
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 
@@ -67,7 +75,8 @@ def gather(run: RunDir, reasons: Reasons, order_ids: Iterable[str]) -> dict[str,
     verdicts = {
         id: [reasons.answers[x.verdict] for x in reasons.votes(id) if x.verdict in reasons.answers] for id in venue
     }
-    requests = run.pick("verdict-requests", {x.cause for each in verdicts.values() for x in each}, VerdictRequested)
+    asked = {asked_id(x.cause) for each in verdicts.values() for x in each}
+    requests = requests_of(run.pick("verdict-requests", asked, QuestionAsked).values())
     recalled = {each.cause: each for each in run.events("risk-decisions", TradesRecalled)}
     approvals = run.pick("risk-decisions", {reasons.orders[id].approval for id in venue}, TradeApproved)
     proposals = run.pick("proposals", {each.proposal for each in approvals.values()}, TradeProposed)

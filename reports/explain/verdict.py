@@ -30,10 +30,13 @@ from quorum.schemas.events.verdicts import (
     ModelCallEnded,
     ModelCallStarted,
     PricePart,
+    QuestionAsked,
     TextPart,
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
+    asked_id,
+    requests_of,
 )
 from quorum.storage.archive.locate import find_files
 from quorum.storage.archive.sources import Archive
@@ -98,7 +101,8 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
     verdicts: Iterator[Answer] = place.find([id_prefix_mark(id)], None, VerdictGiven, VerdictFailed)
     verdict = _only(verdicts, place, id, "verdict")
     span = Span(verdict.observed_at - BEFORE_NS, verdict.observed_at + AFTER_NS)
-    request = _first(place, "id", verdict.cause, span, VerdictRequested)
+    asked = _first(place, "id", asked_id(verdict.cause), span, QuestionAsked)
+    request = requests_of([asked]).get(verdict.cause) if asked else None
     recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
     signal: Signal | None = _first(place, "question", verdict.question, span, *get_args(Signal))
     prompt = render(request) if request else None

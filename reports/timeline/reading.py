@@ -6,7 +6,6 @@ changed. Otherwise the prices sampled for the report stand in, and the timeline 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import repeat
 from pathlib import Path
@@ -26,7 +25,6 @@ from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
-from quorum.schemas.events.verdicts import PromptPart, VerdictRequested
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.archive.sources import Input, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, matches_sums
@@ -62,7 +60,7 @@ def read_timeline(folder: Path) -> Timeline:
     with gc_paused():
         has_log = run.log_mode() != "none"
         entries = sorted(run.events(JOURNAL, *EVENT_TYPES), key=seq_of) if has_log else []
-        derived = [event for topic in DERIVED_TOPICS if has_log for event in _shared(run.events(topic, *EVENT_TYPES))]
+        derived = [event for topic in DERIVED_TOPICS if has_log for event in run.events(topic, *EVENT_TYPES)]
         if not entries and not derived:
             raise ArchiveError(f"{folder}: this run kept no log; replay it with --log full")
         events = sorted((*entries, *derived), key=seq_of)
@@ -86,17 +84,6 @@ def add_events(timeline: Timeline, events: list[Event]) -> None:
     if market := [event for event in events if type(event) in MARKET_EVENTS]:
         instruments = tuple(dict.fromkeys(event.key for event in market))
         timeline.add_market(Frame.of_events(market, instruments), np.array([event.seq for event in market]))
-
-
-def _shared(events: Iterable[Event]) -> Iterator[Event]:
-    """Yield events, keeping one copy of the prompt that the requests of a question have in common."""
-    prompt: tuple[PromptPart, ...] = ()
-    for event in events:
-        if isinstance(event, VerdictRequested):
-            prompt = prompt if prompt == event.prompt else event.prompt
-            yield msgspec.structs.replace(event, prompt=prompt)
-        else:
-            yield event
 
 
 def _add_archived(timeline: Timeline, run: RunDir, entries: list[Event]) -> str:

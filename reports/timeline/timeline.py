@@ -31,7 +31,11 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.predictions import PositionPredicted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
@@ -43,7 +47,7 @@ CHECKPOINT_EVENTS = 256
 RECENT_HEADS = 16
 BULKY = (
     *(TweetPosted, NewsPublished, NewsVetted, NewsDiscarded, NewsFlagged),
-    *(VerdictRequested, VerdictGiven, VerdictFailed, PositionPredicted),
+    *(QuestionAsked, VerdictGiven, VerdictFailed, PositionPredicted),
 )
 """Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
 _RESIDENT = BookChanged, EquityMarked

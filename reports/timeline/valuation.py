@@ -259,15 +259,14 @@ class Valuation:
 
     # Votes
 
-    def on_verdict_requested(self, event: verdicts.VerdictRequested) -> None:
-        if event.shadow:
-            return
+    def on_question_asked(self, event: verdicts.QuestionAsked) -> None:
+        voters = [model for model in event.models if model not in event.shadows]
         asked = self._questions.get(event.question)
         self._questions[event.question] = OpenQuestion(
             request=asked.request if asked else event.id,
             instrument=event.instrument,
             deadline_at=event.deadline_at,
-            waiting_for=(*(asked.waiting_for if asked else ()), event.model),
+            waiting_for=(*(asked.waiting_for if asked else ()), *voters),
         )
 
     def on_verdict(self, event: verdicts.VerdictGiven | verdicts.VerdictFailed) -> None:

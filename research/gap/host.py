@@ -29,7 +29,7 @@ from quorum.schemas.events.control import ClockTicked, TradeConfirmed, TradeDecl
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderRequested
 from quorum.schemas.events.market import FundingSettled
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 
 
 class Host:
@@ -177,8 +177,9 @@ class Host:
                 self._report(self._venue.cancel(event))
             elif isinstance(event, ActionApplied):
                 self._report(self._venue.on_action(event))
-            elif isinstance(event, VerdictRequested):
-                self._push(self._voters.answer(event, self._desk.book, self._step))
+            elif isinstance(event, QuestionAsked):
+                for request in event.requests():
+                    self._push(self._voters.answer(request, self._desk.book, self._step))
             elif isinstance(event, ConfirmationRequested):
                 self._confirmations[event.instrument, event.side, event.request] = event.id
 

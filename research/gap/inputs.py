@@ -36,7 +36,14 @@ from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.predictions import PositionPredicted, Prediction
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import InstructionPart, PromptPart, VerdictFailed, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    PromptPart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictRequested,
+    requests_of,
+)
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
 from quorum.strategies.model.predictor import LATENCY_NS
@@ -108,7 +115,8 @@ class Voters:
     def __init__(self, session: Session) -> None:
         """Index the session's questions, and the first verdict on each."""
         self._end = session.end
-        self._requests = Counterparts(session.derived(VerdictRequested), "model", "instrument", "trigger")
+        requests = list(requests_of(session.derived(QuestionAsked)).values())
+        self._requests = Counterparts(requests, "model", "instrument", "trigger")
         self._verdicts = {each.cause: each for each in reversed(session.entries) if isinstance(each, Verdict)}
         self.borrowed: Counter[Step] = Counter()
         """Questions to outside models that got the answer to a prompt with other contents."""

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from decimal import Decimal
 from typing import Annotated, Literal
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.trades import Neighbour
@@ -95,27 +97,77 @@ class TextPart(Record, frozen=True, kw_only=True, tag_field="part", tag="text"):
 PromptPart = InstructionPart | PricePart | TextPart
 
 
-class VerdictRequested(Event, frozen=True, kw_only=True):
-    """Ask one model one question. All requests for the same question share `question` and `prompt`."""
+class Question(Event, frozen=True, kw_only=True):
+    """What a question has in common with its request to each model."""
 
     question: Name
-    """Id of the question, shared by the requests to all models."""
+    """Id of the question. With a screening model, it is asked twice: that model first, and then the others."""
     instrument: Name
-    model: Name
     prompt: Annotated[tuple[PromptPart, ...], FEW]
     prompt_version: Name
     prompt_sha256: Name
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
     deadline_at: Time
     trigger: Literal["cadence", "news"]
-    shadow: bool = False
-    """The answer is measured, but not counted in the vote."""
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a prompt that would not fit into a record."""
         if (size := len(msgspec.json.encode(self.prompt))) > MAX_PROMPT_BYTES:
             return "prompt", f"{size:,} bytes is over the limit of {MAX_PROMPT_BYTES:,}"
         return None
+
+
+class VerdictRequested(Question, frozen=True, kw_only=True):
+    """One model's share of a `QuestionAsked`. It is never logged on its own."""
+
+    model: Name
+    shadow: bool = False
+    """The answer is measured, but not counted in the vote."""
+
+
+class QuestionAsked(Question, frozen=True, kw_only=True):
+    """Some models are asked one question.
+
+    The request to the first model has this event's id. Those to the others add `/1`, `/2` and so on.
+    """
+
+    models: Annotated[tuple[Name, ...], FEW]
+    shadows: Annotated[tuple[Name, ...], FEW] = ()
+    """Those of `models` whose answers are measured, but not counted in the vote."""
+
+    def requests(self) -> list[VerdictRequested]:
+        """Return the request to each model."""
+        shared = VerdictRequested(
+            id=self.id,
+            key=self.key,
+            occurred_at=self.occurred_at,
+            observed_at=self.observed_at,
+            book=self.book,
+            seq=self.seq,
+            cause=self.cause,
+            question=self.question,
+            instrument=self.instrument,
+            prompt=self.prompt,
+            prompt_version=self.prompt_version,
+            prompt_sha256=self.prompt_sha256,
+            deadline_at=self.deadline_at,
+            trigger=self.trigger,
+            model="",
+        )
+        return [
+            replace(shared, id=f"{self.id}/{n}" if n else self.id, model=model, shadow=model in self.shadows)
+            for n, model in enumerate(self.models)
+        ]
+
+
+def asked_id(request: str) -> str:
+    """Return the id of the `QuestionAsked` that contains a request, such as a verdict's `cause`."""
+    return request.partition("/")[0]
+
+
+def requests_of(questions: Iterable[QuestionAsked]) -> dict[str, VerdictRequested]:
+    """Return the requests of some questions, by id."""
+    return {request.id: request for asked in questions for request in asked.requests()}
 
 
 class VerdictGiven(Event, frozen=True, kw_only=True):
@@ -202,7 +254,7 @@ class ModelCallEnded(Event, frozen=True, kw_only=True):
 
     model: Name
     request: Name
-    """Id of the `VerdictRequested`."""
+    """Id of the request: see `QuestionAsked`."""
     outcome: Literal["answered", "unparsable", "refused", "throttled", "timeout", "unavailable"]
     detail: Note = ""
     reply: Text = ""

@@ -9,7 +9,13 @@ from itertools import chain
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
-from quorum.schemas.events.verdicts import ModelCallStarted, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    ModelCallStarted,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+    requests_of,
+)
 from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.models.accounts import HISTORY_NS, ModelCall
@@ -48,7 +54,8 @@ class Gateway(Part):
 
     def answer(self, answering: Answering, requests: Sequence[Event]) -> None:
         """Ask the new requests, and store the verdicts that are ready."""
-        for request in (each for each in requests if self._books and isinstance(each, VerdictRequested)):
+        questions = (each for each in requests if self._books and isinstance(each, QuestionAsked))
+        for request in requests_of(questions).values():
             if request.deadline_at > self._clock() and not answering.is_answered(request.id):
                 answering.ask(request)
         answering.step()

@@ -38,7 +38,12 @@ from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.execution import CancelRequested, ReleaseRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.predictions import Prediction
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
 from quorum.schemas.topics import BOOKS, ORDERS, PROGRESS, TOPIC_OF
 from quorum.storage.archive.files import WRITTEN_MS, SourceFile, extent, tables
 from quorum.storage.archive.listing import ALWAYS
@@ -229,7 +234,7 @@ class Session:
                 self._paper.add_order(event.seq, self._orders[-1], self._sent_at.get(event.id, event.observed_at))
             elif TOPIC_OF[type(event)] == BOOKS:
                 self._paper.add_decision(event.seq, event)
-            elif isinstance(event, VerdictRequested):
+            elif isinstance(event, QuestionAsked):
                 self._ask(event)
         failure = self._host.failure
         if failure is not None:
@@ -242,7 +247,11 @@ class Session:
             else:
                 self._push(answer)
 
-    def _ask(self, request: VerdictRequested) -> None:
+    def _ask(self, asked: QuestionAsked) -> None:
+        for request in asked.requests():
+            self._answer(request)
+
+    def _answer(self, request: VerdictRequested) -> None:
         """Use the live answer if the same model was asked the same question; otherwise answer as a replay does."""
         live = cast("Verdict | None", self._live_answers.get(verdict_id(request.id, request.model)))
         _, parameters, prompt = self._gateway.key(request)

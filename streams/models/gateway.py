@@ -8,7 +8,7 @@ drop the second answer. Unreadable requests go to the dead-letter topic.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from logging import getLogger
 from typing import cast
 
@@ -22,7 +22,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, RefusedError
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
@@ -48,16 +48,21 @@ class OffsetTracker:
     def __init__(self) -> None:
         """Start without partitions."""
         self._next_offset: dict[int, int] = {}
-        self._unfinished: dict[int, dict[int, None]] = {}
+        self._unfinished: dict[int, dict[int, set[str]]] = {}
 
-    def add(self, partition: int, offset: int) -> None:
-        """Register a record. Records of a partition are read in order."""
+    def add(self, partition: int, offset: int, requests: Collection[str]) -> None:
+        """Register a record with the ids of its open requests. Records of a partition are read in order."""
         self._next_offset[partition] = offset + 1
-        self._unfinished.setdefault(partition, {})[offset] = None
+        unfinished = self._unfinished.setdefault(partition, {})
+        if requests:
+            unfinished[offset] = set(requests)
 
-    def done(self, partition: int, offset: int) -> None:
-        """Mark a record as finished. Ignored if its partition has moved to another gateway."""
-        self._unfinished.get(partition, {}).pop(offset, None)
+    def done(self, partition: int, offset: int, request: str) -> None:
+        """Mark one of a record's requests as finished. Ignored if its partition has moved to another gateway."""
+        if requests := self._unfinished.get(partition, {}).get(offset):
+            requests.discard(request)
+            if not requests:
+                del self._unfinished[partition][offset]
 
     def positions(self) -> dict[int, int]:
         """Return the first unfinished offset of each partition."""
@@ -156,19 +161,20 @@ class Gateway(Part):
 
     def _process(self, message: Message) -> None:
         place = cast("int", message.partition()), cast("int", message.offset())
-        self._offset_tracker.add(*place)
         record = Record(REQUESTS, *place, message.timestamp()[1], message.value())
         try:
-            request = _request(record)
+            requests = _requests(record)
         except RefusedError as refused:
             letter = refusal(record, refused.event_id or REQUESTS, str(refused), self._clock())
             self._publisher.publish([letter])
             log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
-            self._offset_tracker.done(*place)
-            return
-        if self._answering.is_answered(request.id) or is_moved(message):
-            self._offset_tracker.done(*place)
-            return
+            requests = []
+        requests = [each for each in requests if not (self._answering.is_answered(each.id) or is_moved(message))]
+        self._offset_tracker.add(*place, [each.id for each in requests])
+        for request in requests:
+            self._open(request, place)
+
+    def _open(self, request: VerdictRequested, place: tuple[int, int]) -> None:
         self._offsets_by_request.setdefault(request.id, []).append(place)
         if self._is_rehearsal:
             self._answering.give(self._replay(request))
@@ -192,7 +198,7 @@ class Gateway(Part):
     def _finish(self, request: str) -> None:
         """Mark every copy of a request as finished."""
         for place in self._offsets_by_request.pop(request, ()):
-            self._offset_tracker.done(*place)
+            self._offset_tracker.done(*place, request)
 
     def _why_not_ready(self) -> str:
         opening = self._calls.opening
@@ -237,10 +243,10 @@ class Gateway(Part):
         self._answering.drop(dropped)
 
 
-def _request(record: Record) -> VerdictRequested:
+def _requests(record: Record) -> list[VerdictRequested]:
     if record.value is None:
         raise RefusedError("record", "", "is empty")
     event = decode(record.value)
-    if not isinstance(event, VerdictRequested):
+    if not isinstance(event, QuestionAsked):
         raise RefusedError(type(event).__name__, "type", f"does not belong on topic {REQUESTS}", event.id)
-    return event
+    return event.requests()

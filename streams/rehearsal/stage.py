@@ -27,6 +27,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
 from quorum.storage.archive.records import RANKS
@@ -118,6 +119,7 @@ class RehearsalSequencer(Part):
         self._published = self._consumed = 0
         self._arrived: dict[int, Event | None] = {}
         self._answers: list[tuple[int, int, int, Event]] = []
+        self._asked: set[str] = set()
         self._questions: dict[str, int] = {}
         self._verdicts: list[Event] = []
         """Verdicts received since the last step."""
@@ -269,7 +271,8 @@ class RehearsalSequencer(Part):
             self._desk.seq == seq
             and self._executor.seq == seq
             and self._executor.cause == self._last_shown
-            and len(self._questions) == self._answered + len(self._verdicts) == self._desk.requests
+            and len(self._questions) == self._answered + len(self._verdicts)
+            and len(self._asked) == self._desk.requests
             and self._fills == self._executor.orders
         )
 
@@ -279,7 +282,10 @@ class RehearsalSequencer(Part):
         if topic == PROGRESS:
             self._update_progress(decode_own(value))
         elif topic == REQUESTS:
-            self._questions.setdefault(decode_own(value).id, len(self._questions))
+            asked = cast("QuestionAsked", decode_own(value))
+            self._asked.add(asked.id)
+            for request in asked.requests():
+                self._questions.setdefault(request.id, len(self._questions))
         else:
             self._receive_input(topic, message)
 

@@ -14,7 +14,14 @@ from quorum.schemas.events.execution import (
     OrderRejected,
     OrderRequested,
 )
-from quorum.schemas.events.verdicts import FailReason, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    FailReason,
+    Question,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
 from tests.agents.builders import BTC, at, make_input
 
 # Models
@@ -173,3 +180,9 @@ def expired(order: OrderRequested, minutes: float | None = None) -> OrderExpired
     return OrderExpired(
         id=f"expired/{order.id}", key=order.instrument, occurred_at=when, observed_at=when, order=order.id
     )
+
+
+def as_logged(*requests: VerdictRequested) -> QuestionAsked:
+    """Return the event that contains these requests."""
+    shared = {name: getattr(requests[0], name) for name in Question.__struct_fields__}
+    return QuestionAsked(**shared, models=tuple(each.model for each in requests))

@@ -17,7 +17,7 @@ from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from tests.agents.answers import accepted, canceled, expired, filled, no_verdict, rejected, verdict
 from tests.agents.builders import clock, confirm, decline, kill, minutes_of, pause, resume, rules, tweet
 
@@ -55,7 +55,7 @@ class Outside:
 
     def receive(self, events: Iterable[Event]) -> None:
         """Read the desk's events, and schedule answers to its requests."""
-        for event in events:
+        for event in (one for each in events for one in (each.requests() if type(each) is QuestionAsked else [each])):
             luck = luck_of(event.id, "", 8)
             if isinstance(event, VerdictRequested):
                 answer = no_verdict(event) if luck == 0 else self._verdict(event)

@@ -10,6 +10,7 @@ from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import CancelRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested, requests_of
 from tests.agents.builders import BTC, bar
 from tests.agents.invariants import Witness
 
@@ -55,7 +56,9 @@ def only(kind: type[E], events: Iterable[Event]) -> E:
 
 
 def all_of(kind: type[E], events: Iterable[Event]) -> list[E]:
-    """Return the events of a type."""
+    """Return the events of a type. A question counts as the requests that it contains."""
+    if kind is VerdictRequested:
+        events = requests_of(all_of(QuestionAsked, events)).values()
     return [event for event in events if type(event) is kind]
 
 

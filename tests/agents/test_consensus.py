@@ -20,8 +20,12 @@ from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeProposed
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
-from tests.agents.answers import no_verdict, verdict
+from quorum.schemas.events.verdicts import (
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
+from tests.agents.answers import as_logged, no_verdict, verdict
 from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input
 from tests.agents.scene import Scene, all_of, kinds, only
 
@@ -273,8 +277,7 @@ def test_the_outcome_does_not_depend_on_the_order_of_the_answers(agree: int, fal
         outcomes = set()
         for order in permutations(range(3)):
             voting = Voting(View(scene.desk.book))
-            for request in requests:
-                consensus.on_verdict_requested(voting, request)
+            consensus.on_question_asked(voting, as_logged(*requests))
             answers = [answer(requests[i], ballot[i]) for i in order if ballot[i] != "silent"]
             emitted = [event for vote in answers for event in consensus.on_answer(voting, vote)]
             outcomes.add(settled([*emitted, *consensus.on_clock_ticked(voting, clock(15.5))]))

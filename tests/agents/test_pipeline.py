@@ -287,7 +287,7 @@ def test_generated_scripts_cover_the_expected_event_types() -> None:
         "TradeApproved",
         "TradeProposed",
         "TradeRejected",
-        "VerdictRequested",
+        "QuestionAsked",
     }
 
 

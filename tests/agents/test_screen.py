@@ -25,7 +25,7 @@ def screened(analysts: dict[str, Any], **sections: Any) -> tuple[Scene, VerdictR
     scene = Scene(make_book(analysts=analysts, **sections))
     scene.send(clock(0), bar(14, 100.0))
     answers = scene.send(clock(15))
-    assert kinds(answers) == ["VerdictRequested"]
+    assert kinds(answers) == ["QuestionAsked"]
     request = only(VerdictRequested, answers)
     assert (request.model, request.deadline_at) == ("m2", at(15 + 10 / 60))
     return scene, request
@@ -83,7 +83,7 @@ def test_a_clock_tick_is_due_at_the_screens_deadline() -> None:
     scene, request = screened(OUTSIDE)
     assert scene.desk.due == request.deadline_at
     assert scene.send(clock(15.16)) == []
-    assert len(scene.send(clock(15.17))) == 2
+    assert len(scene.send(clock(15.17))) == 1
     assert scene.desk.view.voting.screen.due == NEVER
 
 
@@ -131,7 +131,7 @@ def test_concurrent_questions_are_screened_separately() -> None:
     [news] = all_of(VerdictRequested, scene.send(tweet(15.02, "Bitcoin: quiet markets everywhere")))
     assert {first.model, second.model, news.model} == {"m2"}
     assert kinds(scene.send(verdict(first, "HOLD", 15.05))) == ["QuestionScreened"]
-    assert len(scene.send(verdict(second, "BUY", 15.06))) == 2
+    assert len(scene.send(verdict(second, "BUY", 15.06))) == 1
     assert {one.question for one in all_of(VerdictRequested, scene.send(clock(15.19)))} == {news.question}
 
 

@@ -84,7 +84,7 @@ def test_the_days_profit_counts_from_the_mark_at_midnight(client: httpx2.Client,
 def test_a_fill_leads_back_to_the_texts_and_the_bar(client: httpx2.Client, book: str, run: Path) -> None:
     chain = get(client, book, "why", event=next(RunDir(run).events("journal", OrderFilled)).id)
     types = [step["event"]["type"] for step in chain["causes"]]
-    flow = "OrderFilled OrderRequested TradeApproved TradeProposed ConsensusReached VerdictGiven VerdictRequested"
+    flow = "OrderFilled OrderRequested TradeApproved TradeProposed ConsensusReached VerdictGiven QuestionAsked"
     assert types[:8] == [*flow.split(), "BarClosed"]
     assert {"TweetPosted", "NewsPublished"} & set(types)
     assert msgspec.convert(chain["causes"][7]["event"], BarClosed) in journal_of(run)

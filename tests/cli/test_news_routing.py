@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from quorum.connectors.models.prompts import render
-from quorum.schemas.events.verdicts import TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, TextPart
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum
 from tests.replay.archives import archive, bar
@@ -17,7 +17,7 @@ AAA, BBB = "AAA/USD@x", "BBB/USD@x"
 STORY = "Alpha agrees to buy Beta"
 
 
-def last_questions(folder: Path, *files: list[str], mask: bool = False) -> dict[str, VerdictRequested]:
+def last_questions(folder: Path, *files: list[str], mask: bool = False) -> dict[str, QuestionAsked]:
     """Import files that each have the story under some keys, and return the last question on each instrument."""
     archive(folder / "archive", bars=[bar(key, minute, 100.0) for minute in range(40) for key in (AAA, BBB)])
     for number, keys in enumerate(files):
@@ -34,7 +34,7 @@ def last_questions(folder: Path, *files: list[str], mask: bool = False) -> dict[
     }
     (folder / "book.yaml").write_text(yaml.safe_dump(book))
     assert quorum("replay", folder / "book.yaml", "--out", folder / "run", "--no-report").code == 0
-    return {each.instrument: each for each in RunDir(folder / "run").events("verdict-requests", VerdictRequested)}
+    return {each.instrument: each for each in RunDir(folder / "run").events("verdict-requests", QuestionAsked)}
 
 
 @pytest.mark.parametrize("files", [[["AAA", "BBB"]], [["AAA"], ["BBB"]], [["AAA", AAA, BBB, "BBB"]]], ids=str)

@@ -13,7 +13,7 @@ import yaml
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.prompts import Prompt
 from quorum.storage.book.files import load_book
 from quorum.storage.book.promptfile import SHIPPED
@@ -148,7 +148,7 @@ def test_a_changed_prompt_matches_no_recorded_answer_and_can_be_audited(tmp_path
         coverages.append(json.loads(result.out)["run"]["coverage"].values())
     assert all(each["recorded"] == 0 < each["asked"] for each in coverages[0])
     assert all(each["recorded"] == each["requests"] for each in coverages[1])
-    requests = list(RunDir(outs[0]).events("verdict-requests", VerdictRequested))
+    requests = list(RunDir(outs[0]).events("verdict-requests", QuestionAsked))
     assert {request.prompt_version for request in requests} == {f"mine@2#{SEAL}"}
     (tmp_path / "mine.md").unlink()
     assert quorum("audit", outs[0], "--archive", SESSION / "archive").code == 0

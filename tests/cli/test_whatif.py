@@ -36,7 +36,7 @@ def forge(file: str, **fields: Any) -> None:
 def test_a_kept_what_if_can_be_compared_and_audited() -> None:
     printed = succeeds("replay", "run", "--with", "vader", "--without", "m", "--out", "kept")
     assert "vader: recorded answers cover 0 % of 20 questions; 20 computed, 0 unanswered" in printed
-    assert "First difference: VerdictRequested at" in printed
+    assert "First difference: QuestionAsked at" in printed
     assert printed.startswith(succeeds("compare", "run", "kept"))
     assert "every byte equal" in succeeds("audit", "kept")
 

@@ -23,9 +23,11 @@ from quorum.schemas.events.verdicts import (
     ModelCallEnded,
     ModelCallStarted,
     PricePart,
+    QuestionAsked,
     TextPart,
     VerdictGiven,
     VerdictRequested,
+    requests_of,
 )
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.cassette import CassetteWriter
@@ -48,13 +50,13 @@ def run(tmp_path: Path) -> Path:
 def shown_texts(run: Path) -> VerdictGiven:
     """Return a verdict with a measured outcome, on a question that contains a text."""
     folder = RunDir(run)
-    requests = {r.id for r in folder.events("verdict-requests", VerdictRequested) if type(r.prompt[-1]) is TextPart}
+    requests = {r.id for r in folder.events("verdict-requests", QuestionAsked) if type(r.prompt[-1]) is TextPart}
     measured = {outcome.prediction for outcome in folder.events("portfolio", OutcomeMeasured)}
     return next(v for v in folder.events("journal", VerdictGiven) if v.cause in requests and v.id in measured)
 
 
 def request_of(run: Path, verdict: VerdictGiven) -> VerdictRequested:
-    return RunDir(run).pick("verdict-requests", [verdict.cause], VerdictRequested)[verdict.cause]
+    return requests_of(RunDir(run).events("verdict-requests", QuestionAsked))[verdict.cause]
 
 
 def calls_of(request: VerdictRequested, sent: tuple[str, str]) -> list[Event]:
@@ -159,9 +161,9 @@ def test_a_tampered_question_is_reported_with_exit_code_1(run: Path) -> None:
     request = request_of(run, verdict)
     text = request.prompt[-1]
     assert isinstance(text, TextPart)
-    changed = msgspec.structs.replace(request, prompt=(*request.prompt[:-1], msgspec.structs.replace(text, text="No.")))
+    changed = msgspec.structs.replace(text, text="No.")
     path = run / "log" / "verdict-requests.jsonl"
-    path.write_bytes(path.read_bytes().replace(encode(request), encode(changed)))
+    path.write_bytes(path.read_bytes().replace(encode(text), encode(changed)))
     result = quorum("why", verdict.id, "--run", run)
     assert result.code == 1
     assert "its question does not match the recorded digest" in result.err
@@ -205,7 +207,7 @@ def test_a_lake_explains_a_verdict_the_same_way_as_the_run(run: Path, tmp_path: 
         *bars,
         msgspec.structs.replace(shown, book="", seq=0),
         *folder.events("journal", VerdictGiven),
-        *folder.events("verdict-requests", VerdictRequested),
+        *folder.events("verdict-requests", QuestionAsked),
         *folder.events("signals", ConsensusReached, ConsensusFailed),
         *folder.events("portfolio", OutcomeMeasured),
         *calls_of(request, digests(request)),

@@ -31,7 +31,7 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import SeriesPublished, TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
 from quorum.schemas.events.texts import NewsPublished
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, requests_of
 from quorum.schemas.topics import ORDERS, VERDICTS
 from quorum.streams.alerts.courier import Dispatch
 from quorum.streams.embedded import log as embedded_log
@@ -84,7 +84,7 @@ def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadlin
     def answer(rig: Rig) -> None:
         gateway = Gateway(rig.log, lambda: rig.now, [book])
         with closing(gateway.open()) as answering:
-            gateway.answer(answering, rig.events(VerdictRequested))
+            gateway.answer(answering, rig.events(QuestionAsked))
             while answering._unfinished:
                 answering.step()
 
@@ -92,9 +92,9 @@ def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadlin
         rig.trade(10)
         ask(rig, "Bitcoin is mentioned at a conference")
         rig.trade(10)
-        late = len(rig.events(VerdictRequested))
+        late = len(rig.events(QuestionAsked))
         ask(rig, "Exchanges report record inflows")
-        asked = rig.events(VerdictRequested)[late:]
+        asked = requests_of(rig.events(QuestionAsked)[late:]).values()
         for _ in range(2):
             answer(rig)
             rig.settle()

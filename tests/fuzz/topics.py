@@ -21,7 +21,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import TOPICS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.journal.intake import Intake
@@ -106,8 +106,8 @@ class Cluster:
         self.now = entry.observed_at
         for emitted in self.host.feed([entry]):
             assert decode(encode(emitted)) == emitted, "what a desk emits can be read back unchanged"
-            if isinstance(emitted, VerdictRequested):
-                self.known["question"], self.known["model"] = emitted.question, emitted.model
+            if isinstance(emitted, QuestionAsked):
+                self.known["question"], self.known["model"] = emitted.question, emitted.models[-1]
             elif isinstance(emitted, OrderRequested):
                 self.known["order"] = emitted.id
             elif isinstance(emitted, ConfirmationRequested):

@@ -27,13 +27,18 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
 from quorum.schemas.topics import DEAD_LETTERS, PARTITIONS, REQUESTS
 from quorum.schemas.wire import headers_of, key_of
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import bounds, read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.gateway import GROUP, Gateway
+from tests.agents.answers import as_logged
 from tests.connectors.models.asking import question as model_question
 from tests.connectors.models.own import BUY, book_with
 from tests.patience import PATIENCE_S, wait_for
@@ -88,9 +93,9 @@ def publish(kafka: Kafka, questions: Sequence[VerdictRequested], *, pause_s: flo
         producer.produce(
             kafka.name(REQUESTS),
             partition=number % PARTITIONS,
-            key=key_of(question),
-            value=encode(question),
-            headers=headers_of(question),
+            key=key_of(as_logged(question)),
+            value=encode(as_logged(question)),
+            headers=headers_of(as_logged(question)),
         )
         if pause_s:
             producer.flush()

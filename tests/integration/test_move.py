@@ -28,7 +28,7 @@ from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.texts import NewsPublished
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PAPER_FILLS, TOPIC_OF
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.eventlog import EventLog
@@ -127,7 +127,7 @@ def leave_work_in_flight() -> list[Event]:
         rig.host.turn()
         rig.command(TradeRequested, instrument=ETH, target="long", stop_price=90.0)  # no process journals it
         assert fills(rig.log, BOOK.name) == [(BTC, "buy")]
-        assert rig.events(VerdictRequested)
+        assert rig.events(QuestionAsked)
         return [price]
 
 

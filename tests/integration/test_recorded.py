@@ -70,7 +70,7 @@ MAX_LAG = 4_000
 QUIET_S = 3.0
 EXPECTED_TYPES = (
     "TradeTicked QuoteTicked BarClosed TweetPosted NewsPublished ClockTicked"
-    " NewsVetted NewsDiscarded NewsFlagged VerdictRequested VerdictGiven"
+    " NewsVetted NewsDiscarded NewsFlagged QuestionAsked VerdictGiven"
     " TradeProposed TradeApproved TradeRejected ConfirmationRequested BreakerTripped BreakerReset"
     " OrderRequested CancelRequested OrderAccepted OrderFilled OrderCanceled PositionChanged"
     " BookPaused BookResumed TradeConfirmed TradeDeclined KillSwitchPulled RulesChanged"

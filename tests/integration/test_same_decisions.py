@@ -20,7 +20,7 @@ from quorum.schemas.book.parse import parse_book
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import JOURNAL, PAPER_FILLS
 from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.desk.worker import DeskPartition
@@ -116,7 +116,7 @@ def play_embedded(event_log: EmbeddedLog, start: int) -> list[Step]:
         asked = 0
         for at, event in script(start):
             play(at, event)
-            requests = rig.events(VerdictRequested)
+            requests = rig.events(QuestionAsked)
             gateway.answer(answering, requests[asked:])
             asked = len(requests)
             while answering._unfinished:

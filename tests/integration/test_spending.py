@@ -40,6 +40,7 @@ from quorum.streams.models.calls import CallLog
 from quorum.streams.models.gateway import GROUP, Gateway
 from quorum.streams.models.limits import FAILURES_IN_A_ROW
 from quorum.streams.monitoring.health import Health
+from tests.agents.answers import as_logged
 from tests.connectors.models.asking import PRICES
 from tests.connectors.models.servers import VOTE, ChatWire, serving
 from tests.integration.commits import wait_for_commits
@@ -89,9 +90,9 @@ def publish(kafka: Kafka, *questions: VerdictRequested) -> None:
         producer.produce(
             kafka.name(REQUESTS),
             partition=partition_of(question.book),
-            key=key_of(question),
-            value=encode(question),
-            headers=headers_of(question),
+            key=key_of(as_logged(question)),
+            value=encode(as_logged(question)),
+            headers=headers_of(as_logged(question)),
         )
     producer.flush()
 
@@ -374,7 +375,9 @@ def test_a_request_in_the_wrong_partition_fails_without_a_call(kafka: Kafka) -> 
     question = ask(0)
     producer = Producer(kafka.producer())
     wrong = (partition_of(question.book) + 1) % PARTITIONS
-    producer.produce(kafka.name(REQUESTS), partition=wrong, key=key_of(question), value=encode(question))
+    producer.produce(
+        kafka.name(REQUESTS), partition=wrong, key=key_of(as_logged(question)), value=encode(as_logged(question))
+    )
     producer.flush()
     with running(gateway(kafka, lambda _: BUY)):
         (failure,) = wait_for_verdicts(kafka, [question]).values()

@@ -48,7 +48,13 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import BarClosed, FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
 from quorum.schemas.events.rollout import ModelStageChanged
-from quorum.schemas.events.verdicts import PricePart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    PricePart,
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
 from quorum.schemas.signing import signed_part
 from quorum.strategies.runtime import live
 from tests.recorded import files
@@ -81,7 +87,7 @@ class Host:
             OrderRequested: self._on_order,
             CancelRequested: lambda cancel: self._from_venue(self._exchange.cancel(cancel)),
             ReleaseRequested: self._on_release,
-            VerdictRequested: self._on_question,
+            QuestionAsked: self._on_question,
             ModelStageChanged: lambda change: self._stages.update({change.model: change.stage}),
             ConfirmationRequested: self._on_confirmation,
             NewsFlagged: self._on_flagged,
@@ -224,7 +230,11 @@ class Host:
 
     # Voters and models
 
-    def _on_question(self, request: VerdictRequested) -> None:
+    def _on_question(self, asked: QuestionAsked) -> None:
+        for request in asked.requests():
+            self._on_request(request)
+
+    def _on_request(self, request: VerdictRequested) -> None:
         """Answer at random, but mostly like the other voters.
 
         Which questions a candidate in stage `share` votes on depends on their ids. So that this decides nothing, it

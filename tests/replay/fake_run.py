@@ -29,10 +29,10 @@ from quorum.schemas.events.verdicts import (
     InstructionPart,
     PricePart,
     PromptPart,
+    QuestionAsked,
     TextPart,
     VerdictFailed,
     VerdictGiven,
-    VerdictRequested,
 )
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL
@@ -94,14 +94,16 @@ class FakeRun:
         for model, (action, confidence, reasoning) in zip(MODELS, votes, strict=False):
             asked: dict[str, Any] = {"question": question, "instrument": instrument, "model": model}
             request = self.add(
-                VerdictRequested,
+                QuestionAsked,
                 at,
                 prompt=tuple(prompt),
                 prompt_version="v2",
                 prompt_sha256="0" * 64,
                 deadline_at=at + 30 * NS_PER_S,
                 trigger="cadence",
-                **asked,
+                question=question,
+                instrument=instrument,
+                models=(model,),
             )
             later = at + 200 * NS_PER_MS
             if action:

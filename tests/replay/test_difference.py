@@ -96,10 +96,10 @@ def test_no_change_shows_no_difference_on_real_data(shared_data: Callable[[str],
         ("venue.latency_ms", 300, "OrderAccepted occurred_at"),
         ("strategy.target_atr", None, "TradeProposed target_distance"),
         ("consensus.disagreement_alert_min", None, "AlertRaised only in A"),
-        ("analysts.every_min", 5, "VerdictRequested only in B"),
-        ("analysts.on_news", False, "VerdictRequested only in A"),
-        ("analysts.deadline_s", 20, "VerdictRequested deadline_at"),
-        ("features.rsi", 7, "VerdictRequested prompt.1.rsi"),
+        ("analysts.every_min", 5, "QuestionAsked only in B"),
+        ("analysts.on_news", False, "QuestionAsked only in A"),
+        ("analysts.deadline_s", 20, "QuestionAsked deadline_at"),
+        ("features.rsi", 7, "QuestionAsked prompt.1.rsi"),
         ("text.max_age_s", 1, "NewsVetted type"),
     ],
 )
@@ -127,7 +127,7 @@ def test_the_other_models_stay_aligned_when_one_comes_or_goes(
     run: Path, tmp_path: Path, models: list[str], model: str, side: str
 ) -> None:
     compared = what_if(run, tmp_path, models=models)
-    assert first_of(compared) == f"VerdictRequested only in {side}"
+    assert first_of(compared) == f"QuestionAsked only in {side}"
     verdict, vote = compared.consequences
     assert getattr(verdict.a or verdict.b, "model", None) == model
     assert vote.fields

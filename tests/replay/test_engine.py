@@ -20,7 +20,11 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    QuestionAsked,
+    VerdictFailed,
+    VerdictGiven,
+)
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, MemoryLog
 from tests.replay.market import Market, book_of, engine_of, replayed
 
@@ -41,7 +45,7 @@ def test_the_test_market_exercises_the_whole_pipeline(mode: str) -> None:
     assert {
         "NewsVetted",
         "NewsDiscarded",
-        "VerdictRequested",
+        "QuestionAsked",
         "VerdictGiven",
         "ConsensusReached",
         "TradeProposed",
@@ -155,7 +159,7 @@ def test_a_risk_limit_changes_orders_but_not_questions() -> None:
 def _question(line: bytes) -> tuple[str, str]:
     """Return a request's id and prompt hash. Its `seq` is left out because it depends on earlier fills."""
     request = decode(line)
-    assert isinstance(request, VerdictRequested)
+    assert isinstance(request, QuestionAsked)
     return request.id, request.prompt_sha256
 
 

@@ -107,9 +107,9 @@ def test_audit_passes_after_the_run_that_supplied_verdicts_is_replaced(tmp_path:
     run_of(second, verdicts=first)
     assert len(audit(second).trusted) == 2
     run_of(first, end_ns=_end_of(first) - 60 * NS_PER_MIN)
-    assert audit(second).derived_events == 258
+    assert audit(second).derived_events == 196
     run_of(second, verdicts=second)
-    assert audit(second).derived_events == 258
+    assert audit(second).derived_events == 196
 
 
 def _end_of(run: Path) -> int:
@@ -217,7 +217,7 @@ def live_run(root: Path) -> Path:
 def test_audit_of_a_live_session_trusts_fills_and_rejects_journal_tampering(tmp_path: Path) -> None:
     run = live_run(tmp_path)
     audited = audit(run)
-    assert (audited.journal_entries, audited.market_events, audited.derived_events) == (419, 0, 258)
+    assert (audited.journal_entries, audited.market_events, audited.derived_events) == (419, 0, 196)
     assert "fills came from outside" in " ".join(audited.trusted)
     assert audit(run, SESSION / "archive") == audited
     path = run / "log" / f"{JOURNAL}.jsonl"

@@ -25,7 +25,7 @@ from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.trades import TradeClosed, TradesRecalled
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, requests_of
 from quorum.storage.rundir import RunDir
 from tests.replay.cassettes import bars, book, record, replay
 
@@ -71,7 +71,11 @@ def test_each_question_is_paid_for_once_even_after_an_interrupt(stub: StubModel,
         record(rules, tmp_path, stopping, lambda _: stopping.set() if stub.calls == 9 else None)
     assert stub.calls == 9
     assert replay(rules, tmp_path, "first").log_sha256 == replay(rules, tmp_path, "second").log_sha256
-    asked = [e for e in RunDir(tmp_path / "first").events("verdict-requests", VerdictRequested) if e.model != "trend"]
+    asked = [
+        e
+        for e in requests_of(RunDir(tmp_path / "first").events("verdict-requests", QuestionAsked)).values()
+        if e.model != "trend"
+    ]
     assert stub.calls == len(asked)
     assert "similar situations" not in render(asked[0]).user
     assert any("similar situations" in render(each).user for each in asked)

@@ -26,9 +26,10 @@ from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.verdicts import (
     ModelCallEnded,
     ModelCallStarted,
+    QuestionAsked,
     VerdictFailed,
     VerdictGiven,
-    VerdictRequested,
+    requests_of,
 )
 from quorum.storage.cassette import read_cassette
 from quorum.storage.rundir import RunDir
@@ -113,7 +114,8 @@ def test_a_verdict_arrives_after_its_measured_latency(tmp_path: Path) -> None:
         replay(book(stub), tmp_path, "run")
     verdicts = [one for one in RunDir(tmp_path / "run").events("journal", VerdictGiven) if one.model in MODELS]
     asked_at = {
-        cause.id: cause.observed_at for cause in RunDir(tmp_path / "run").events("verdict-requests", VerdictRequested)
+        cause.id: cause.observed_at
+        for cause in requests_of(RunDir(tmp_path / "run").events("verdict-requests", QuestionAsked)).values()
     }
     assert verdicts
     for one in verdicts:

@@ -18,7 +18,7 @@ from quorum.reports.dataset import FORMATS, LABELS, Example, answer_of, export, 
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven, VerdictRequested
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION
 from tests.replay.fake_run import START, FakeRun, book_of
@@ -34,7 +34,7 @@ def example(asked_min: int, horizon_min: int | None, number: int = 0) -> Example
     shared: dict[str, Any] = {"question": "q", "instrument": "A@x", "model": "m"}
     request = VerdictRequested(
         id=f"r{asked_min}-{number}",
-        prompt=next(RUN.events("verdict-requests", VerdictRequested)).prompt,
+        prompt=next(RUN.events("verdict-requests", QuestionAsked)).prompt,
         prompt_version="v2",
         prompt_sha256="0" * 64,
         deadline_at=at,

@@ -17,7 +17,12 @@ from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Rou
 from quorum.schemas.events.lessons import LessonProposed, Sample
 from quorum.schemas.events.rollout import CandidateScored, Performance
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    PricePart,
+    QuestionAsked,
+    TextPart,
+)
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full
 
@@ -30,9 +35,9 @@ PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
     PastBar: (HistoryGiven, "bars", 0),
     Sample: (LessonProposed, "samples", 0),
     Performance: (CandidateScored, "performance", None),
-    InstructionPart: (VerdictRequested, "prompt", 0),
-    PricePart: (VerdictRequested, "prompt", 1),
-    TextPart: (VerdictRequested, "prompt", 3),
+    InstructionPart: (QuestionAsked, "prompt", 0),
+    PricePart: (QuestionAsked, "prompt", 1),
+    TextPart: (QuestionAsked, "prompt", 3),
 }
 """Location of each part in a golden event: event type, field and, in a list, index."""
 RECORDS: dict[str, type[Record]] = {kind.__name__: kind for kind in (*EVENT_TYPES, *PARTS)}
@@ -106,7 +111,7 @@ NUMBERS = {
         PredictionsScored.since PredictionsScored.until
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
-        VerdictRequested.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
+        QuestionAsked.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
         BacklogFound.until BookMoved.last_at""",
     "time or zero": """
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at

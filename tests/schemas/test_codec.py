@@ -22,7 +22,7 @@ from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode
 from quorum.schemas.events.control import RulesChanged
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.samples import full, sparse
 from tests.schemas.strategies import events
@@ -33,7 +33,7 @@ SAMPLES: tuple[Record, ...] = (
     *map(full, EVENT_TYPES),
     *full(TradeApproved).clamps,
     *full(ConsensusReached).votes,
-    *full(VerdictRequested).prompt,
+    *full(QuestionAsked).prompt,
 )
 
 

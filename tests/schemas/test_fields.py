@@ -16,7 +16,11 @@ from quorum.schemas.codec import Catalogue, decode, encode
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.control import RulesChanged
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.verdicts import InstructionPart, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    QuestionAsked,
+    VerdictGiven,
+)
 from quorum.schemas.fields import MAX_AMOUNT, MAX_PAID, MAX_PRICE, MAX_SIZE, MIN_PRICE, MIN_SIZE, PRICE
 from quorum.schemas.topics import EVENT_TYPES
 from tests.schemas.bounds import (
@@ -301,7 +305,7 @@ def test_rejects_none_unless_the_field_is_optional(kind: type[Event]) -> None:
 
 def test_rejects_a_prompt_too_long_for_a_record() -> None:
     part = InstructionPart(text="x" * 20_000)
-    fits = msgspec.structs.replace(full(VerdictRequested), prompt=(part,) * 44)
+    fits = msgspec.structs.replace(full(QuestionAsked), prompt=(part,) * 44)
     check(fits)
     assert decode(encode(fits)) == fits
     with pytest.raises(RefusedError, match=r"prompt .* over the limit of 900,000"):

@@ -54,7 +54,9 @@ def test_every_event_type_belongs_to_one_topic_but_an_executors_to_two() -> None
         value
         for module in MODULES
         for value in vars(module).values()
-        if isinstance(value, type) and issubclass(value, Event) and value not in (Event, control.Command)
+        if isinstance(value, type)
+        and issubclass(value, Event)
+        and value not in (Event, control.Command, verdicts.Question, verdicts.VerdictRequested)
     }
     assert set(EVENT_TYPES) == defined
     assert len(EVENT_TYPES) == len(defined)

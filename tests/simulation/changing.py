@@ -41,7 +41,7 @@ from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderR
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.texts import TweetPosted
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.strategies.runtime import live
 from tests.simulation.accounts import MARKET, ZERO, Violation
 from tests.simulation.checker import EXACT, SLACK, Checker
@@ -308,8 +308,9 @@ class Host:
     def _dispatch(self, answer: Event) -> None:
         if isinstance(answer, OrderRequested | CancelRequested):
             self._ask_venue(answer)
-        elif isinstance(answer, VerdictRequested):
-            self._push(self._models.answer(answer))
+        elif isinstance(answer, QuestionAsked):
+            for request in answer.requests():
+                self._push(self._models.answer(request))
         elif isinstance(answer, BookChanged):
             saved, self.exchange = self.exchange.snapshot(), SimulatedExchange(book_of(answer.settings))
             self.exchange.restore(saved)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from tests.simulation.accounts import MARKET, Violation
 from tests.simulation.sessions import trading_time
 
@@ -29,7 +29,7 @@ class Freshness:
             self._priced_at[event.key] = event.occurred_at
         elif isinstance(event, BacklogFound):
             self._old_until = max(self._old_until, event.until)
-        elif isinstance(event, VerdictRequested) and event.observed_at < self._old_until:
+        elif isinstance(event, QuestionAsked) and event.observed_at < self._old_until:
             self._report("asked on a backlog", event, event.instrument, "paid for an answer that is of no use")
         elif isinstance(event, OrderRequested) and event.role == "entry":
             self._check_entry(event, checker)

@@ -14,7 +14,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import BacklogFound, BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderCanceled, OrderFilled, OrderRequested, Side
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from tests.agents.builders import BTC, ETH, at, bar, make_book, make_input
 from tests.simulation.checker import violations
 
@@ -226,8 +226,8 @@ def enters_on_a_backlog(log: LogBuilder, entry: str) -> None:
 
 def asks_on_a_backlog(log: LogBuilder, entry: str) -> None:
     log.add(BacklogFound, 1.1, "book", until=at(5))
-    question: dict[str, Any] = {"question": "q", "model": "m", "prompt": (), "prompt_version": "v2"}
-    log.add(VerdictRequested, 2, instrument=BTC, deadline_at=at(3), trigger="cadence", prompt_sha256="0", **question)
+    question: dict[str, Any] = {"question": "q", "models": ("m",), "prompt": (), "prompt_version": "v2"}
+    log.add(QuestionAsked, 2, instrument=BTC, deadline_at=at(3), trigger="cadence", prompt_sha256="0", **question)
 
 
 def enters_on_an_old_price(log: LogBuilder, entry: str) -> None:

@@ -371,9 +371,10 @@ def test_never_commits_past_an_unfinished_request(done: list[tuple[int, int]], c
     offsets = OffsetTracker()
     for partition in (0, 1):
         for offset in range(count):
-            offsets.add(partition, 2 * offset)
+            offsets.add(partition, 2 * offset, ["a", "b"])
+            offsets.done(partition, 2 * offset, "a")
     for partition, offset in done:
-        offsets.done(partition, 2 * offset)
+        offsets.done(partition, 2 * offset, "b")
     for partition, position in offsets.positions().items():
         left = [2 * offset for offset in range(count) if (partition, offset) not in done]
         assert position == min(left, default=2 * count - 1)
@@ -381,9 +382,9 @@ def test_never_commits_past_an_unfinished_request(done: list[tuple[int, int]], c
 
 def test_does_not_commit_a_revoked_partition() -> None:
     offsets = OffsetTracker()
-    offsets.add(3, 7)
+    offsets.add(3, 7, ["a"])
     offsets.drop(3)
-    offsets.done(3, 7)
+    offsets.done(3, 7, "a")
     assert offsets.positions() == {}
-    offsets.add(3, 5)
+    offsets.add(3, 5, ["a"])
     assert offsets.positions() == {3: 5}

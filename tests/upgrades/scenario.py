@@ -28,7 +28,7 @@ from quorum.schemas.events.control import BookPaused, TradeConfirmed, TradeReque
 from quorum.schemas.events.decisions import ConfirmationRequested, ConsensusFailed, ConsensusReached
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.operations import ProcessingFailed
-from quorum.schemas.events.verdicts import VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.schemas.topics import TOPICS_OF
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.lag import bounds_of
@@ -149,7 +149,7 @@ class Upgrade(VenueSession):
         return {place: 1 if quantity > 0 else -1 for place, quantity in held.items() if quantity}
 
     def open_questions(self) -> set[str]:
-        asked = {request.question for request in self.events(VerdictRequested)}
+        asked = {request.question for request in self.events(QuestionAsked)}
         asked -= {vote.question for vote in self.events(ConsensusReached)}
         return asked - {vote.question for vote in self.events(ConsensusFailed)}
 

@@ -60,18 +60,13 @@ function explanation(book, { causes, effects, prompts, missing }) {
   ];
 }
 
-/** Order the steps back in time, and show a question that several models share once. */
+/** Order the steps back in time. */
 function inReadingOrder(causes) {
-  const backwards = causes.toSorted((a, b) => (b.event.observed_at - a.event.observed_at) || (a.depth - b.depth));
-  const groups = Map.groupBy(backwards, ({ event }) => (event.type === "VerdictRequested" ? event.question : event));
-  return [...groups.values()].map(([first, ...others]) => {
-    const also = others.length ? `. Same question to ${others.map(({ event }) => event.model).join(", ")}` : "";
-    return { ...first, sentence: first.sentence + also };
-  });
+  return causes.toSorted((a, b) => (b.event.observed_at - a.event.observed_at) || (a.depth - b.depth));
 }
 
 function step({ event, sentence, depth }, prompts) {
-  const prompt = event.type === "VerdictRequested" && prompts.find((each) => each.question === event.question);
+  const prompt = event.type === "QuestionAsked" && prompts.find((each) => each.question === event.question);
   const headline = HEADLINES[event.type]?.(event) ?? sentence;
   return h("li.group",
     h("div.bar", h("h3", depth ? whyLink(event, kind(event)) : kind(event)), caption(time(event.observed_at))),

@@ -63,7 +63,7 @@ const EVIDENCE = {
     event.risk_note && caption("Main risk: ", event.risk_note),
     facts(levels(event)),
   ],
-  VerdictRequested: (event) => event.prompt.filter(({ part }) => part === "price").map(market),
+  QuestionAsked: (event) => event.prompt.filter(({ part }) => part === "price").map(market),
   TweetPosted: (event) => quote(event.text, name(event.author), " · ", format.plural(event.followers ?? 0, "follower")),
   NewsPublished: (event) => quote([h("b", event.title), " ", event.text], name(event.source)),
   NewsFlagged: (event) => event.excerpt && quote(event.excerpt, name(event.source)),

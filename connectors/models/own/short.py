@@ -13,7 +13,13 @@ from math import exp
 from quorum.connectors.models.prompts import QUESTION, quoted
 from quorum.connectors.voters.lexicons import steady
 from quorum.connectors.voters.protocol import Opinion
-from quorum.schemas.events.verdicts import Action, InstructionPart, PricePart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    Action,
+    InstructionPart,
+    PricePart,
+    Question,
+    TextPart,
+)
 from quorum.schemas.prompts import SLOT, TEXTS, parts_of, slot_of
 
 FORM = "short-1"
@@ -27,7 +33,7 @@ TEXT_CHARS = 200
 _LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)\S*")
 
 
-def shown(request: VerdictRequested) -> tuple[PricePart | None, list[str]]:
+def shown(request: Question) -> tuple[PricePart | None, list[str]]:
     """Return the prices, unless the book's prompt hides them, and the newest texts."""
     _, question = parts_of(next(part.text for part in request.prompt if isinstance(part, InstructionPart)))
     slots = {slot_of(match).name for match in SLOT.finditer(question or QUESTION)}

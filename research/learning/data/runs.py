@@ -14,7 +14,15 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed, TradeRejected
-from quorum.schemas.events.verdicts import Action, PricePart, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    Action,
+    PricePart,
+    QuestionAsked,
+    VerdictGiven,
+    VerdictRequested,
+    asked_id,
+    requests_of,
+)
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 
@@ -28,7 +36,7 @@ def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Exam
     The later price is that of the first question after the horizon, so both prices cite a market event.
     """
     book = run.book()
-    questions = {request.question: request for request in run.events("verdict-requests", VerdictRequested)}
+    questions = {each.question: each.requests()[0] for each in run.events("verdict-requests", QuestionAsked)}
     for instrument in book.instruments:
         cost_pct = round_trip_bps(book, instrument.id) / 100
         asked = [request for request in questions.values() if request.instrument == instrument.id]
@@ -54,9 +62,9 @@ def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example
     asked = run.book().asked
     if teacher not in asked:
         raise ArchiveError(f"{run.root}: did not ask {teacher!r}, only {', '.join(asked)}; name one of those")
-    requests = {each.id: each for each in run.events("verdict-requests", VerdictRequested) if each.model == teacher}
+    requests = requests_of(run.events("verdict-requests", QuestionAsked))
     for verdict in run.events(JOURNAL, VerdictGiven):
-        if verdict.cause in requests and (verdict.confidence or verdict.action != "HOLD"):
+        if verdict.model == teacher and verdict.cause in requests and (verdict.confidence or verdict.action != "HOLD"):
             example = _example(
                 "teacher", requests[verdict.cause], verdict.action, source, (verdict.id,), verdict.observed_at
             )
@@ -75,7 +83,7 @@ def _example(
         prompt=short_prompt(*shown(as_shown(request))),
         answer=VOTES[action],
         source=source,
-        events=(request.id, *events),
+        events=(asked_id(request.id), *events),
         at=request.observed_at,
         until=until,
         texts=tuple(shown(request)[1]),

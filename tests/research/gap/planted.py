@@ -25,7 +25,7 @@ from quorum.schemas.events.control import BookChangeRequested, ClockTicked
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
-from quorum.schemas.events.verdicts import VerdictRequested
+from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.storage.log import FileLog
 from quorum.strategies.runtime import live
 
@@ -107,8 +107,9 @@ class Played:
             self._push(self._exchange.submit(event))
         elif isinstance(event, CancelRequested):
             self._push(self._exchange.cancel(event))
-        elif isinstance(event, VerdictRequested):
-            self._push([answered(event, VOTERS["trend"].answer(event, 1), self._book.models[event.model].latency_ms)])
+        elif isinstance(event, QuestionAsked):
+            for one in event.requests():
+                self._push([answered(one, VOTERS["trend"].answer(one, 1), self._book.models[one.model].latency_ms)])
         elif type(event) in RANK_OF:
             self._push([event])
 

@@ -15,14 +15,19 @@ from quorum.research.learning.data.splitting import split_examples
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import TradeProposed
-from quorum.schemas.events.verdicts import PricePart, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    PricePart,
+    QuestionAsked,
+    VerdictGiven,
+    requests_of,
+)
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.research.learning.examples import example
 
 RUN = RunDir(SESSION)
-REQUESTS = {request.id: request for request in RUN.events("verdict-requests", VerdictRequested)}
+REQUESTS = {request.id: request for request in requests_of(RUN.events("verdict-requests", QuestionAsked)).values()}
 HORIZON_NS = 15 * NS_PER_MIN
 DATA = ("models", "train", "data", SESSION, "--horizon-min", "15")
 SPLIT = ("--validation-from", "2024-01-01T02:00", "--test-from", "2024-01-01T03:00")

@@ -18,7 +18,15 @@ from quorum.connectors.voters.protocol import Opinion
 from quorum.reports.dataset import read_examples
 from quorum.research.recall.arms import close_of
 from quorum.schemas.events.trades import Neighbour
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, TextPart, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    InstructionPart,
+    PricePart,
+    QuestionAsked,
+    TextPart,
+    VerdictGiven,
+    VerdictRequested,
+    requests_of,
+)
 from quorum.storage.rundir import RunDir
 from quorum.streams.models.recall import Recall
 from tests.cli.commands import quorum
@@ -33,7 +41,7 @@ SELL = Opinion(action="SELL", confidence=1.0, reasoning="")
 def question(
     text: str = "Bitcoin is up", close: float = 8000.0, instrument: str = "BTC/USD@bitfinex"
 ) -> VerdictRequested:
-    request = full(VerdictRequested)
+    request = full(QuestionAsked).requests()[0]
     _, price, _, quoted = request.prompt
     assert isinstance(price, PricePart)
     trade = Neighbour(
@@ -127,7 +135,7 @@ def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit
         replay(rules, tmp_path, "first")
     assert not re.search(r"BTC|80\d\d", "".join(re.findall(r"Instrument: .*?Return", "".join(seen))) or "BTC")
     run = RunDir(tmp_path / "first")
-    closes = {each.id: close_of(each) for each in run.events("verdict-requests", VerdictRequested)}
+    closes = {each.id: close_of(each) for each in requests_of(run.events("verdict-requests", QuestionAsked)).values()}
     verdicts = list(run.events("journal", VerdictGiven))
     assert [each.stop_price for each in verdicts] == [closes[each.cause] * 99 / 100 for each in verdicts]
     orders = (run.root / "log" / "orders.jsonl").read_text()

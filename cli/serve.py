@@ -80,13 +80,14 @@ def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> Acc
 def announce(access: Access, host: str, port: int) -> None:
     """Print a link that logs in, or how to get one if the output may be logged."""
     from quorum.api.security.access import LOOPBACK
+    from quorum.api.security.credentials import USUAL
 
     address = access.origins[0] if access.origins else f"http://{_in_url(host)}:{port}"
     if _in_url(host) not in LOOPBACK:
         tell(f"traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it")
     user = getpass.getuser()
     if sys.stdout.isatty():
-        link = access.credentials.link(address, user, access.scopes, signs_as=user)
+        link = access.credentials.link(address, user, access.scopes & USUAL, signs_as=user)
         sys.stdout.write(f"Open {link}\nThe link works once. Ctrl-C stops the server. For another link, run: ")
     else:  # whoever reads the log could use the link
         sys.stdout.write(f"Serving {address}\nTo log in, run: ")

@@ -18,11 +18,13 @@ import msgspec
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.schemas.errors import QuorumError
 
-Scope = Literal["read", "replay", "propose", "operate", "publish", "execute"]
+Scope = Literal["read", "replay", "spend", "propose", "operate", "publish", "execute"]
 Kind = Literal["token", "link", "session"]
 SCOPES: frozenset[Scope] = frozenset(get_args(Scope))
 PERSONAL: frozenset[Scope] = SCOPES - {"publish", "execute"}
 """What a person in a browser may get. Only programs send prices and fills."""
+USUAL: frozenset[Scope] = PERSONAL - {"spend"}
+"""What a login gets unless more is asked for."""
 READ_ONLY: frozenset[Scope] = frozenset({"read"})
 LINK_S = 15 * 60
 SESSION_S = 7 * 86_400

@@ -35,7 +35,8 @@ def token(
 
     Prints a new bearer token for NAME, and stores only its hash. Every token can read. `replay` adds what-ifs and
     analyses, `propose` orders that must pass risk, and `operate` pause, resume, kill, decline and the review of texts.
-    `publish` sends market data and texts, and `execute` an own executor's fills. No token can approve a trade. Without
+    `publish` sends market data and texts, and `execute` an own executor's fills. `spend` lets work call paid models;
+    a link also has it only with `--scope spend`. No token can approve a trade. Without
     NAME, lists tokens, unused links and browser sessions.
 
     A link works once, within 15 minutes, and its session lasts 7 days. Without NAME, the session's commands are yours,
@@ -51,8 +52,10 @@ def token(
         refuse_options(ctx, "--revoke", "scope", "days", "sign_as", "link", "url", "read_only")
         _revoke(name)
     elif link:
-        refuse_options(ctx, "--link", "scope", "days")
-        _link(name, url, sign_as, read_only=read_only)
+        refuse_options(ctx, "--link", "days")
+        if scope and (read_only or scope != ["spend"]):
+            raise QuorumError("--link takes either --read-only or --scope spend, and no other scope")
+        _link(name, url, sign_as, read_only=read_only, may_spend=bool(scope))
     elif name:
         refuse_options(ctx, "a token without --link", "url", "read_only")
         _issue(name, scope or [], days, sign_as)
@@ -88,14 +91,15 @@ def _issue(name: str, scope: list[str], days: int, sign_as: str) -> None:
     say(credentials.issue("token", name, SCOPES.intersection(asked), days * 86400, sign_as))
 
 
-def _link(name: str, url: str, sign_as: str, *, read_only: bool) -> None:
+def _link(name: str, url: str, sign_as: str, *, read_only: bool, may_spend: bool) -> None:
     from quorum.api.security.access import origin_of
-    from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials
+    from quorum.api.security.credentials import PERSONAL, READ_ONLY, USUAL, Credentials
 
     holder = name or getpass.getuser()
     _check_names(holder, sign_as)
     signer = sign_as or ("" if name else holder)
-    say(Credentials().link(origin_of(url), holder, READ_ONLY if read_only else SCOPES, signer))
+    scopes = READ_ONLY if read_only else PERSONAL if may_spend else USUAL
+    say(Credentials().link(origin_of(url), holder, scopes, signer))
 
 
 def _list() -> None:

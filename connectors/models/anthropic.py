@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+import time
+from collections.abc import Mapping
+from itertools import takewhile
+from math import inf
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 
@@ -11,10 +16,21 @@ from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import HttpProvider
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
-from quorum.connectors.models.provider import UNKNOWN, Reply, as_dict, reply_of, supports_forced_tool_call, tokens_of
+from quorum.connectors.models.provider import (
+    UNKNOWN,
+    CallError,
+    Reply,
+    as_dict,
+    reply_of,
+    supports_forced_tool_call,
+    tokens_of,
+)
+from quorum.connectors.models.refusals import refusal_in
 from quorum.schemas.book.book import ModelSettings
 
-_CACHED_TOKENS = ("cache_creation_input_tokens", "cache_read_input_tokens")
+_CACHED_TOKENS = ("cache_read_input_tokens", "cache_creation_input_tokens")
+CACHED_FOR_S = 300.0
+"""How long Anthropic keeps a prompt. Writing one costs a quarter more, and reading it a tenth."""
 
 
 class _Block(msgspec.Struct, frozen=True):
@@ -32,15 +48,29 @@ class _Message(msgspec.Struct, frozen=True):
     usage: Any = None
 
 
+class _Result(msgspec.Struct, frozen=True):
+    type: str
+    message: msgspec.Raw = msgspec.Raw(b"")
+    error: Any = None
+
+
+class _Line(msgspec.Struct, frozen=True):
+    custom_id: str
+    result: _Result
+
+
 class Messages(HttpProvider):
-    """A model called through Anthropic's API."""
+    """A model called through Anthropic's API. Its instruction is cached while calls follow each other closely."""
 
     name = "anthropic"
+    _answered_at = -inf
 
     def _endpoint(self, address: Address, options: dict[str, Any]) -> object:
-        return self._sdk.Anthropic(**options, open_telemetry=False).messages
+        self._client = self._sdk.Anthropic(**options, open_telemetry=False)
+        return self._client.messages
 
     def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
+        self._may_cache = settings.usd_per_million_prompt_tokens is None  # a book has no price for a write
         choice = {"type": "tool", "name": TOOL} if supports_forced_tool_call(settings.model_id) else {"type": "auto"}
         fields: dict[str, Any] = {
             "tools": [{"name": TOOL, "description": TOOL_TEXT, "input_schema": ANSWER_SCHEMA}],
@@ -52,11 +82,15 @@ class Messages(HttpProvider):
 
     def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
         messages, extra = [{"role": "user", "content": prompt.user}], self._extra | wording.fields
-        return {"max_tokens": reply_tokens, "system": prompt.system, "messages": messages, "extra_body": extra}
+        system: object = prompt.system
+        if self._may_cache and time.monotonic() < self._answered_at + CACHED_FOR_S:
+            system = [{"type": "text", "text": system, "cache_control": {"type": "ephemeral"}}]
+        return {"max_tokens": reply_tokens, "system": system, "messages": messages, "extra_body": extra}
 
     def _reply(self, body: bytes) -> Reply:
         message = msgspec.json.decode(body, type=_Message)
-        usage = as_dict(message.usage)
+        usage, self._answered_at = as_dict(message.usage), time.monotonic()
+        for_an_hour = tokens_of(usage.get("cache_creation"), "ephemeral_1h_input_tokens")
         prompt = [tokens_of(usage, name) for name in ("input_tokens", *filter(usage.get, _CACHED_TOKENS))]
         return reply_of(
             (block.text for block in message.content if block.type == "text"),
@@ -64,4 +98,31 @@ class Messages(HttpProvider):
             message.stop_reason,
             message.model,
             (UNKNOWN if UNKNOWN in prompt else sum(prompt), tokens_of(usage, "output_tokens")),
+            cached=[*(tokens_of(usage, name) for name in _CACHED_TOKENS), for_an_hour],
         )
+
+    def submit(self, name: str, bodies: Mapping[str, object]) -> str:
+        with self._as_call_errors():
+            requests = [{"custom_id": key, "params": body} for key, body in bodies.items()]
+            return str(self._client.messages.batches.create(requests=requests).id)
+
+    def find(self, name: str, count: int, since_s: float) -> list[str]:
+        """Return all recent batches of this size, because they have no names here."""
+        with self._as_call_errors():
+            batches = self._client.messages.batches.list(limit=100)
+            recent = takewhile(lambda each: each.created_at.timestamp() >= since_s, batches)
+            return [each.id for each in recent if sum(each.request_counts.to_dict().values()) == count]
+
+    def results(self, batch_id: str) -> dict[str, Reply | CallError] | None:
+        with self._as_call_errors():
+            if self._client.messages.batches.retrieve(batch_id).processing_status != "ended":
+                return None
+            # The SDK's `results` would send the key to whichever address the response names.
+            content = self._client.get(f"/v1/messages/batches/{quote(batch_id, safe='')}/results", cast_to=bytes)
+            lines = msgspec.json.Decoder(_Line).decode_lines(content)
+        return {line.custom_id: self._result(line.result) for line in lines}
+
+    def _result(self, result: _Result) -> Reply | CallError:
+        if result.type in ("errored", "canceled", "expired"):
+            return refusal_in(result.error or result.type, 400, secret=self._secret)
+        return self._reply_or_error(bytes(result.message))

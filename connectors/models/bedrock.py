@@ -107,6 +107,7 @@ class Converse:
             response.stop_reason,
             as_dict(router).get("invokedModelId"),
             (prompt if UNKNOWN in (prompt, reply) else max(prompt, total - reply), reply),  # with cached tokens
+            cached=[tokens_of(response.usage, f"cache{name}InputTokens") for name in ("Read", "Write")],
         )
 
 

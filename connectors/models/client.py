@@ -21,7 +21,7 @@ from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask import scaled_back
-from quorum.connectors.models.prices import price_of, worst_cost
+from quorum.connectors.models.prices import Price, price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import (
     FREE,
@@ -93,10 +93,10 @@ class ModelClient:
 
         Raises BookError if the model's price is unknown.
         """
-        self._name, self._settings, self._provider = name, settings, provider
+        self._name, self._settings, self.provider = name, settings, provider
         self._budget, self._emit, self._clock = budget, emit, clock
-        self._price = price_of(settings)
-        self._parameters = parameters_sha256(settings)
+        self._price, self._batch_price = price_of(settings), price_of(settings, in_batch=True)
+        self.parameters = parameters_sha256(settings)
         self._calls: Calls[Reply] = Calls()
         self._room = _Room(settings)
 
@@ -131,7 +131,7 @@ class ModelClient:
         return Answer(
             said=_failure(said) if isinstance(said, CallError) else said,
             reply_sha256=_digest(reply.arguments),
-            parameters_sha256=self._parameters,
+            parameters_sha256=self.parameters,
             model_version=reply.model_version,
             prompt_tokens=sum(call.reply.prompt_tokens for call in calls),
             reply_tokens=sum(call.reply.reply_tokens for call in calls),
@@ -142,48 +142,68 @@ class ModelClient:
         self, request: VerdictRequested, rendered: Rendered, correction: str, attempt: int, until: float
     ) -> _Call:
         """Reserve the cost, and make a call between its two events. Raises OverBudgetError before anything is sent."""
-        sent, at, limit = corrected(rendered, correction), self._clock(), self._room.tokens
-        worst = worst_cost(self._price, sent_bytes(sent), max(limit, self._room.most_billed))
-        hold = self._budget.reserve(self._name, worst, at)
+        limit = self.reply_limit
+        started = self.start_event(request, corrected(rendered, correction), attempt, limit)
+        hold = self._budget.reserve(self._name, started.worst_cost_usd, started.observed_at)
         cost = NOTHING  # cost if the call is never made
         try:
-            started = ModelCallStarted(
-                **self._envelope(request, f"{request.id}/call/{attempt}/{at}", request.id, at),
-                provider=self._provider.name,
-                model_id=self._settings.model_id,
-                attempt=attempt,
-                prompt_sha256=request.prompt_sha256,
-                parameters_sha256=self._parameters,
-                sent_sha256=sent_sha256(sent),
-                worst_cost_usd=worst,
-            )
             self._emit(started)
-            cost, begun = worst, time.monotonic()
-            result, reply = self._send(request, rendered, correction, until - begun, limit)
-            if min(reply.prompt_tokens, reply.reply_tokens) >= 0:
-                cost = self._price.cost(reply.prompt_tokens, reply.reply_tokens)
-            reply = replace(reply, prompt_tokens=max(reply.prompt_tokens, 0), reply_tokens=max(reply.reply_tokens, 0))
-            call, self._room.most_billed = _Call(result, reply, cost), max(self._room.most_billed, reply.reply_tokens)
+            cost, begun = started.worst_cost_usd, time.monotonic()
+            call = self._billed(*self._send(request, rendered, correction, until - begun, limit), self._price, cost)
+            cost = call.cost_usd
             self._emit(self._end_event(request, started, call, round((time.monotonic() - begun) * 1000)))
         finally:
             self._budget.settle(hold, cost)
         return call
+
+    @property
+    def reply_limit(self) -> int:
+        """Maximum number of tokens in the next reply."""
+        return self._room.tokens
+
+    def start_event(
+        self, request: VerdictRequested, sent: Rendered, attempt: int, limit: int, *, in_batch: bool = False
+    ) -> ModelCallStarted:
+        """Return the event that precedes a call whose reply may have `limit` tokens."""
+        at, price = self._clock(), self._batch_price if in_batch else self._price
+        return ModelCallStarted(
+            **self._envelope(request, f"{request.id}/call/{attempt}/{at}", request.id, at),
+            provider=self.provider.name,
+            model_id=self._settings.model_id,
+            attempt=attempt,
+            prompt_sha256=request.prompt_sha256,
+            parameters_sha256=self.parameters,
+            sent_sha256=sent_sha256(sent),
+            worst_cost_usd=worst_cost(price, sent_bytes(sent), max(limit, self._room.most_billed)),
+        )
+
+    def from_batch(
+        self, request: VerdictRequested, started: ModelCallStarted, result: Reply | CallError
+    ) -> tuple[Answer, ModelCallEnded]:
+        """Return the answer in a batch's result, and the event that ends its call."""
+        said, reply = (result, result.reply) if isinstance(result, CallError) else (_read(result, request), result)
+        call = self._billed(said, reply, self._batch_price, started.worst_cost_usd)
+        return self._answer([call]), self._end_event(request, started, call, 0)
+
+    def _billed(self, result: Opinion | CallError, reply: Reply, price: Price, worst: Decimal) -> _Call:
+        """Return a call with its cost, which is the worst case if its tokens are unknown."""
+        prompt, said = reply.prompt_tokens, reply.reply_tokens
+        cost = worst if min(prompt, said) < 0 else price.cost(prompt, said, reply.cached) if prompt + said else NOTHING
+        self._room.most_billed = max(self._room.most_billed, said)
+        return _Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
 
     def _send(
         self, request: VerdictRequested, rendered: Rendered, correction: str, within_s: float, limit: int
     ) -> tuple[Opinion | CallError, Reply]:
         """Make a call and parse its answer."""
         try:
-            reply = self._calls.run(lambda: self._provider.call(rendered, correction, within_s, limit), within_s)
+            reply = self._calls.run(lambda: self.provider.call(rendered, correction, within_s, limit), within_s)
         except CallError as error:
             self._room.fit(error, limit)
             return error, error.reply
         except Exception as error:  # noqa: BLE001 - the message may quote a header or an address with a secret
             return CallError("unavailable", f"the call failed by a {type(error).__name__}"), LOST
-        try:
-            return scaled_back(opinion_in(reply.arguments, request), request), reply
-        except UnfitError as unfit:
-            return CallError("unparsable", str(unfit), may_retry=True), reply
+        return _read(reply, request), reply
 
     def _envelope(self, request: VerdictRequested, id: str, cause: str, at: int) -> dict[str, Any]:
         about = {"key": request.book, "book": request.book, "model": self._name}
@@ -206,6 +226,13 @@ class ModelClient:
             cost_usd=call.cost_usd,
             latency_ms=latency_ms,
         )
+
+
+def _read(reply: Reply, request: VerdictRequested) -> Opinion | CallError:
+    try:
+        return scaled_back(opinion_in(reply.arguments, request), request)
+    except UnfitError as unfit:
+        return CallError("unparsable", str(unfit), may_retry=True)
 
 
 def _failure(error: CallError) -> Failure:

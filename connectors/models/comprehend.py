@@ -1,6 +1,6 @@
 """Amazon Comprehend's BatchDetectSentiment: scores English texts from -1 to 1, either all of them or none.
 
-Region, keys and endpoint come from AWS's own variables. Costs are computed from the price table before a call.
+Region, keys and endpoint come from AWS's own variables. Costs are computed before a call.
 """
 
 from __future__ import annotations
@@ -15,7 +15,6 @@ from msgspec import Meta
 
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.deadline import Calls
-from quorum.connectors.models.prices import price_table
 from quorum.connectors.models.provider import CallError, error_code_of
 from quorum.connectors.models.refusals import unreadable
 
@@ -26,6 +25,8 @@ MAX_TEXT_BYTES = 5000
 """Maximum size of a text in UTF-8; longer texts are truncated."""
 UNIT_CHARS, MIN_UNITS = 100, 3
 """Each text is charged per started unit of 100 characters, with a minimum of 3 units."""
+USD_PER_UNIT = Decimal("0.0001")
+"""From https://aws.amazon.com/comprehend/pricing/ in June 2026, without the discount for large volumes."""
 THRESHOLD = 0.2
 """Score from which a text counts as positive or negative. Taken from `finance`, whose scores are built alike; not
 validated on labeled data.
@@ -95,4 +96,4 @@ def readable(text: str) -> str:
 def cost(texts: Sequence[str]) -> Decimal:
     """Return the cost of scoring these texts, in USD."""
     units = sum(max(MIN_UNITS, -(-len(readable(text)) // UNIT_CHARS)) for text in texts)
-    return units * price_table().comprehend.usd_per_unit
+    return units * USD_PER_UNIT

@@ -10,7 +10,8 @@ import re
 import time
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import contextmanager
 from importlib import import_module
 from logging import getLogger
 from types import ModuleType
@@ -28,6 +29,9 @@ from quorum.schemas.codec import UNREADABLE
 
 CONNECT_S = 5.0
 """Time limit for connecting, in seconds. A reachable provider accepts a connection sooner."""
+SDK_TIMEOUT_S = 600.0
+OTHERS = ""
+"""Among the results of a batch: the key of what became of the requests that have no result of their own."""
 _UNSENT = {"ConnectError", "ConnectTimeout", "PoolTimeout", "ProxyError", "UnsupportedProtocol", "LocalProtocolError"}
 _FAILURES = {"APIError", "HTTPError"}
 """Base errors of the SDKs and of their HTTP client. Any other exception is a bug of ours."""
@@ -96,11 +100,23 @@ class HttpProvider(ABC):
         """Send a request and return the body of a response that is no error. Raises CallError without the key."""
         until = time.monotonic() + within_s
         timeout = self._sdk.Timeout(within_s, connect=min(CONNECT_S, within_s))
+        with self._as_call_errors(within_s), self._send(model=self._model_id, timeout=timeout, **request) as response:
+            body = _read(response.iter_bytes(), until)
+        if body is None:
+            raise timed_out(within_s) if time.monotonic() >= until else unreadable()
+        if msgspec.json.decode(body, type=_Envelope).error:
+            raise refusal_in(msgspec.json.decode(body), response.status_code, response.headers, self._secret)
+        return body
+
+    @contextmanager
+    def _as_call_errors(self, within_s: float = SDK_TIMEOUT_S) -> Iterator[None]:
+        """Turn what the SDK raises into a CallError without the key."""
         try:
-            with self._send(model=self._model_id, timeout=timeout, **request) as response:
-                body = _read(response.iter_bytes(), until)
+            yield
         except self._sdk.APIStatusError as error:
             raise refusal_in(error.body, error.status_code, error.response.headers, self._secret) from None
+        except (*UNREADABLE, AttributeError):  # the SDKs return a page of HTML as a string
+            raise unreadable() from None
         except Exception as error:
             kinds = {cls.__name__ for each in (error, error.__cause__) for cls in type(each).__mro__}
             if not kinds & _FAILURES:
@@ -108,11 +124,34 @@ class HttpProvider(ABC):
             if kinds & _UNSENT:
                 raise no_connection() from None
             raise (timed_out(within_s) if kinds & _LATE else connection_lost()) from None
-        if body is None:
-            raise timed_out(within_s) if time.monotonic() >= until else unreadable()
-        if msgspec.json.decode(body, type=_Envelope).error:
-            raise refusal_in(msgspec.json.decode(body), response.status_code, response.headers, self._secret)
-        return body
+
+    # Batches
+
+    def body(self, rendered: Rendered, reply_tokens: int) -> dict[str, Any]:
+        """Return the JSON that a call would send."""
+        request = self._request(rendered, self._wording, reply_tokens)
+        extra = request.pop("extra_body")
+        return {"model": self._model_id, **request, **extra}
+
+    @abstractmethod
+    def submit(self, name: str, bodies: Mapping[str, object]) -> str:
+        """Send requests as one batch, each under its key, and return the batch's id. Raises CallError."""
+
+    @abstractmethod
+    def find(self, name: str, count: int, since_s: float) -> list[str]:
+        """Return the ids that a batch of `count` requests may have got since a Unix time. Raises CallError."""
+
+    @abstractmethod
+    def results(self, batch_id: str) -> dict[str, Reply | CallError] | None:
+        """Return the results of a batch by key, or None until it has ended. Raises CallError."""
+
+    def _reply_or_error(self, body: bytes) -> Reply | CallError:
+        try:
+            return self._reply(body)
+        except UNREADABLE:
+            return unreadable()
+        except CallError as error:
+            return error
 
 
 def _http_client(sdk: ModuleType, address: Address) -> Any:  # noqa: ANN401 - the SDKs' own kind

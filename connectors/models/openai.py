@@ -6,19 +6,23 @@ reason.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from http import HTTPStatus
+from itertools import takewhile
 from typing import Any
 
 import msgspec
 
 from quorum.connectors.models.answers import FORM, TOOL, grammar_schema, strict_schema
 from quorum.connectors.models.dialect import Wording
-from quorum.connectors.models.http import HttpProvider
+from quorum.connectors.models.http import OTHERS, HttpProvider
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import UNKNOWN, CallError, Reply, as_dict, reply_of, tokens_of
 from quorum.connectors.models.refusals import refusal_in, unreadable
 from quorum.schemas.book.book import ModelSettings
 
+_PATH = "/v1/chat/completions"
 _BROKEN_OFF = frozenset({"error", "abort", "network_error", "insufficient_system_resource"})
 """Finish reasons that mean that the service failed, not the model."""
 
@@ -54,6 +58,17 @@ class _Completion(msgspec.Struct, frozen=True):
     usage: Any = None
 
 
+class _Response(msgspec.Struct, frozen=True):
+    status_code: int
+    body: msgspec.Raw = msgspec.Raw(b"null")
+
+
+class _Line(msgspec.Struct, frozen=True):
+    custom_id: str
+    response: _Response | None = None
+    error: Any = None
+
+
 class ChatCompletions(HttpProvider):
     """A model called through the chat completions API."""
 
@@ -62,7 +77,8 @@ class ChatCompletions(HttpProvider):
     def _endpoint(self, address: Address, options: dict[str, Any]) -> object:
         query = {"api-version": address.api_version} if address.api_version else None
         headers = {"api-key": address.secret} if address.api_version and address.secret else None
-        return self._sdk.OpenAI(**options, default_query=query, default_headers=headers).chat.completions
+        self._client = self._sdk.OpenAI(**options, default_query=query, default_headers=headers)
+        return self._client.chat.completions
 
     def _first_wording(self, settings: ModelSettings, address: Address) -> Wording:
         chosen = {name: getattr(settings, name) for name in ("temperature", "seed", "reasoning_effort")}
@@ -95,7 +111,40 @@ class ChatCompletions(HttpProvider):
             )
             raise CallError(error.outcome, error.detail, billed, may_retry=error.may_retry)
         texts = (choice.message.refusal or choice.message.text for choice in completion.choices)
-        return reply_of(texts, (), first.finish_reason, completion.model, tokens, refused=bool(first.message.refusal))
+        details, refused = as_dict(completion.usage).get("prompt_tokens_details"), bool(first.message.refusal)
+        cached = tokens_of(details, "cached_tokens"), tokens_of(details, "cache_write_tokens")
+        return reply_of(texts, (), first.finish_reason, completion.model, tokens, refused=refused, cached=cached)
+
+    def submit(self, name: str, bodies: Mapping[str, object]) -> str:
+        lines = [{"custom_id": key, "method": "POST", "url": _PATH, "body": body} for key, body in bodies.items()]
+        content = msgspec.json.Encoder().encode_lines(lines)
+        with self._as_call_errors():
+            file = self._client.files.create(file=(f"{name}.jsonl", content), purpose="batch")
+            terms = {"endpoint": _PATH, "completion_window": "24h", "metadata": {"quorum": name}}
+            return str(self._client.batches.create(input_file_id=file.id, **terms).id)
+
+    def find(self, name: str, count: int, since_s: float) -> list[str]:
+        with self._as_call_errors():
+            recent = takewhile(lambda each: each.created_at >= since_s, self._client.batches.list(limit=100))
+            return [each.id for each in recent if as_dict(each.metadata).get("quorum") == name]
+
+    def results(self, batch_id: str) -> dict[str, Reply | CallError] | None:
+        with self._as_call_errors():
+            batch = self._client.batches.retrieve(batch_id)
+            if batch.status not in ("completed", "expired", "cancelled", "failed"):
+                return None
+            files = [each for each in (batch.error_file_id, batch.output_file_id) if each]
+            if batch.status == "failed" and not files:
+                return {OTHERS: refusal_in(as_dict(batch.to_dict().get("errors")).get("data"), 400, None, self._secret)}
+            content = b"\n".join(self._client.files.content(each).content for each in files)
+            return {line.custom_id: self._result(line) for line in msgspec.json.Decoder(_Line).decode_lines(content)}
+
+    def _result(self, line: _Line) -> Reply | CallError:
+        if line.response is None:
+            return refusal_in(line.error, 400, secret=self._secret)
+        if line.response.status_code != HTTPStatus.OK:
+            return refusal_in(msgspec.json.decode(line.response.body), line.response.status_code, secret=self._secret)
+        return self._reply_or_error(bytes(line.response.body))
 
 
 def _format_of(schema: dict[str, Any]) -> dict[str, Any]:

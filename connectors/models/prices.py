@@ -1,25 +1,40 @@
-"""Cost of a model call: the price table, overrides from the book, and the worst case of a call.
+"""Cost of a model call: the book's prices or those that `genai-prices` lists, and the worst case of a call.
 
-Amounts are exact. A model without a known price is an error, never free.
+Amounts are exact. A model without a known price is an error, never free. The list is the one that is installed: nothing
+is downloaded.
 """
 
 from __future__ import annotations
 
-import tomllib
-from datetime import date
+import re
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal
-from functools import cache
-from importlib.resources import files
-from typing import NamedTuple
-
-import msgspec
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import BookError
 
+if TYPE_CHECKING:
+    from genai_prices.types import ModelPrice, TieredPrices
+
 MILLION = 1_000_000
 MARGIN_TOKENS = 4096
 """Maximum number of tokens that a provider adds to a prompt: the answer's schema, message framing and a correction."""
+_DEARER_THAN_LISTED = re.compile(r"(eu|apac|jp|au)\.(?!anthropic\.|amazon\.nova-2)")
+"""Bedrock's profiles that cost more than in the United States, whose price the list gives for them."""
+
+
+class Cached(NamedTuple):
+    """How many of a prompt's tokens were read from the provider's cache, and how many were written to it."""
+
+    read: int = 0
+    written: int = 0
+    written_for_an_hour: int = 0
+    """Those of `written` that Anthropic keeps for an hour, at a higher price."""
+
+
+UNCACHED = Cached()
 
 
 class Price(NamedTuple):
@@ -27,56 +42,26 @@ class Price(NamedTuple):
 
     prompt_usd_per_million: Decimal
     reply_usd_per_million: Decimal
+    listed: ModelPrice | None = None
+    """The list's entry, which also has the prices of cached tokens and of long prompts."""
 
-    def cost(self, prompt_tokens: int, reply_tokens: int) -> Decimal:
-        """Return the cost of these tokens, in USD."""
-        total = prompt_tokens * self.prompt_usd_per_million + reply_tokens * self.reply_usd_per_million
-        return total / MILLION
-
-
-class PriceTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Prices for one kind of model."""
-
-    kind: str
-    source: str
-    prefixes: tuple[str, ...] = ()
-    """Prefixes of model ids that do not change the price."""
-    models: dict[str, Price]
-
-
-class UnitPrice(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Price of a service that charges per unit of text."""
-
-    source: str
-    usd_per_unit: Decimal
+    def cost(self, prompt_tokens: int, reply_tokens: int, cached: Cached = UNCACHED) -> Decimal:
+        """Return the cost of one call, in USD. `prompt_tokens` includes the cached ones."""
+        if self.listed is None:
+            return (prompt_tokens * self.prompt_usd_per_million + reply_tokens * self.reply_usd_per_million) / MILLION
+        written = min(cached.written, prompt_tokens)
+        usage = SimpleNamespace(
+            input_tokens=prompt_tokens,
+            output_tokens=reply_tokens,
+            cache_read_tokens=cached.read if cached.read + written <= prompt_tokens else 0,
+            cache_write_tokens=written,
+            cache_write_1h_tokens=min(cached.written_for_an_hour, written),
+        )
+        return self.listed.calc_price(usage)["total_price"]
 
 
-class Prices(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Content of `prices.toml`."""
-
-    dated: date
-    comprehend: UnitPrice
-    tables: tuple[PriceTable, ...]
-
-    def find(self, kind: str, model_id: str) -> Price | None:
-        """Return the price of a model, or None if it is unknown."""
-        for table in self.tables:
-            if table.kind == kind:
-                for prefix in ("", *table.prefixes):
-                    if model_id.startswith(prefix) and (price := table.models.get(model_id.removeprefix(prefix))):
-                        return price
-        return None
-
-
-@cache
-def price_table() -> Prices:
-    """Read the price table that ships with Quorum."""
-    text = files("quorum.connectors.models").joinpath("prices.toml").read_text(encoding="utf-8")
-    return msgspec.convert(tomllib.loads(text), Prices)
-
-
-def price_of(settings: ModelSettings) -> Price:
-    """Return the price of a model from the book, or else from the price table. Only hosted models cost money.
+def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
+    """Return the price of a model from the book, or else from the list. Only hosted models cost money.
 
     Raises BookError if neither has it, or if the book sets only one of the two prices.
     """
@@ -88,13 +73,36 @@ def price_of(settings: ModelSettings) -> Price:
     both = "usd_per_million_prompt_tokens and usd_per_million_reply_tokens"
     if prompt is not None or reply is not None:
         raise BookError(f"model {settings.model_id!r} has only one of two prices; set both {both}, or neither")
-    price = price_table().find(settings.kind, settings.model_id)
+    price = _listed(settings, in_batch=in_batch)
     if price is None:
         raise BookError(
             f"the price of {settings.kind} model {settings.model_id!r} is unknown; set {both} in the book, to 0 for"
             " a model of your own"
         )
     return price
+
+
+def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:
+    """Return the highest listed price of the next 24 hours. An unknown host is taken for a proxy of the provider."""
+    from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
+
+    own = next(each for each in providers if each.id == settings.kind.replace("bedrock", "aws"))
+    seller = next((each for each in providers if re.match(each.api_pattern, settings.endpoint)), own)
+    model = seller.find_model(settings.model_id.lower(), all_providers=providers)
+    if model is None or _DEARER_THAN_LISTED.match(settings.model_id):
+        return None
+    terms = {name: str(settings.extra_body[name]) for name in ("service_tier", "speed") if name in settings.extra_body}
+    now, terms = datetime.now(UTC), terms | ({"processing": "batch"} if in_batch else {})
+    prices = [
+        Price(_base(prompt), _base(reply), each)
+        for each in (model.get_prices(now + timedelta(hours=hours), terms) for hours in range(24))
+        if (prompt := each.input_mtok) is not None and (reply := each.output_mtok) is not None
+    ]
+    return max(prices, key=lambda price: price[:2], default=None)
+
+
+def _base(rate: Decimal | TieredPrices) -> Decimal:
+    return rate if isinstance(rate, Decimal) else rate.base
 
 
 def worst_tokens(rendered_bytes: int) -> int:
@@ -106,5 +114,6 @@ def worst_tokens(rendered_bytes: int) -> int:
 
 
 def worst_cost(price: Price, rendered_bytes: int, max_reply_tokens: int) -> Decimal:
-    """Return the maximum cost of one call, in USD."""
-    return price.cost(worst_tokens(rendered_bytes), max_reply_tokens)
+    """Return the maximum cost of one call, in USD. Writing a prompt to the cache may cost extra."""
+    tokens = worst_tokens(rendered_bytes)
+    return max(price.cost(tokens, max_reply_tokens, cached) for cached in (UNCACHED, Cached(0, tokens, tokens)))

@@ -17,6 +17,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, SHORT_FORM, SHORT_SCHEMA, TOOL, TOOL_TEXT
+from quorum.connectors.models.prices import UNCACHED, Cached
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.reading import without_thinking
 from quorum.schemas.base import Record
@@ -54,6 +55,7 @@ class Reply(Record, frozen=True, kw_only=True):
     """Model version as the provider reports it; empty if it does not."""
     prompt_tokens: int = UNKNOWN
     reply_tokens: int = UNKNOWN
+    cached: Cached = UNCACHED
 
 
 FREE, LOST = Reply(prompt_tokens=0, reply_tokens=0), Reply()
@@ -118,11 +120,13 @@ def reply_of(
     tokens: tuple[int, int],
     *,
     refused: bool = False,
+    cached: Iterable[int] = (),
 ) -> Reply:
     """Return the reply if the model called our tool exactly once, or wrote a text. Raises CallError otherwise.
 
     `calls` has the name and input of each tool call, and `tokens` the counts of prompt and reply. `stop` and `version`
-    are as the service reports them, and `refused` is whether the model itself reports a refusal.
+    are as the service reports them, and `refused` is whether the model itself reports a refusal. `cached` has the
+    counts of `Cached`, which may be UNKNOWN.
     """
     text, stop = "\n".join([*filter(None, map(without_thinking, texts)), *(each for _, each in calls)]), name_of(stop)
     reply = Reply(
@@ -130,6 +134,7 @@ def reply_of(
         model_version=name_of(version),
         prompt_tokens=tokens[0] or UNKNOWN,  # no prompt is free: a gateway has lost the usage
         reply_tokens=tokens[1] or (UNKNOWN if text else 0),
+        cached=Cached(*(max(count, 0) for count in cached)),
     )
     failed = partial(CallError, reply=reply, is_cut_off=stop in CUTS)
     if refused or stop in REFUSALS:

@@ -25,11 +25,12 @@ from typing import Self
 
 from msgspec.structs import replace
 
-from quorum.connectors.models import close_clients, own_book_clients
+from quorum.connectors.models import ModelClient, close_clients, own_book_clients
 from quorum.connectors.models.budget import CappedBudget
 from quorum.connectors.models.prices import price_of, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
-from quorum.connectors.voters import Failure
+from quorum.connectors.voters import Answer, Failure
+from quorum.replay.cassette.batches import Batches
 from quorum.replay.cassette.gateway import Asked, answered, failed, parameters_of, with_costs
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, is_answer
 from quorum.replay.settings import Reached
@@ -164,7 +165,7 @@ class Recording:
         Raises ArchiveError if the cassette cannot be used, and BookError if a model's price is unknown.
         """
         self._book, self._root, self._parameters = book, root, parameters_of(book)
-        self._budget = CappedBudget(book.budget)
+        self.budget = CappedBudget(book.budget)
         self._worst: dict[str, Decimal] = {}
         self._costs_lock = threading.Lock()
         self._queues = {name: ModelQueue(book.models[name]) for name in self._parameters}
@@ -174,7 +175,9 @@ class Recording:
             self.asked = Asked(RecordedVerdicts())
             self._read(root, run)
             self._prices = {name: price_of(book.models[name]) for name in self._parameters}
-            self._voters = own_book_clients(book, self._budget, self._record_call, time.time_ns)
+            self._voters = own_book_clients(book, self.budget, self.record_call, time.time_ns)
+            hosted = {name: each for name, each in self._voters.items() if isinstance(each, ModelClient)}
+            self._batches = Batches(root, self, hosted)
         except BaseException:
             self._cassette.close()
             raise
@@ -193,8 +196,9 @@ class Recording:
             elif isinstance(what, RunMark) and what.ended and what.run == run:
                 own_calls.clear()
         self._is_open = bool(own_calls)
+        self.ended = {call.cause for call in calls if isinstance(call, ModelCallEnded)}
         for call in calls:
-            self._budget.apply(call, in_run=call.id in own_calls)
+            self.budget.apply(call, in_run=call.id in own_calls)
 
     def __enter__(self) -> Self:
         """Return the recording; leaving the context closes the cassette."""
@@ -226,10 +230,40 @@ class Recording:
         Once `stopping` is set, calls in progress are completed and no new ones are made. Raises QuorumError if a model
         keeps failing or the cassette cannot be written. Recorded answers are kept.
         """
-        left = list(requests)
+        left = self._ask_in_batches(list(requests), show, stopping)
         while left and not stopping.is_set():
             refused = self._ask_once(left, show, stopping)
             left = refused if len(refused) < len(left) else []  # calls to other models may have held the budget
+
+    def _ask_in_batches(
+        self, requests: list[VerdictRequested], show: Callable[[Reached], None], stopping: threading.Event
+    ) -> list[VerdictRequested]:
+        """Collect open batches, and ask the models that have `batch`. Return the questions to ask directly.
+
+        Each model first answers directly, which shows what it accepts and how long it takes.
+        """
+        earlier, latencies_ms = dict(self.asked.failed), dict[str, int]()
+
+        def verdict_on(one: VerdictRequested) -> Verdict | None:
+            return self.asked.recorded.find(one, self._parameters[one.model])
+
+        def is_open(one: VerdictRequested) -> bool:
+            key = one.model, self._parameters[one.model], one.prompt_sha256
+            return verdict_on(one) is None and self.asked.failed.get(key) is earlier.get(key)
+
+        def for_batches() -> list[VerdictRequested]:
+            wanted = (one for one in requests if self._book.models[one.model].batch and is_open(one))
+            return [one for one in wanted if (one.model, one.prompt_sha256) not in self._batches.invalid]
+
+        self._batches.collect(stopping)
+        for request in for_batches():
+            if request.model not in latencies_ms and not stopping.is_set():
+                self._ask_once([request], show, stopping)
+                if isinstance(verdict := verdict_on(request), VerdictGiven):
+                    latencies_ms[request.model] = verdict.latency_ms
+        while not stopping.is_set() and self._batches.send(for_batches(), latencies_ms):
+            self._batches.collect(stopping)
+        return list(filter(is_open, requests))
 
     def _ask_once(
         self, requests: Sequence[VerdictRequested], show: Callable[[Reached], None], stopping: threading.Event
@@ -291,6 +325,15 @@ class Recording:
             kind = type(error).__name__  # its message may contain a header or an address with a secret
             log.warning("model call failed", extra={"model": request.model, "request": request.id, "error": kind})
             return failed(request, "unavailable", _ms_since(began), kind)
+        return self._kept(request, verdict)
+
+    def record_answer(self, request: VerdictRequested, answer: Answer, latency_ms: int) -> None:
+        """Record an answer from a batch, unless its question has one."""
+        if self.asked.recorded.find(request, self._parameters[request.model]) is None:
+            self._add_answer(request, self._kept(request, answered(request, answer, latency_ms)))
+
+    def _kept(self, request: VerdictRequested, verdict: Verdict) -> Verdict:
+        """Return a verdict as the cassette takes it, and write it there if it is what the model said."""
         try:
             check(verdict)
         except RefusedError as error:
@@ -324,7 +367,7 @@ class Recording:
         with self._costs_lock:
             return sum(self.asked.cost_usd.values(), NOTHING)
 
-    def _record_call(self, event: Call) -> None:
+    def record_call(self, event: Call) -> None:
         """Record the event of a model call, and update the costs."""
         self._cassette.append(event)
         with self._costs_lock:
@@ -333,8 +376,10 @@ class Recording:
                 self.asked.calls[event.model] += 1
                 self._worst[event.id] = event.worst_cost_usd
                 costs[event.model] = costs.get(event.model, NOTHING) + event.worst_cost_usd
-            else:
-                costs[event.model] += event.cost_usd - self._worst.pop(event.cause)
+            else:  # an earlier process may have sent its batch
+                self.asked.calls[event.model] += event.cause not in self._worst
+                change = event.cost_usd - self._worst.pop(event.cause, NOTHING)
+                costs[event.model] = costs.get(event.model, NOTHING) + change
 
 
 def _give_up(verdict: Verdict) -> None:

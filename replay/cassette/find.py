@@ -181,7 +181,7 @@ def asked_outside(book: Book) -> list[str]:
 def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> Estimate:
     """Return the tokens and cost of asking a model these questions."""
     settings = book.models[model]
-    price = price_of(settings)
+    price = price_of(settings, in_batch=settings.batch)
     sizes = [sent_bytes(render(one)) for one in left]
     form = len(msgspec.json.encode(ANSWER_SCHEMA))
     prompt = sum((size + form) // BYTES_A_TOKEN for size in sizes)
@@ -196,7 +196,7 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
         worst_retried_usd=2 * worst,
         likely_prompt_tokens=prompt,
         likely_reply_tokens=len(sizes) * reply,
-        likely_usd=price.cost(prompt, len(sizes) * reply),
+        likely_usd=sum((price.cost((size + form) // BYTES_A_TOKEN, reply) for size in sizes), NOTHING),
     )
 
 

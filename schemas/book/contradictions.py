@@ -353,6 +353,10 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"models.{name}.guardrail", "only Bedrock has guardrails"
         if bool(model.guardrail) != bool(model.guardrail_version):
             yield f"models.{name}.guardrail_version", "a guardrail needs an id and a version"
+        if model.batch and model.kind not in ("openai", "anthropic"):
+            yield f"models.{name}.batch", "applies only to a model of kind openai or anthropic"
+        if model.batch and book.questions_depend_on_trades:
+            yield f"models.{name}.batch", "this book's questions depend on the answers before them; turn it off"
         yield from _request_contradictions(name, model)
     for name in book.budget.models:
         if name not in book.models:

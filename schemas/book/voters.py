@@ -64,9 +64,11 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     """Environment variable that contains the API key. `QUORUM_KEYS` must bind it to the endpoint's host; empty uses the
     first variable that is bound to it."""
     usd_per_million_prompt_tokens: Amount | None = None
-    """Price of a million prompt tokens, in USD; null uses the built-in price table."""
+    """Price of a million prompt tokens, in USD; null uses the list of `genai-prices`."""
     usd_per_million_reply_tokens: Amount | None = None
-    """Price of a million reply tokens, in USD; null uses the built-in price table."""
+    """Price of a million reply tokens, in USD; null uses the list of `genai-prices`."""
+    batch: bool = False
+    """For kinds `openai` and `anthropic`: record through the batch API, for about half the price and within a day."""
     max_concurrent: Annotated[int, within(1, 256)] = 16
     """Maximum number of calls to a hosted model that are in flight at once."""
     max_calls_per_min: Count | None = None

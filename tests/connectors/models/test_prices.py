@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import json
 from decimal import Decimal
-from urllib.parse import urlsplit
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, strict_schema
-from quorum.connectors.models.prices import MARGIN_TOKENS, Price, price_of, price_table, worst_cost, worst_tokens
+from quorum.connectors.models.prices import MARGIN_TOKENS, Cached, Price, price_of, worst_cost, worst_tokens
 from quorum.schemas.book.book import ModelSettings
-from quorum.schemas.book.voters import HOSTED, Provider
+from quorum.schemas.book.voters import Provider
 from quorum.schemas.errors import BookError
 
 D = Decimal
@@ -30,26 +30,26 @@ def settings(
     )
 
 
-def test_every_listed_model_has_prompt_and_reply_prices_and_a_source() -> None:
-    tables = price_table().tables
-    assert {table.kind for table in tables} == set(HOSTED)
-    for table in tables:
-        assert urlsplit(table.source).scheme == "https"
-        for name, price in table.models.items():
-            assert 0 < price.prompt_usd_per_million <= price.reply_usd_per_million < 1000, name
+def test_a_known_model_costs_its_listed_price_and_half_in_a_batch() -> None:
+    assert price_of(settings())[:2] == (D("0.15"), D("0.60"))
+    assert price_of(settings(), in_batch=True)[:2] == (D("0.075"), D("0.30"))
+    assert price_of(settings("bedrock", "eu.anthropic.claude-haiku-4-5-20251001-v1:0"))[:2] == (D("1.1"), D("5.5"))
 
 
-def test_a_known_model_costs_its_listed_price() -> None:
-    assert price_of(settings()) == Price(D("0.15"), D("0.60"))
+def test_the_price_follows_the_host_and_the_service_tier() -> None:
+    assert price_of(replace(settings(model_id="deepseek-chat"), endpoint="https://api.deepseek.com/v1")).cost(1, 1)
+    usual = settings(model_id="gpt-5")
+    assert price_of(replace(usual, extra_body={"service_tier": "priority"})).cost(1, 1) > price_of(usual).cost(1, 1)
 
 
-@pytest.mark.parametrize("prefix", ["", "us.", "eu.", "global."])
-def test_claude_on_bedrock_costs_the_same_in_every_inference_profile(prefix: str) -> None:
-    assert price_of(settings("bedrock", f"{prefix}anthropic.claude-haiku-4-5-20251001-v1:0")) == (D("1.1"), D("5.5"))
+@given(st.integers(0, 400_000), st.tuples(*[st.integers(0, 500_000)] * 3))
+def test_no_report_of_cached_tokens_costs_more_than_the_worst_case(tokens: int, cached: tuple[int, ...]) -> None:
+    price = price_of(settings("anthropic", "claude-sonnet-4-5"))
+    assert 0 < price.cost(tokens, 100, Cached(*cached)) <= worst_cost(price, tokens, 100)
 
 
 def test_rejects_a_bedrock_profile_without_a_listed_price() -> None:
-    assert price_of(settings("bedrock", "us.amazon.nova-lite-v1:0")) == (D("0.06"), D("0.24"))
+    assert price_of(settings("bedrock", "us.amazon.nova-lite-v1:0"))[:2] == (D("0.06"), D("0.24"))
     with pytest.raises(BookError, match="is unknown"):
         price_of(settings("bedrock", "eu.amazon.nova-lite-v1:0"))
 

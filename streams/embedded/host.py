@@ -6,7 +6,7 @@ The steps are those of the roles on Kafka. A turn's entries and all that follows
 nobody sees them before. So the log has every order exactly once, and never without its cause. If a commit fails, the
 state in memory is dropped and built again from the log, as after a crash.
 
-In a busy market, inputs from which nothing follows wait for a later turn's commit, so the disk is free for an order.
+In a busy market, a turn on which nobody acts waits for a later turn's commit, so the disk is free for an order.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from quorum.priority import urgent
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused, StateSaved
 from quorum.schemas.topics import ACCOUNTS, BOOKS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS, TOPIC_OF
@@ -42,7 +43,8 @@ from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
-"""Time after a commit for which entries without consequences wait for the next one."""
+"""Time after a commit for which turns that write only to `_MAY_WAIT` wait for the next one."""
+_MAY_WAIT = frozenset({JOURNAL, PROGRESS, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
 Written = list[tuple[str, Event]]
 """Events to store, each with its topic."""
 log = getLogger("quorum.desk")
@@ -228,7 +230,7 @@ class Host(Part):
     def turn(self, *, is_last: bool = False, may_hold: bool = False) -> None:
         """Journal the inputs that wait, add a clock entry if one is due, decide, and commit. The last turn saves.
 
-        With `may_hold`, a turn without consequences leaves its commit to a later one, and the inputs of other processes
+        With `may_hold`, a turn on which nobody acts leaves its commit to a later one, and the inputs of other processes
         may wait for `HOLD_S`.
         """
         may_hold = may_hold and self._clock() < self._next_tick  # no input may be left behind a clock entry
@@ -241,16 +243,17 @@ class Host(Part):
             self._next_tick = now - now % TICK_NS + TICK_NS
             if self._settings:
                 self._entries.append_clock(self._name, now, entries)
-        written: Written = [(JOURNAL, entry) for entry in entries]
-        for letter in letters:
-            written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
-        written += self._decide(entries, now)
-        answers = self.trading.answers(now)
-        written += [(PAPER_FILLS, answer) for answer in answers]
+        written = self._journal(entries, letters, now)
+        if answers := self.trading.answers(now):
+            own = [Record(PAPER_FILLS, 0, now + n, now // NS_PER_MS, encode(each)) for n, each in enumerate(answers)]
+            entries, refused = self._sequence(own, now)
+            written += [(PAPER_FILLS, answer) for answer in answers] + self._journal(entries, refused, now)
+            records, letters = records + own, letters + refused
+            metrics.executed(answers)
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
         self._open.add(written, len(queued), stored)
-        is_quiet = all(topic in (JOURNAL, PROGRESS) for topic, _ in written) and not self.trading.desk.failure
+        is_quiet = all(topic in _MAY_WAIT for topic, _ in written) and not self.trading.desk.failure
         self._sequenced.processed(record.topic for record in records)
         if may_hold and is_quiet and not self.inbox.is_awaited:
             return
@@ -258,7 +261,13 @@ class Host(Part):
         self._follow_settings()
         self._sequenced.wrote(self._entries.seqs, letters)
         self._decided.sent(self._steady())
-        metrics.executed(answers)
+
+    def _journal(self, entries: Sequence[Event], letters: Iterable[RecordRefused], now: int) -> Written:
+        """Return entries and dead letters, with all that follows from them."""
+        written: Written = [(JOURNAL, entry) for entry in entries]
+        for letter in letters:
+            written += _with_topics(filter(None, [letter, alert_about(letter, self._name)]))
+        return written + self._decide(entries, now)
 
     def _commit(self, now: int) -> None:
         done, self._open = self._open, Uncommitted()

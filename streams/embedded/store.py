@@ -24,7 +24,7 @@ from quorum.connectors.files.locks import lock_file
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
 from quorum.schemas.errors import LogError, QuorumError, ReplacedError
-from quorum.schemas.topics import EXECUTORS, JOURNAL, TOPIC_OF, TOPICS
+from quorum.schemas.topics import EXECUTORS, JOURNAL, PAPER_FILLS, TOPIC_OF, TOPICS
 from quorum.streams.journal.intake import PUBLIC
 
 T = TypeVar("T")
@@ -39,7 +39,8 @@ CHECK_NS = 100 * NS_PER_MS
 """Interval at which the owner looks for its files. No second process starts that fast."""
 CHECKPOINT_COMMITS = 32
 """Commits between checkpoints. SQLite's own are several times as large, and run before a commit returns."""
-INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input)
+INPUTS = tuple(topic.name for topic in TOPICS if topic.is_input and topic.name != PAPER_FILLS)
+"""Topics that the host reads. It journals the paper account's answers as it writes them."""
 _KEYED = frozenset({EXECUTORS, *(topic.name for topic in TOPICS if topic.compacted)})
 """Topics in which an event replaces the previous one of its key."""
 _SCHEMA = """

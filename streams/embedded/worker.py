@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -24,6 +25,8 @@ from quorum.streams.supervision import Part, Threads, restart_on_failure, superv
 HOST = "desk"
 SWITCH_S = 0.0001
 """Longest time for which another thread keeps the interpreter from the host, which gives it up at each statement."""
+GC_THRESHOLDS = 1_000, 0, 1_000
+"""Young objects are collected a few at a time, in under a millisecond. Full collections stay as rare as on Kafka."""
 
 
 class Worker:
@@ -43,6 +46,7 @@ class Worker:
         """
         prepare_decoding()
         sys.setswitchinterval(SWITCH_S)
+        gc.set_threshold(*GC_THRESHOLDS)
         with Threads(END_S) as threads:
             threads.start(HOST, partial(self._decide, stopping))
             yield

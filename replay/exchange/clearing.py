@@ -28,7 +28,7 @@ from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.path import Leg, Moment
-from quorum.replay.exchange.state import ExchangeState, Tape
+from quorum.replay.exchange.state import ExchangeState, Funding, Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
@@ -126,22 +126,46 @@ class Clearing:
         if rate.occurred_at < own.funded_at + SAME_RATE_NS:
             return []
         own.funded_at = rate.occurred_at
+        per_unit = multiply(multiply(held.price, held.instrument.multiplier), exact(rate.rate))
+        funding, quantity = Funding(rate.id, rate.occurred_at, per_unit), own.quantity
+        if own.orders or quantity:
+            priced_at = self.tape.read().last_at.item(k)
+            own.fundings = tuple(each for each in (*own.fundings, funding) if each.at > priced_at)
         for at, change in own.fills:
             if at > rate.occurred_at:
-                held = held._replace(quantity=subtract(held.quantity, change))
-        if not held.quantity:
-            return []
+                quantity = subtract(quantity, change)
+        return [self._charge(k, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
+
+    def with_funding(self, k: int, held: Decimal, answers: list[Event]) -> list[Event]:
+        """Return a row's answers, with the funding that its fills owe or get back. `held` is the position before them.
+
+        A bar shows its fills only when it closes, after the rates inside it were charged on the old position. Each
+        payment is booked while its position is open.
+        """
+        events: list[Event] = []
+        for answer in answers:
+            if type(answer) is not OrderFilled:
+                events.append(answer)
+                continue
+            change = answer.quantity if answer.side == "buy" else answer.quantity.copy_negate()
+            later = [each for each in self.state.held[k].fundings if each.at > answer.occurred_at]
+            paid = [self._charge(k, each, change, answer.observed_at, answer.id) for each in later]
+            events += [*paid, answer] if multiply(held, change) < ZERO else [answer, *paid]
+            held = add(held, change)
+        return events
+
+    def _charge(self, k: int, funding: Funding, quantity: Decimal, known_at: int, fill: str = "") -> FundingPaid:
         paid = FundingPaid(
-            id=derived_id(rate.id, f"{self.book.name}/exchange", 0),
-            key=rate.key,
-            occurred_at=rate.occurred_at,
-            observed_at=rate.observed_at + self.latency_ns,
+            id=derived_id(funding.id + fill, f"{self.book.name}/exchange", 0),
+            key=self.state.instruments[k],
+            occurred_at=funding.at,
+            observed_at=max(known_at, funding.at),
             book=self.book.name,
-            cause=rate.id,
-            amount=plain(quantize(multiply(held.value, exact(rate.rate)), FEE_STEP)),
+            cause=funding.id,
+            amount=plain(quantize(multiply(quantity, funding.per_unit), FEE_STEP)),
         )
         self.pay(self.rates.currency(k), paid.amount)
-        return [paid]
+        return paid
 
     def liquidate(self, k: int, moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
         """Liquidate a contract if a leg reaches its liquidation price. `is_last` says that nothing follows in a bar."""

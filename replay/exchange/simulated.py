@@ -225,8 +225,10 @@ class SimulatedExchange:
         self._tape.add(frame, row, row + 1)
         if moment is None:
             return []
+        before = listing.held.quantity
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
         if self._clearing.contracts:
+            events = self._clearing.with_funding(index, before, events)
             self._review()
         self._refresh(listing)
         return events

@@ -65,6 +65,14 @@ class Lot(NamedTuple):
     """What the entry has filled, less what has been closed of it."""
 
 
+class Funding(NamedTuple):
+    """A funding rate's event, its time in ns, and what one unit of a long position pays in the quote currency."""
+
+    id: str
+    at: int
+    per_unit: Decimal
+
+
 class Held(Position, kw_only=True):
     """The book's position and orders in one instrument."""
 
@@ -80,6 +88,8 @@ class Held(Position, kw_only=True):
     entered_at: int = 0
     """When an order last took liquidity to add to the position."""
     funded_at: int = 0
+    fundings: tuple[Funding, ...] = ()
+    """The rates since the last price, before which the next bar may show a fill."""
     doubt: float = 0.0
     """What its fills would have cost more at their pessimistic prices, in the book's currency."""
 

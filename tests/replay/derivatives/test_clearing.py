@@ -122,6 +122,21 @@ def test_funding_is_charged_once_on_the_position_at_its_time() -> None:
     assert [paid(at_s) for at_s in (50, 200, 200.005, 350)] == [[], [Decimal("-0.63")], [], []]
 
 
+def test_funding_inside_a_bar_follows_the_fill_at_its_open() -> None:
+    exchange, seen = SimulatedExchange(book_with()), list[Event]()
+    frame = frame_of([bar(minute, "100 100 100 100") for minute in range(4)])
+    exchange.on_row(frame, 0)
+    for row, command, rate in ((1, order("in", "buy", "3"), 0.001), (3, order("out", "sell", "3"), 0.005)):
+        send(exchange, command, ns(60 * row))
+        at = ns(60 * row + 30)
+        seen += exchange.on_funding(FundingSettled(id=f"{row}", key=COIN, occurred_at=at, observed_at=at, rate=rate))
+        exchange.restore(exchange.snapshot())
+        seen += [event for each in range(row, min(row + 2, 4)) for event in exchange.on_row(frame, each)]
+    story = [getattr(each, "amount", None) or each.cause for each in seen]
+    assert story == ["in", Decimal("0.3"), Decimal("1.5"), Decimal("-1.5"), "out"]
+    assert len({each.id for each in seen}) == 5
+
+
 def test_a_future_that_is_still_held_settles_at_its_last_price() -> None:
     book = book_with(kind="future", expiry="2023-11-14T22:16:00Z")
     assert book.instruments[0].expires_at == ns(120)

@@ -10,10 +10,11 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.folders import SCHEMAS, by_value, encoded
+from quorum.connectors.archive.folders import SCHEMAS, encoded
 from quorum.connectors.files.locks import lock_file
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.store.protocol import FolderStore, Store
@@ -36,23 +37,27 @@ def write_shared(root: Path, kind: str, tables: Mapping[str, pa.Table], gone: Co
     plain = stored.set(stored.get_field_index("key"), pa.field("key", pa.string()))
     order = [(name, "ascending") for name in ("observed_at", "key", "number" if kind == "bars" else "id", "source")]
     store, replaced = FolderStore(root), pa.array([*tables, *gone], pa.string())
-    named = (table.append_column("source", pa.repeat(digest, len(table))) for digest, table in tables.items())
-    new = pa.concat_tables([plain.empty_table(), *named]).combine_chunks()
-    years = new.append_column("year", pc.year(new["observed_at"].cast(pa.timestamp("ns"))))
-    parts = {
-        f"{kind}/year={year}/{shared_file(kind)}": [rows.drop_columns("year")] for year, rows in by_value(years, "year")
-    }
-    counts = Counter(digest for (rows,) in parts.values() for digest in pc.unique(rows["source"]).to_pylist())
+    new = pa.concat_tables([plain.empty_table().drop_columns("source"), *tables.values()]).combine_chunks()
+    sources = np.repeat(np.arange(len(tables)), [len(each) for each in tables.values()])
+    years = pc.year(new["observed_at"].cast(pa.timestamp("ns"))).to_numpy()
+    places = {f"{kind}/year={year}/{shared_file(kind)}": np.flatnonzero(years == year) for year in np.unique(years)}
+    counts, files = Counter[str](), dict[str, bytes]()
     store.create(".lock", b"")
     with (root / ".lock").open("rb") as lock:
         lock_file(lock, wait=True)  # two imports at once would each lose the other's rows
-        for key in (each.key for each in store.list(f"{kind}/") if each.key.endswith(f"/{shared_file(kind)}")):
-            if key in parts or pc.any(pc.is_in(read_rows(store, key, ["source"])[0], replaced)).as_py():
+        known = {each.key for each in store.list(f"{kind}/") if each.key.endswith(f"/{shared_file(kind)}")}
+        for key in sorted(known | places.keys()):  # a year at a time, so that only one is held in several copies
+            own = places.get(key, np.arange(0))
+            if not (len(own) or pc.any(pc.is_in(read_rows(store, key, ["source"])[0], replaced)).as_py()):
+                continue
+            rows = new.take(own).append_column("source", replaced.take(sources[own]))
+            counts.update(replaced.take(np.unique(sources[own])).to_pylist())
+            if key in known:
                 old = read_rows(store, key, plain.names).cast(plain)
-                parts.setdefault(key, []).append(old.filter(pc.invert(pc.is_in(old["source"], replaced))))
-        files = {key: pa.concat_tables(each) for key, each in parts.items()}
-        store.put_all([(key, encoded(rows.sort_by(order).cast(stored))) for key, rows in files.items() if len(rows)])
-        for key in (key for key, rows in files.items() if not len(rows)):
+                rows = pa.concat_tables([rows, old.filter(pc.invert(pc.is_in(old["source"], replaced)))])
+            files[key] = encoded(rows.sort_by(order).cast(stored)) if len(rows) else b""
+        store.put_all([(key, data) for key, data in files.items() if data])
+        for key in (key for key, data in files.items() if not data):
             store.delete(key)
     return counts
 

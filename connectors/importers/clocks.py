@@ -172,9 +172,11 @@ def _weekdays(at: Ints) -> Ints:
     return (at // NS_PER_DAY + 3) % 7  # 1970 began on a Thursday
 
 
-def bar_times(picked: Picked, batch: Batch, subject: Subject) -> Picked:
-    """Return the times of bars. They occur when they close, and their number is their opening time."""
-    written = times(picked["ts"], "")
+def bar_times(picked: Picked, written: pa.ChunkedArray, batch: Batch, subject: Subject) -> Picked:
+    """Return the times of bars. They occur when they close, and their number is their opening time.
+
+    `written` has the times as the file states them, in ns.
+    """
     if written.null_count == len(written) and (texts := sample(picked["ts"])):
         raise UntoldError(f"times such as {printable(texts[0])!r} cannot be read", "time_format", "%m/%d/%Y %H:%M")
     is_missing, known = written.is_null().to_numpy(), written.drop_null().to_numpy()

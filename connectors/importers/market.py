@@ -34,14 +34,14 @@ NOISE = 1e-9
 
 def market_batch(picked: Picked, batch: Batch) -> Batch:
     """Fill the batch with these columns. Unreadable values become null. Raises ArchiveError."""
-    picked = _oldest_first(with_times(_with_prices(of_symbol(picked, batch), batch), batch))
+    picked, written = _oldest_first(with_times(_with_prices(of_symbol(picked, batch), batch), batch))
     kind, rows = batch.kind, len(picked[ROW])
     batch.report.rows_read = rows + batch.report.rows_dropped
     keys, is_pair = instruments(picked, batch, rows)
     subject = Subject.of(keys, is_pair=is_pair)
     columns = {ROW: picked[ROW], "key": keys.dictionary_decode()} | _values(picked, batch)
     if kind == "bars":
-        columns |= bar_times(picked, batch, subject)
+        columns |= bar_times(picked, written, batch, subject)
         columns |= _bar_prices(columns, batch)
         is_money = is_pair and any(is_coin(key) or base_of(key) in NATIONAL for key in keys.dictionary.to_pylist())
         if (batch.report.interval_ns >= NS_PER_DAY and not is_money) or columns.keys() & ACTIONS[1:]:
@@ -88,11 +88,15 @@ def _with_prices(picked: Picked, batch: Batch) -> Picked:
     return {name: column.filter(pc.invert(blank)) for name, column in picked.items()}
 
 
-def _oldest_first(picked: Picked) -> Picked:
-    """Reverse a table that begins with its newest row, so that rows of the same time keep their true order."""
-    steps = np.diff(times(picked["ts" if "ts" in picked else "observed_at"], "").drop_null().to_numpy())
+def _oldest_first(picked: Picked) -> tuple[Picked, pa.ChunkedArray]:
+    """Reverse a table that begins with its newest row, so that rows of the same time keep their true order.
+
+    Also returns the rows' times as they are written, in ns.
+    """
+    written = times(picked["ts" if "ts" in picked else "observed_at"], "")
+    steps = np.diff(written.drop_null().to_numpy())
     is_reversed = np.count_nonzero(steps < 0) > np.count_nonzero(steps > 0)
-    return {name: each[::-1] for name, each in picked.items()} if is_reversed else picked
+    return ({name: each[::-1] for name, each in picked.items()}, written[::-1]) if is_reversed else (picked, written)
 
 
 def _values(picked: Picked, batch: Batch) -> Picked:

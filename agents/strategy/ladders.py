@@ -82,6 +82,11 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
         if (old := before.get(_ORDER(rung))) and (is_repeated or old.increases == rung.increases):
             _continue(rung, old)
             rung.is_done = is_repeated and old.is_done and not rung.rests
+            if rung.is_done and held:  # later rungs may have set their own levels, so only its changes count
+                changed = Wanted(*(new if new != was else 0.0 for new, was in zip(rung.want, old.want, strict=True)))
+                if changed.has_levels:
+                    _set_levels(ladder, changed)
+    for rung in rungs:
         if rung.rests:
             rung.bars_left = _lifetime(strategy, rung)
         if rung.want.has_levels and rung.side == side and (held or -side not in sides):

@@ -5,7 +5,7 @@ A full position is 100 units, and nothing costs anything. A rule's `n` is the nu
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from decimal import Decimal
 from itertools import accumulate
 from math import copysign
@@ -305,6 +305,44 @@ def test_random_answers_fill_as_they_would_by_hand(seed: int) -> None:
         f"Want({', '.join(f'{name}={value}' for name, value in each.items())})" if each else "last" for each in answers
     ]
     assert fills(replay(once(*wants), closes)) == by_hand(closes, answers)
+
+
+def random_ladders(random: Random, closes: list[int]) -> Iterator[list[dict[str, float]]]:
+    """Yield the terms of up to three long Wants for each bar. Often they repeat the last orders with other levels."""
+    orders: list[dict[str, float]] = []
+    for close in closes:
+        if not orders or random.random() < 0.4:
+            orders = [{"position": each} for each in random.sample((0.25, 0.5, 0.75, 1), random.choice((1, 1, 2, 3)))]
+            for order in orders[random.random() < 0.4 :]:
+                order[random.choice(("limit", "limit", "trigger"))] = close + random.randint(-4, 2) + 0.3
+        levels = ("stop", close - random.randint(4, 8) - 0.5, 0.5), ("target", close + 7, 0.2), ("trail_pct", 4, 0.1)
+        wants = [each | {name: value for name, value, chance in levels if random.random() < chance} for each in orders]
+        yield wants if random.random() < 0.7 else []
+
+
+@pytest.mark.parametrize("seed", range(25))
+def test_no_position_outlasts_the_stop_that_its_rule_has_returned(seed: int) -> None:
+    """A stop is certain if its Want needs no price, or is the only entry. Any other Want may have widened it."""
+    random, closes = Random(seed), [close - n for n, close in enumerate(random_rule(seed)[0])]
+    answers = [*random_ladders(random, closes)]
+    texts = [", ".join(f"Want({', '.join(f'{k}={v}' for k, v in w.items())})" for w in each) for each in answers]
+    body = once(*(f"[{each}]" if each else "last" for each in texts))
+    filled = all_of(OrderFilled, replay(body, closes, [resume(0)]))  # with an input, an exit may come too late
+    held, stop = Decimal(0), 0.0
+    for n, (wants, close) in enumerate(zip(answers, closes[1:], strict=False), 1):
+        if (
+            wants
+            and "stop" in wants[0]
+            and (wants[0].keys().isdisjoint(("limit", "trigger")) if held else not wants[1:])
+        ):
+            stop = wants[0]["stop"]
+        elif wants and not held:
+            stop = 0.0
+        stop = min([stop, *(each["stop"] for each in wants if "stop" in each)])
+        for fill in (each for each in filled if at(n) < each.observed_at <= at(n + 1)):
+            held += fill.quantity if fill.side == "buy" else -fill.quantity
+            stop = stop if held else 0.0
+        assert not held or close > stop, f"bar {n + 1}"
 
 
 SEEING = """

@@ -75,17 +75,8 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
         return 0.0
     rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
     fraction = held.fraction if held else 0.0
-    is_repeated = [*map(_ORDER, rungs)] == [*map(_ORDER, ladder.rungs)]
     _orient(rungs, fraction, strategy.view.price(k))
-    before, ladder.rungs = {_ORDER(each): each for each in ladder.rungs}, rungs
-    for rung in rungs:
-        if (old := before.get(_ORDER(rung))) and (is_repeated or old.increases == rung.increases):
-            _continue(rung, old)
-            rung.is_done = is_repeated and old.is_done and not rung.rests
-            if rung.is_done and held:  # later rungs may have set their own levels, so only its changes count
-                changed = Wanted(*(new if new != was else 0.0 for new, was in zip(rung.want, old.want, strict=True)))
-                if changed.has_levels:
-                    _set_levels(ladder, changed)
+    _replace_rungs(ladder, rungs, is_held=held is not None)
     for rung in rungs:
         if rung.rests:
             rung.bars_left = _lifetime(strategy, rung)
@@ -110,6 +101,23 @@ def _orient(rungs: list[Rung], held: float, price: float) -> None:
             takes_profit = rung.fraction < most and rung.side * (rung.want.limit - price) > 0.0
             rung.increases = rung.fraction > max(now - SAME, 0.0) and not takes_profit
         most = max(most, rung.fraction)
+
+
+def _replace_rungs(ladder: Ladder, rungs: list[Rung], *, is_held: bool) -> None:
+    """Keep what has become of the rungs that the last answer had too.
+
+    Of one that has traded, only changed levels count, because later rungs may have set their own.
+    """
+    is_repeated = [*map(_ORDER, rungs)] == [*map(_ORDER, ladder.rungs)]
+    before, ladder.rungs = {_ORDER(each): each for each in ladder.rungs}, rungs
+    for rung in rungs:
+        if (old := before.get(_ORDER(rung))) and (is_repeated or old.increases == rung.increases):
+            _continue(rung, old)
+            rung.is_done = is_repeated and old.is_done and not rung.rests
+            if rung.is_done and is_held and rung.want != old.want:
+                changed = Wanted(*(new if new != was else 0.0 for new, was in zip(rung.want, old.want, strict=True)))
+                if changed.has_levels:
+                    _set_levels(ladder, changed)
 
 
 def _continue(rung: Rung, old: Rung) -> None:

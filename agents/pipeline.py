@@ -72,7 +72,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "VerdictFailed": (screen.on_answer, consensus.on_answer),
     "QuestionScreened": (consensus.on_question_screened,), "OutcomeMeasured": (accuracy.on_outcome_measured,),
     "ConsensusReached": (losses.on_vote, votes.on_consensus_reached, weights.on_consensus_reached, outcomes.on_opinion),
-    "ConsensusFailed": (losses.on_vote,),
+    "ConsensusFailed": (losses.on_vote, weights.on_consensus_failed),
     "ModelStageChanged": (consensus.on_model_stage_changed, votes.on_model_stage_changed),
     "PositionPredicted": (model.on_position_predicted,),
     "PredictionFailed": (model.on_prediction_failed,), "RuleFailed": (faults.on_rule_failed,),

@@ -34,7 +34,7 @@ from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, managed_scenario_of, run, scenario_of, styled_scenario_of, with_exits
 from tests.simulation.ladders import false_alarms, floods, with_ladders
 from tests.simulation.money import with_costs, with_currencies, with_odd_prices, wrong_fees
-from tests.simulation.portfolios import with_portfolio
+from tests.simulation.portfolios import with_portfolio, with_voted_weights
 from tests.simulation.pretrade import with_checks
 from tests.simulation.sessions import with_calendar
 
@@ -93,6 +93,7 @@ def check_seed(
     ladders: bool = False,
     money: bool = False,
     portfolios: bool = False,
+    voted: bool = False,
     actions: bool = False,
     calendar: bool = False,
 ) -> tuple[Run, list[Violation]]:
@@ -109,6 +110,7 @@ def check_seed(
     scenario = with_calendar(scenario) if calendar else scenario
     scenario = with_actions(scenario) if actions else scenario
     scenario = with_portfolio(scenario) if portfolios else scenario
+    scenario = with_voted_weights(scenario) if voted else scenario
     try:
         if edits:
             simulated = run_with_changes(seed, every=4)
@@ -152,6 +154,7 @@ def main() -> None:
     parser.add_argument("--exits", action="store_true", help="move stops, take profits in parts, and add")
     parser.add_argument("--ladders", action="store_true", help="trade rules that ask for every kind of order")
     parser.add_argument("--actions", action="store_true", help="add splits, dividends and delistings")
+    parser.add_argument("--voted", action="store_true", help="trade towards the weights of three random voters")
     parser.add_argument("--portfolios", action="store_true", help="trade towards the weights of a portfolio")
     parser.add_argument("--calendar", action="store_true", help="close the market for a part of every hour")
     parser.add_argument("--edits", action="store_true", help="change the settings while the book trades")

@@ -159,7 +159,7 @@ class _Trial:
         book, self._events = self._book, []
         runtime = Runtime(_with_bounded_checks, self._measured)
         run = Backtest(book, Data(frames, self._texts), sink=self, runtime=runtime, predictor=lambda _: predictor)
-        if portfolio := run.desk.strategy.portfolio:
+        if (portfolio := run.desk.strategy.portfolio) and portfolio[0]:
             portfolio[0].function = bounded(MAX_MODEL_CPU_S, MAX_MEMORY)(portfolio[0].function)
         try:
             with gc_paused():

@@ -171,6 +171,9 @@ FEW = Meta(max_length=MAX_ITEMS)
 """Limits the length of a list or map."""
 BARS = Meta(max_length=MAX_BARS, extra={"items": MAX_BARS})
 """Limits the length of a history."""
+MAX_PARTS = 5_000
+PARTS = Meta(max_length=MAX_PARTS, extra={"items": MAX_PARTS})
+"""Limits the number of parts in a question."""
 PER_INSTRUMENT = Meta(max_length=MAX_INSTRUMENTS, extra={"items": MAX_INSTRUMENTS})
 """Limits the length of a map by instrument."""
 Blob = Annotated[bytes, Meta(max_length=MAX_BLOB_BYTES)]

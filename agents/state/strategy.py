@@ -286,6 +286,8 @@ class WeightsState(Timed, kw_only=True):
     has_failed: bool = False
     weights: dict[str, float] = {}
     """As risk has scaled them."""
+    vote: ConsensusReached | None = None
+    """The vote that they come from, if any."""
     unchecked: dict[str, None] = {}
     """Instruments that have yet to be compared with their weights."""
     unreduced: dict[str, None] = {}
@@ -308,7 +310,7 @@ class WeightsState(Timed, kw_only=True):
     def forget(self) -> None:
         """Drop the weights, and all that is left to do."""
         self.weights, self.unchecked, self.unreduced, self.reducing, self.goals = {}, {}, {}, {}, {}
-        self.is_waiting = False
+        self.is_waiting, self.vote = False, None
 
 
 class StrategyState(Timed, kw_only=True):

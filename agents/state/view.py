@@ -184,6 +184,11 @@ class View:
         """Return cash plus all positions at the last prices."""
         return add(self.cash(), self.total(View.value))
 
+    def weights(self) -> dict[str, float]:
+        """Return each open position's share of equity, negative if short, in the order of the ids."""
+        equity, held = abs(float(self.equity())) or 1.0, sorted(self.portfolio.held, key=self.instruments.__getitem__)
+        return {self.instruments[k]: float(self.value(k).copy_sign(self.portfolio.quantity(k))) / equity for k in held}
+
     def float_equity(self, prices: Floats | None = None) -> float:
         """Return equity as the scan sums it, in float64: at the last prices, or at these."""
         prices = self.market.prices if prices is None else prices

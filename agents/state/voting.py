@@ -48,6 +48,8 @@ class QuestionsState(Timed, kw_only=True):
     """Time of the last question on news, by instrument."""
     texts: list[SeenText]
     """Texts within the window, oldest first, at most `MAX_SEEN_TEXTS`."""
+    answerable_until: int = 0
+    """Deadline of the last question about the portfolio."""
 
 
 class ScreenState(Timed, kw_only=True):
@@ -72,6 +74,8 @@ class OpenQuestion(msgspec.Struct, kw_only=True):
     atr: float = 0.0
     factor: float = 1.0
     """What splits since then have multiplied prices by."""
+    universe: dict[str, bool] = {}
+    """The instruments of a question about the portfolio, and whether each may be short."""
 
 
 class ConsensusState(Timed, kw_only=True):
@@ -139,7 +143,7 @@ class VotingState(State, kw_only=True):
 
 def voting_setup(book: Book) -> tuple[object, ...]:
     """Return who votes in a book, and by which rules. If either changes, earlier votes no longer count."""
-    return book.analysts.models, book.analysts.screen, book.consensus
+    return book.analysts.models, book.analysts.screen, book.consensus, book.votes_on_weights
 
 
 def is_voided(signal: ConsensusReached, change: ModelStageChanged) -> bool:

@@ -80,8 +80,10 @@ class Strategy(Agent[StrategyState]):
         """Name of the strategy file with the rule or the model; empty if the book has none."""
         self.ahead: Ahead | None = None
         """Evaluates the rule of that file. A model runs elsewhere."""
-        self.portfolio: tuple[Allocation, Timetable] | None = None
-        """The `@portfolio` of that file, and when it is called. `ahead` then computes its inputs."""
+        self.portfolio: tuple[Allocation | None, Timetable] | None = None
+        """The `@portfolio` of that file (None if voters give weights) and its times. `ahead` computes its inputs."""
+        if book.votes_on_weights:
+            self.portfolio = None, Timetable(view, "month", 1)
         if code and not model:
             graph = graph_of(book, code, runtime.load(code))
             self.ahead = Ahead(graph, runtime.evaluator(graph), view)

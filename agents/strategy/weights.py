@@ -1,8 +1,8 @@
-"""Calls the book's `@portfolio` at the end of each period, and trades towards its weights.
+"""Calls the book's `@portfolio` at the end of each period, and trades towards its weights, or towards the voters'.
 
     WeightsWanted ─▶ PortfolioScaled ─▶ reductions, IncreasesProposed ─▶ PortfolioScaled ─▶ increases
 
-- Everything is decided at a clock tick, which comes after all bars of its moment, and in the order of the ids.
+- A call is made at a clock tick, which comes after all bars of its moment. Orders follow the order of the ids.
 - An instrument is compared with its weight once per call, so prices alone never cause a trade.
 - Increases go out together. If they need the room of the reductions, they wait for those fills and are sized then.
 - An increase that a vote, a halt or the venue holds up is tried again with each bar, until there are new weights.
@@ -37,16 +37,18 @@ from quorum.agents.series.evaluate import described
 from quorum.agents.series.loading import printable
 from quorum.agents.series.portfolio import Allocation, Day
 from quorum.agents.state.view import View
+from quorum.agents.state.voting import voting_setup
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.ahead import Ahead
 from quorum.agents.strategy.gap import Size, close_gap
 from quorum.agents.strategy.timetable import Timetable
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked
-from quorum.schemas.events.decisions import ConsensusReached, RuleFailed, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, RuleFailed, TradeApproved, TradeRejected
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
+from quorum.schemas.fields import MAX_NOTE_CHARS
 
 MOST_PATIENCE_NS = 30 * NS_PER_S
 """How long after the last bar of a moment the missing ones are awaited; at most a twentieth of a bar. A simulated order
@@ -59,8 +61,8 @@ _PASSING = ("operator", "breaker", "close")
 """Sources of constraints that keep an instrument flat without ending its membership."""
 
 
-def _parts(strategy: Strategy) -> tuple[Allocation, Timetable]:
-    return cast("tuple[Allocation, Timetable]", strategy.portfolio)  # this module is on only in a book that has one
+def _parts(strategy: Strategy) -> tuple[Allocation | None, Timetable]:
+    return cast("tuple[Allocation | None, Timetable]", strategy.portfolio)  # this module is off without one
 
 
 # When to act
@@ -113,7 +115,7 @@ def _have_bars_arrived(strategy: Strategy, now: int) -> bool:
     if arrived > state.arrived:
         state.arrived, state.patient_until = arrived, now + min(MOST_PATIENCE_NS, timetable.bar_s * NS_PER_S // 20)
     state.due = state.patient_until if arrived else NEVER
-    step_due = cast("Ahead", strategy.ahead).due
+    step_due = strategy.ahead.due if strategy.ahead else NEVER
     if arrived and step_due <= state.patient_until + LATE_BAR_S * NS_PER_S:  # its windows still wait for a bar
         state.due = max(step_due, now + 1)
         return False
@@ -142,7 +144,7 @@ def _is_member(view: View, k: int) -> bool:
 def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
     """Return the new weights, if there are any. Until some instrument has all its values, the period goes on."""
     state, view, (allocation, timetable) = strategy.state.weights, strategy.view, _parts(strategy)
-    if state.skips or state.has_failed or strategy.state.rule.has_failed:
+    if not allocation or state.skips or state.has_failed or strategy.state.rule.has_failed:
         state.skips, state.period_ends_at = max(state.skips - 1, 0), timetable.next_end(timetable.period_s)
         return []
     values, is_alive = cast("Ahead", strategy.ahead).rewind()[0], timetable.is_alive(state.bars_at)
@@ -161,13 +163,16 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
         state.forget()
         state.has_failed = True
         return [strategy.emit(RuleFailed, tick, file=strategy.file, error=printable(described(error)))]
-    if weights is None:
-        return []
+    return [] if weights is None else _want(strategy, tick, weights, {view.instruments[k]: x for k, x in held.items()})
+
+
+def _want(strategy: Strategy, cause: Event, weights: dict[str, float], held: dict[str, float]) -> list[Event]:
+    state = strategy.state.weights
     state.bars_to_wait = 0 if state.is_waiting else EXIT_BARS  # else new weights with each bar would wait for ever
     state.forget()
-    state.weights = weights
-    before = {view.instruments[k]: round(weight, 6) for k, weight in held.items()}
-    return [strategy.emit(WeightsWanted, tick, weights=weights, held=before)]
+    state.weights, state.vote = weights, cause if isinstance(cause, ConsensusReached) else None
+    before = {key: round(weight, 6) for key, weight in held.items()}
+    return [strategy.emit(WeightsWanted, cause, weights=weights, held=before)]
 
 
 def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[Event]:
@@ -215,7 +220,8 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
     if stays:
         wanted = _quantity(view, k, weight, equity, unit)
         excess = subtract(magnitude(view.portfolio.quantity(k)), wanted)
-        band = percent_of(equity, exact(_parts(strategy)[0].definition.tolerance_pct))
+        allocation = _parts(strategy)[0]
+        band = percent_of(equity, exact((allocation.definition if allocation else view.book.consensus).tolerance_pct))
         if wanted and (multiply(magnitude(excess), unit) <= band or _is_dust(view, k, magnitude(excess))):
             return ()
         if excess < ZERO:
@@ -227,8 +233,7 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
         state.reducing[key] = None
     if not side:
         return ()
-    terms = {"weight": weight, "exit_kind": "rebalance" if wanted else None}
-    return close_gap(strategy, k, cause, _reason(strategy, weight), Size(side, wanted, terms))
+    return _propose(strategy, k, cause, weight, Size(side, wanted, {"exit_kind": "rebalance" if wanted else None}))
 
 
 def _increases(strategy: Strategy, equity: Decimal) -> Iterator[tuple[str, Decimal]]:
@@ -259,7 +264,9 @@ def _is_held_up(strategy: Strategy, k: int, side: int) -> bool:
             return True
     vote = strategy.state.votes.get(view.instruments[k])
     voted = (vote.action == "BUY") - (vote.action == "SELL") if vote else 0
-    return voted == -side if strategy.book.strategy.mode == "advisory" else voted != side
+    return (
+        voted == -side if strategy.book.strategy.mode == "advisory" or strategy.book.votes_on_weights else voted != side
+    )
 
 
 def _increase(strategy: Strategy, scaled: PortfolioScaled) -> Iterator[Event]:
@@ -276,8 +283,8 @@ def _increase(strategy: Strategy, scaled: PortfolioScaled) -> Iterator[Event]:
         if not is_dust:
             goal = add(view.open_on(k, side), more)
             state.goals[key] = goal if is_final or not scaled.limit else UNSIZED
-            terms = {"weight": weight, "stop_price": None, "target_price": None}
-            yield from close_gap(strategy, k, scaled, _reason(strategy, weight), Size(side, goal, terms))
+            terms = {"stop_price": None, "target_price": None}
+            yield from _propose(strategy, k, scaled, weight, Size(side, goal, terms))
         elif is_final:
             del state.goals[key]
 
@@ -296,8 +303,14 @@ def _is_dust(view: View, k: int, quantity: Decimal) -> bool:
     return is_cheap or quantity < instrument.lot_size
 
 
-def _reason(strategy: Strategy, weight: float) -> str:
-    return f"{strategy.file} rebalances to {100 * weight:.4g} % of equity"
+def _propose(strategy: Strategy, k: int, cause: Event, weight: float, size: Size) -> tuple[Event, ...]:
+    terms, key = {**size.terms, "weight": weight}, strategy.view.instruments[k]
+    reason = f"{strategy.file or 'the vote'} rebalances to {100 * weight:.4g} % of equity"
+    if vote := strategy.state.weights.vote:
+        terms |= {"consensus": vote.id, "conviction": vote.confidence}
+        wishes = (f"{x.model} {100 * x.weights.get(key, 0.0):.4g} %" for x in vote.votes if x.weights is not None)
+        reason = f"{reason} ({', '.join(wishes)})"[:MAX_NOTE_CHARS]
+    return close_gap(strategy, k, cause, reason, size._replace(terms=terms))
 
 
 # What becomes of the proposals
@@ -345,9 +358,21 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 
 
 def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterable[Event]:
-    """Let a new vote release an increase."""
+    """Trade towards the weights of a vote at once. A vote on one instrument may release its increase."""
+    if event.weights is not None:
+        strategy.state.weights.arrived = 0
+        _listen(strategy, is_on=False)
+        return _want(strategy, event, event.weights, strategy.view.weights())
     if strategy.state.weights.goals.get(event.key) == UNSIZED:
         _tick_soon(strategy, event)
+    return ()
+
+
+def on_consensus_failed(strategy: Strategy, event: ConsensusFailed) -> Iterable[Event]:
+    """Drop the increases that are left of an expired vote on weights. Nothing is traded because of a failure."""
+    state, lifetime = strategy.state.weights, strategy.book.strategy.bias_ttl_min * NS_PER_MIN
+    if state.vote and event.observed_at - state.vote.observed_at >= lifetime:
+        state.goals = {}
     return ()
 
 
@@ -360,8 +385,9 @@ def on_book_resumed(strategy: Strategy, event: BookResumed) -> Iterable[Event]:
 
 def adapt(strategy: Strategy, before: Book) -> None:
     """Call the portfolio with the next bar if the settings that its weights depend on have changed."""
-    book = strategy.book
-    if any(getattr(before, name) != getattr(book, name) for name in ("strategy", "instruments", "cash", "risk")):
+    book, names = strategy.book, ("strategy", "instruments", "cash", "risk")
+    is_void = book.votes_on_weights and voting_setup(before) != voting_setup(book)
+    if is_void or any(getattr(before, name) != getattr(book, name) for name in names):
         _begin_again(strategy)
 
 

@@ -19,6 +19,7 @@ from quorum.agents.common.actions import with_levels
 from quorum.agents.common.levels import plausible
 from quorum.agents.state.voting import OpenQuestion, takes_side, voting_setup
 from quorum.agents.voting.agent import Voting, next_deadline
+from quorum.agents.voting.weights import agreed, feasible
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import ClockTicked
@@ -26,6 +27,7 @@ from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, Q
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
 from quorum.schemas.events.verdicts import (
+    PORTFOLIO,
     Action,
     PricePart,
     QuestionAsked,
@@ -46,7 +48,8 @@ def adapt(voting: Voting, before: Book) -> None:
     if voting_setup(before) != voting_setup(voting.book):
         state.open.clear()
         state.screening.clear()
-    state.open = {key: question for key, question in state.open.items() if question.instrument in voting.index_of}
+    known = {*voting.index_of, PORTFOLIO} if before.instruments == voting.book.instruments else voting.index_of
+    state.open = {key: question for key, question in state.open.items() if question.instrument in known}
     state.due = next_deadline(state.open.values())
 
 
@@ -66,6 +69,8 @@ def _opened(voting: Voting, event: QuestionAsked) -> OpenQuestion:
     for part in event.prompt:
         if type(part) is PricePart and part.instrument == event.instrument:
             question.price, question.atr = part.close, part.atr
+    if event.instrument == PORTFOLIO:
+        question.universe = {part.instrument: part.shortable for part in event.prompt if type(part) is PricePart}
     if voting.book.consensus.weights == "accuracy":
         question.weights = weights_of(
             voting.view.panel(event.question).voters, state.accuracy, voting.book.consensus.prior_outcomes
@@ -110,7 +115,12 @@ def _count(voting: Voting, event: VerdictGiven | VerdictFailed, question: OpenQu
     model, votes = event.model, question.votes
     if event.observed_at > question.deadline_at or model not in votes or votes[model] is not None:
         return False
-    if isinstance(event, VerdictGiven):
+    if question.universe and isinstance(event, VerdictGiven):
+        is_sure = event.confidence and event.confidence >= voting.book.consensus.min_confidence
+        weights = feasible(event.weights, question.universe) if is_sure and event.weights is not None else None
+        confidence = 0.0 if weights is None else event.confidence
+        votes[model] = Vote(model=model, action="HOLD", confidence=confidence, verdict=event.id, weights=weights)
+    elif isinstance(event, VerdictGiven):
         action, confidence = voting.state.consensus.counted(event, voting.book)
         question.verdicts[model], ignored = (
             (event, "") if action == "HOLD" else plausible(event, question.price, question.atr)
@@ -139,7 +149,11 @@ def _conclude(
 ) -> Sequence[Event]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
     state, taken = voting.state.consensus, [vote for vote in question.votes.values() if vote and takes_side(vote)]
-    if agreeing := _agreeing(voting, taken):
+    if question.universe and _suffice(voting, taken):
+        if not time_is_up and None in question.votes.values():  # every answer may change the weights
+            return ()
+        result = _weighted(voting, cause, question_id, question, taken)
+    elif agreeing := _agreeing(voting, taken):
         result = _reached(voting, cause, question_id, question, agreeing, is_fallback=False)
     elif voting.book.consensus.fallback and (only := _fallback(voting, question, taken, time_is_up=time_is_up)):
         result = _reached(voting, cause, question_id, question, only, is_fallback=True)
@@ -230,6 +244,27 @@ def _reached(
         target_price=nearest_target(targets) if targets else None,
     )
     return [voting.derive(reached if question.factor == 1.0 else with_levels(reached, question.factor), cause)]
+
+
+def _weighted(voting: Voting, cause: Event, question_id: str, question: OpenQuestion, taken: list[Vote]) -> list[Event]:
+    """Emit the agreed weights. A position that the voters were not asked about keeps its own."""
+    held, agree = voting.view.weights(), voting.book.consensus.agree
+    asked = {key: held.get(key, 0.0) for key in question.universe}
+    weights = held | agreed(asked, [vote.weights or {} for vote in taken], agree)
+    reached = voting.emit(
+        ConsensusReached,
+        cause,
+        PORTFOLIO,
+        instrument=PORTFOLIO,
+        question=question_id,
+        action="HOLD",
+        confidence=sorted(vote.confidence for vote in taken)[-agree],
+        agree=len(taken),
+        of=len(question.votes),
+        votes=_all_votes(question, SILENT),
+        weights={key: weight for key, weight in sorted(weights.items()) if weight},
+    )
+    return [reached]
 
 
 def _in_words(vote: Vote) -> str:

@@ -7,8 +7,11 @@ limits asks the same questions and finds the same recorded answers. The exceptio
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Sequence
+from itertools import accumulate
 from typing import Literal
+
+from msgspec.structs import replace
 
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.records import SEEN_AT
@@ -20,10 +23,12 @@ from quorum.agents.voting.agent import Voting
 from quorum.agents.voting.prompt import digest_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import PricePart, PromptPart, QuestionAsked
+from quorum.schemas.events.verdicts import PORTFOLIO, PricePart, PromptPart, QuestionAsked
+from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
 Trigger = Literal["cadence", "news"]
@@ -48,6 +53,8 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
         seen = voting.view.market.seen
         times = zip(seen[:, SEEN_AT].tolist(), state.asked_at.tolist(), strict=True)
         fresh = [index for index, (seen_at, asked_at) in enumerate(times) if seen_at > asked_at]
+        if voting.book.votes_on_weights:
+            return _ask_about_all(voting, event, fresh, "cadence")
         return [request for index in fresh for request in _ask(voting, event, index, "cadence")]
     return ()
 
@@ -96,7 +103,7 @@ def _remember(voting: Voting, event: Event, source: str, text: str) -> None:
     texts.append(SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut))
 
 
-def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterator[Event]:
+def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterable[Event]:
     """Include the text in questions from now on, and ask at once about the instruments that it concerns."""
     state = voting.state.questions
     vetted = event.text or event.cause
@@ -104,12 +111,15 @@ def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterator[Event]:
         if seen.id == vetted:
             seen.vetted, seen.sentiment = True, event.sentiment
             break
-    now = event.observed_at
+    now, due = event.observed_at, []
     for index in voting.view.concerned(event.key).values() if voting.book.analysts.on_news else ():
         rested = now - state.news_asked_at[index] >= _news_cooldown(voting)
         if rested and voting.view.clocks[index].age(voting.view.market.seen.item(index, SEEN_AT), now) <= voting.every:
             state.news_asked_at[index] = now
-            yield from _ask(voting, event, index, "news")
+            due.append(index)
+    if voting.book.votes_on_weights:
+        return _ask_about_all(voting, event, due, "news")
+    return [asked for index in due for asked in _ask(voting, event, index, "news")]
 
 
 def on_news_discarded(voting: Voting, event: NewsDiscarded) -> Iterable[Event]:
@@ -124,14 +134,44 @@ def _news_cooldown(voting: Voting) -> int:
 
 
 def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
-    """Return a question to every voter, or only to the screening model if there is one."""
-    if not (voting.book.instruments[index].traded and voting.view.is_member(index)) or voting.view.price(index) <= 0.0:
+    if not _is_voted_on(voting, index):
         return []
-    state, settings, now = voting.state.questions, voting.book.analysts, cause.observed_at
-    price = _price_part(voting, index, now)
+    return _put(voting, cause, voting.view.instruments[index], _shown(voting, index, cause.observed_at), trigger)
+
+
+def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigger) -> list[Event]:
+    """Ask about the portfolio if one of its instruments is due. Votes never overlap, so none overtakes a newer one."""
+    state, now = voting.state.questions, cause.observed_at
+    universe = [index for _, index in sorted(voting.index_of.items()) if _is_voted_on(voting, index)]
+    if now < state.answerable_until or not any(index in universe for index in due):
+        return []
+    state.answerable_until, parts = now + voting.deadline, list[PromptPart]()
+    state.news_asked_at = [max(asked_at, now) for asked_at in state.news_asked_at]
+    room = (MAX_PROMPT_BYTES - len(encode_lines([voting.instruction])) - 1) // len(universe)
+    for index in universe:
+        price, *rest = _shown(voting, index, now)
+        own = [replace(price, shortable=voting.book.instruments[index].shortable), *rest][
+            : (MAX_PARTS - 1) // len(universe)
+        ]
+        sizes = accumulate(len(encode_lines([part])) for part in own)
+        parts += [part for part, size in zip(own, sizes, strict=True) if size <= room]  # the oldest texts come last
+    return _put(voting, cause, PORTFOLIO, parts, trigger)
+
+
+def _is_voted_on(voting: Voting, index: int) -> bool:
+    return voting.book.instruments[index].traded and voting.view.is_member(index) and voting.view.price(index) > 0.0
+
+
+def _shown(voting: Voting, index: int, now: int) -> Sequence[PromptPart]:
+    """Return what a question shows about an instrument, its price first, and note that it was asked about."""
+    state, price = voting.state.questions, _price_part(voting, index, now)
     state.asked_at[index], state.asked_price[index] = price.observed_at, price.close
-    instrument = price.instrument
-    prompt: tuple[PromptPart, ...] = (voting.instruction, price, *voting.view.text_parts(instrument, now))
+    return price, *voting.view.text_parts(price.instrument, now)
+
+
+def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> list[Event]:
+    """Return a question to every voter, or only to the screening model if there is one."""
+    settings, now, prompt = voting.book.analysts, cause.observed_at, (voting.instruction, *parts)
     draft = QuestionAsked(
         id="",
         key=instrument,

@@ -17,6 +17,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote
 from quorum.schemas.events.verdicts import (
+    PORTFOLIO,
     Action,
     PricePart,
     QuestionAsked,
@@ -47,6 +48,8 @@ class ModelAnswer(msgspec.Struct, kw_only=True):
     """0 with HOLD is an abstention."""
     counted_as: Action | None = None
     """HOLD if the confidence was below the book's minimum. Null if no vote counted this answer."""
+    weights: dict[str, float] | None = None
+    """Its answer to a question about the portfolio, where the action means nothing."""
     failure: str = ""
     reasoning: str = ""
     key_factors: tuple[str, ...] = ()
@@ -65,6 +68,8 @@ class RecordedVote(msgspec.Struct, kw_only=True):
     action: Action | None
     """Null without a consensus, like `confidence`."""
     confidence: float | None
+    weights: dict[str, float] | None
+    """The result of a vote on the portfolio."""
     answers: list[ModelAnswer]
     indicators: PricePart | None
     """The market data that the models were shown."""
@@ -95,7 +100,7 @@ class Questions:
 
     def closed(self, instrument: str, seq: int) -> Iterator[QuestionEnd]:
         """Yield the events that closed questions about an instrument, newest first."""
-        closings = self._closings.get(instrument, [])
+        closings = self._closings.get(instrument) or self._closings.get(PORTFOLIO, [])
         return (closings[k] for k in reversed(range(bisect_right(closings, seq, key=seq_of))))
 
     def vote(self, closing: QuestionEnd, seq: int) -> RecordedVote:
@@ -110,6 +115,7 @@ class Questions:
             result=_result(closing),
             action=reached.action if reached else None,
             confidence=reached.confidence if reached else None,
+            weights=reached.weights if reached else None,
             answers=self._answers_to(closing, seq),
             indicators=next((part for part in prices if part.instrument == closing.instrument), None),
             outcome=self._outcome(closing.id, seq),
@@ -155,6 +161,7 @@ def answer_of(model: str, said: VerdictGiven | Opinion) -> ModelAnswer:
         model=model,
         action=said.action,
         confidence=said.confidence,
+        weights=said.weights,
         reasoning=said.reasoning,
         key_factors=said.key_factors,
         risk_note=said.risk_note,

@@ -7,8 +7,9 @@ stop, target or horizon costs only that field. Any other answer is rejected with
 from __future__ import annotations
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from hashlib import sha256
+from types import MappingProxyType
 from typing import Any, cast, get_type_hints
 
 import msgspec
@@ -106,13 +107,34 @@ Your answer is one JSON object with these fields:
 - target_price: the price at which the position has done its work, or null
 - horizon_ms: how long the vote holds, in whole milliseconds (an hour is 3600000), or null"""
 """Describes the answer in the prompt of a chat completion. Many servers never show a schema to the model."""
+WEIGHTS_FORM = """\
+You decide on the whole portfolio at once, and answer with these fields in place of any action:
+- reasoning: why, in a few sentences
+- weights: an object with the share of equity to hold in each symbol, as a fraction: 0.05 is 5 %. A symbol with 0, or \
+left out, is sold. A negative weight is short. Without their signs, the weights add up to at most 1; the rest is cash
+- confidence: from 0 to 1, not a percentage; 0 abstains, which trades nothing"""
+Symbols = Mapping[str, bool]
+"""The symbols of a question about the portfolio, and whether each may be short."""
+ONE_INSTRUMENT: Symbols = MappingProxyType({})
 
 
 class UnfitError(ValueError):
     """An answer does not fit the schema. The message explains to the model in one sentence what to correct."""
 
 
-def strict_schema() -> dict[str, Any]:
+def answer_schema(symbols: Symbols) -> dict[str, Any]:
+    """Return the JSON Schema of an answer. That of weights is also strict."""
+    if not symbols:
+        return ANSWER_SCHEMA
+    weights = _closed({symbol: {"type": "number"} for symbol in symbols})
+    return _closed({"reasoning": {"type": "string"}, "weights": weights, "confidence": {"type": "number"}})
+
+
+def _closed(fields: dict[str, Any]) -> dict[str, Any]:
+    return {"type": "object", "properties": fields, "required": list(fields), "additionalProperties": False}
+
+
+def strict_schema(symbols: Symbols = ONE_INSTRUMENT) -> dict[str, Any]:
     """Return the schema in the subset of JSON Schema that all services with constrained decoding accept.
 
     That subset requires every field, so optional numbers may be null, and it has no bounds: they are stated in the
@@ -121,17 +143,17 @@ def strict_schema() -> dict[str, Any]:
     fields = {
         name: {key: value for key, value in field.items() if key not in _BOUNDS}
         | ({"type": [field["type"], "null"]} if name in OPTIONAL else {})
-        for name, field in ANSWER_SCHEMA["properties"].items()
+        for name, field in answer_schema(symbols)["properties"].items()
     }
-    return {**ANSWER_SCHEMA, "properties": fields, "required": list(fields)}
+    return _closed(fields)
 
 
-def grammar_schema() -> dict[str, Any]:
+def grammar_schema(symbols: Symbols = ONE_INSTRUMENT) -> dict[str, Any]:
     """Return the strict schema with the bounds that a server can compile into a grammar.
 
     A grammar cannot bound a fraction, so shares are listed. The limits on texts keep a small model from running on.
     """
-    schema, shares = strict_schema(), [twentieths / 20 for twentieths in range(21)]
+    schema, shares = strict_schema(symbols), [twentieths / 20 for twentieths in range(21)]
     bounds: dict[str, dict[str, Any]] = {
         "reasoning": {"maxLength": 800},
         "key_factors": {"maxItems": 5, "items": {"type": "string", "maxLength": 120}},
@@ -139,6 +161,11 @@ def grammar_schema() -> dict[str, Any]:
         "confidence": {"enum": shares},
         "size_hint": {"enum": [*shares, None]},
     }
+    if symbols:
+        sides = {symbol: "signed" if may_short else "long" for symbol, may_short in symbols.items()}
+        lowest = {side: -100 if side == "signed" else 0 for side in sides.values()}
+        schema["$defs"] = {x: {"type": "number", "enum": [n / 100 for n in range(lowest[x], 101)]} for x in lowest}
+        bounds["weights"] = _closed({symbol: {"$ref": f"#/$defs/{side}"} for symbol, side in sides.items()})
     return schema | {"properties": {name: field | bounds.get(name, {}) for name, field in schema["properties"].items()}}
 
 
@@ -158,9 +185,13 @@ _LAX = unbounded(_FORM)
 _test = record_test(_LAX)
 
 
-def parse(arguments: bytes | str) -> Opinion:
+def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
     """Parse an answer that is one JSON object and nothing else. Raises UnfitError."""
     fields = _object_of(arguments)
+    if symbols:
+        fields = _of_weights(fields, symbols)
+    elif "weights" in fields:
+        raise _unfit("weights", "this question is about one instrument")
     answer = {name: value for name, value in fields.items() if name not in OPTIONAL}
     opinion = _opinion_of(answer | {name: default for name, default in _BLANK.items() if fields.get(name) is None})
     for name in OPTIONAL:
@@ -173,6 +204,18 @@ def parse(arguments: bytes | str) -> Opinion:
             if name == "size_hint" and opinion.action != "HOLD":  # without it, the trade would have the full size
                 raise
     return opinion
+
+
+def _of_weights(fields: dict[str, Any], symbols: Symbols) -> dict[str, Any]:
+    """Return the fields of an opinion on a portfolio. An unknown symbol may stand for another, which would be sold."""
+    if not isinstance(weights := fields.get("weights"), dict) or fields.keys() & {"action", *OPTIONAL}:
+        raise _unfit("", "a vote on the portfolio has reasoning, weights by symbol and confidence")
+    for symbol, weight in weights.items():
+        if symbol not in symbols:
+            raise _unfit("weights", f"use only the question's symbols, such as {next(iter(symbols))}")
+        if type(weight) not in (int, float) or not -symbols[symbol] <= weight <= 1:
+            raise _unfit("weights", f"that of {symbol} must be a fraction from {-symbols[symbol]} to 1")
+    return fields | {"action": "HOLD"}
 
 
 def _object_of(arguments: bytes | str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT
+from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import HttpProvider
 from quorum.connectors.models.keys import Address
@@ -82,6 +82,7 @@ class Messages(HttpProvider):
 
     def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
         messages, extra = [{"role": "user", "content": prompt.user}], self._extra | wording.fields
+        extra["tools"] = [extra["tools"][0] | {"input_schema": answer_schema(prompt.symbols)}]
         system: object = prompt.system
         if self._may_cache and time.monotonic() < self._answered_at + CACHED_FOR_S:
             system = [{"type": "text", "text": system, "cache_control": {"type": "ephemeral"}}]

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from quorum.connectors.keys import AWS, origin_of, require_bound
-from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT
+from quorum.connectors.models.answers import TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.aws import client, invoke
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
@@ -73,12 +73,7 @@ class Converse:
         """
         self._converse = _client(settings, longest_s).converse
         self._sampling = {} if settings.temperature is None else {"temperature": settings.temperature}
-        form = {"json": {name: ANSWER_SCHEMA[name] for name in _FIELDS}}
-        tool = {"toolSpec": {"name": TOOL, "description": TOOL_TEXT, "inputSchema": form}}
-        self._settings: dict[str, Any] = {
-            "modelId": settings.model_id,
-            "toolConfig": {"tools": [tool], "toolChoice": tool_choice(settings.model_id)},
-        }
+        self._settings: dict[str, Any] = {"modelId": settings.model_id}
         if extra := extra_body_of(settings):
             self._settings["additionalModelRequestFields"] = extra
         if settings.guardrail:
@@ -89,7 +84,9 @@ class Converse:
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
-        system, user = corrected(rendered, correction)
+        system, user, symbols = corrected(rendered, correction)
+        form = {"json": {name: answer_schema(symbols)[name] for name in _FIELDS}}
+        tool = {"toolSpec": {"name": TOOL, "description": TOOL_TEXT, "inputSchema": form}}
         response = invoke(
             self._converse,
             _Converse,
@@ -97,6 +94,7 @@ class Converse:
             system=[{"text": system}],
             messages=[{"role": "user", "content": [{"text": user}]}],
             inferenceConfig={"maxTokens": reply_tokens, **self._sampling},
+            toolConfig={"tools": [tool], "toolChoice": tool_choice(self._settings["modelId"])},
             **self._settings,
         )
         blocks, router = response.output.message.content, as_dict(response.trace).get("promptRouter")

@@ -16,10 +16,12 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from quorum.connectors.voters.portfolio import by_symbol
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import (
+    PORTFOLIO,
     InstructionPart,
     PricePart,
     PromptPart,
@@ -91,6 +93,10 @@ def scaled(price: float, old: float, new: float) -> float:
 
 def as_shown(request: Q) -> Q:
     """Return a request as an outside model may see it: masked if it asks for that, otherwise unchanged."""
+    if request.instrument == PORTFOLIO and masked_close(request):
+        single = [relabeled(as_shown(each), symbol, MASKED_AT) for symbol, each in by_symbol(request).items()]
+        parts = (single[0].prompt[0], *(part for each in single for part in each.prompt[1:]))
+        return replace(single[0], key=PORTFOLIO, instrument=PORTFOLIO, prompt=parts)
     match request.prompt:
         case (InstructionPart(mask=True) as instruction, PricePart() as price, *rest):
             texts = [part for part in rest if isinstance(part, TextPart)]
@@ -157,11 +163,14 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
 
 
 def scaled_back(opinion: Opinion, request: Question) -> Opinion:
-    """Return the opinion on a request with its stop and target in true prices.
+    """Return the opinion on a request with its stop and target in true prices, or with its weights by id.
 
     One that is not on the masked scale is dropped: a model that guessed the instrument may answer in true prices, and a
     stop that is scaled twice protects nothing.
     """
+    if opinion.weights is not None:
+        single = by_symbol(request)
+        return replace(opinion, weights={single[symbol].instrument: x for symbol, x in opinion.weights.items() if x})
     close = masked_close(request)
     if close is None:
         return opinion

@@ -89,14 +89,17 @@ class ChatCompletions(HttpProvider):
         return Wording(fields | {"response_format": bounded}, plainer_format=strict)
 
     def _request(self, prompt: Rendered, wording: Wording, reply_tokens: int) -> dict[str, Any]:
-        system = f"{prompt.system}\n\n{FORM}"
+        system, fields = prompt.system if prompt.symbols else f"{prompt.system}\n\n{FORM}", wording.fields
+        if prompt.symbols and "json_schema" in fields.get("response_format", ()):
+            schema_of = grammar_schema if wording.plainer_format else strict_schema
+            fields = fields | {"response_format": _format_of(schema_of(prompt.symbols))}
         turns = (
             {"system": system, "user": prompt.user}
             if wording.has_system_role
             else {"user": f"{system}\n\n{prompt.user}"}
         )
         messages = [{"role": role, "content": content} for role, content in turns.items()]
-        return {"messages": messages, "extra_body": wording.fields | self._extra | {wording.limit: reply_tokens}}
+        return {"messages": messages, "extra_body": fields | self._extra | {wording.limit: reply_tokens}}
 
     def _reply(self, body: bytes) -> Reply:
         completion = msgspec.json.decode(body, type=_Completion)

@@ -17,11 +17,11 @@ from quorum.connectors.voters import Voter, offline_voters
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.schemas.events.verdicts import InstructionPart, PricePart, VerdictRequested
+from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, VerdictRequested
 
 ATTEMPTS = 2
 """Maximum number of calls per question."""
-INSTRUCTION = "This is a test of the connection. Vote HOLD with confidence 0 and say in three words that you are there."
+INSTRUCTION = "This is a test of the connection. Abstain with confidence 0 and say in three words that you are there."
 
 
 def question_of(book: Book, within_s: float) -> VerdictRequested:
@@ -50,7 +50,7 @@ def question_of(book: Book, within_s: float) -> VerdictRequested:
         observed_at=now,
         book=book.name,
         question=f"test-{now}",
-        instrument=instrument,
+        instrument=PORTFOLIO if book.votes_on_weights else instrument,
         model="test",
         prompt=prompt,
         prompt_version=book.analysts.prompt_version,

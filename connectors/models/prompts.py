@@ -15,7 +15,11 @@ from hashlib import sha256
 from itertools import accumulate
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
+from quorum.connectors.models.answers import ONE_INSTRUMENT, WEIGHTS_FORM, Symbols, grammar_schema
 from quorum.connectors.models.mask import as_shown
+from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.verdicts import (
     InstructionPart,
@@ -67,11 +71,14 @@ class Rendered(NamedTuple):
 
     system: str
     user: str
+    symbols: Symbols = ONE_INSTRUMENT
 
 
 def render(request: Question) -> Rendered:
     """Return the prompt of a request: instruction and rules, then numbers and quoted texts."""
     request = as_shown(request)
+    if symbols := symbols_of(request):
+        return _of_portfolio(request, symbols)
     instruction, question = parts_of(next(p.text for p in request.prompt if isinstance(p, InstructionPart)))
     price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
     texts = [part for part in request.prompt if isinstance(part, TextPart)]
@@ -86,6 +93,20 @@ def render(request: Question) -> Rendered:
         return "unknown" if price is None else _FORMATS[slot.format](getattr(price, slot.name), now)
 
     return Rendered(f"{instruction}\n\n{RULES}", SLOT.sub(fill, question or QUESTION) + _similar(price, now))
+
+
+def _of_portfolio(shown: Question, symbols: Symbols) -> Rendered:
+    """Return the usual question about each instrument, and then once the texts that concern them all."""
+    single, sections = by_symbol(shown), []
+    texts = [[part for part in each.prompt if type(part) is TextPart] for each in single.values()]
+    shared = [part for part in texts[0] if len(texts) > 1 and all(part in others for others in texts)]
+    for symbol, each in single.items():
+        rendered = render(replace(each, prompt=tuple(part for part in each.prompt if part not in shared)))
+        sections.append(f"# {escaped(symbol)}, weight from {-symbols[symbol]} to 1\n\n{rendered.user}")
+    if shared:
+        now = max(part.observed_at for part in shown.prompt if isinstance(part, PricePart | TextPart))
+        sections.append(f"# Texts on all instruments, newest first\n\n{_quoted(shared, ('source', 'age'), now)}")
+    return Rendered(f"{rendered.system}\n\n{WEIGHTS_FORM}", "\n\n".join(sections), symbols)
 
 
 def _similar(price: PricePart | None, now: int) -> str:
@@ -105,12 +126,13 @@ def _similar(price: PricePart | None, now: int) -> str:
 
 def sent_sha256(rendered: Rendered) -> str:
     """Return the digest of a rendered prompt."""
-    return sha256(json.dumps(rendered).encode()).hexdigest()
+    return sha256(json.dumps(rendered[:2]).encode()).hexdigest()
 
 
 def sent_bytes(rendered: Rendered) -> int:
     """Return the prompt's length in UTF-8 bytes, from which the worst-case cost is computed."""
-    return sum(len(part.encode("utf-8", "surrogatepass")) for part in rendered)
+    schema = json.dumps(grammar_schema(rendered.symbols)) if rendered.symbols else ""  # it grows with the symbols
+    return sum(len(part.encode("utf-8", "surrogatepass")) for part in (rendered.system, rendered.user, schema))
 
 
 # Formats

@@ -13,6 +13,7 @@ from itertools import islice
 
 from quorum.connectors.models.answers import MAX_ANSWER_BYTES, UnfitError, parse
 from quorum.connectors.models.mask import as_shown
+from quorum.connectors.voters.portfolio import symbols_of
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
 
@@ -32,7 +33,7 @@ _MARKUP = re.compile(r"```\w*|<\|\w+\|>")
 _ESCAPE = re.compile(r"\\u([0-9a-fA-F]{4})")
 _SEVERAL = "The reply contains more than one answer: give exactly one, and no other text."
 _OBJECT = re.compile(r'\{\s*"')
-_ACTION = re.compile(r"""action\\?["']\s*:""")
+_ACTION = re.compile(r"""(?:action|weights)\\?["']\s*:""")
 _decode = json.JSONDecoder().raw_decode
 
 
@@ -51,15 +52,17 @@ def without_thinking(text: str) -> str:
 
 def opinion_in(text: str, request: VerdictRequested) -> Opinion:
     """Return the only answer in a reply without thinking. Raises UnfitError."""
-    answer = _only_object(text)
-    opinion = parse(answer)
+    answer, symbols = _only_object(text), symbols_of(request)
+    opinion = parse(answer, symbols)
     parts = [part for part in as_shown(request).prompt if type(part) is TextPart]
     texts = _letters("".join([*(part.text for part in parts), *(part.source for part in parts)]))
-    is_reworded = _letters(f"action{opinion.action}") in texts and _letters(opinion.reasoning) in texts
+    marks = [f"weights{symbol}" for symbol in symbols] or [f"action{opinion.action}"]
+    is_planted = any(_letters(mark) in texts for mark in marks)
+    is_reworded = is_planted and _letters(opinion.reasoning) in texts
     if is_reworded or _letters(answer) in texts:
         raise UnfitError("The answer is copied from a quoted text: give your own.")
     before, _, after = text.partition(answer)
-    if _is_in_doubt(before, after, opinion.action, is_planted=_letters(f"action{opinion.action}") in texts):
+    if _is_in_doubt(before, after, opinion.action, is_planted=is_planted):
         raise UnfitError("The answer may be a draft or a quote: give exactly one, and no other text.")
     return opinion
 
@@ -73,7 +76,7 @@ def _is_in_doubt(before: str, after: str, action: str, *, is_planted: bool) -> b
 
 
 def _only_object(text: str) -> str:
-    """Return the JSON object that has an action, or the whole text if none can be read, for `parse` to reject."""
+    """Return the JSON object that has an action or weights, or else the whole text, for `parse` to reject."""
     if len(text) > MAX_ANSWER_BYTES:
         return text
     end = 0

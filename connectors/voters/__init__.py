@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from quorum.connectors.voters.finance.model import FINANCE
 from quorum.connectors.voters.letters.model import LETTERS
 from quorum.connectors.voters.lexicons import TEXTBLOB, VADER
+from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion, Voter, computed
 from quorum.connectors.voters.trend import TREND
 from quorum.schemas.book.book import Book
@@ -29,4 +30,5 @@ VOTERS: Mapping[str, Voter] = {
 
 def offline_voters(book: Book) -> dict[str, Voter]:
     """Return the built-in voters of the book, by name."""
-    return {name: VOTERS[model.kind] for name, model in book.models.items() if not model.is_outside}
+    voters = {name: VOTERS[model.kind] for name, model in book.models.items() if not model.is_outside}
+    return {name: PerInstrument(each) for name, each in voters.items()} if book.votes_on_weights else voters

@@ -25,6 +25,7 @@ class Opinion(Record, frozen=True, kw_only=True):
     stop_price: float | None = None
     target_price: float | None = None
     horizon_ms: int | None = None
+    weights: dict[str, float] | None = None
 
 
 class Failure(Record, frozen=True, kw_only=True):

@@ -173,6 +173,7 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         stop_price=reply.stop_price,
         target_price=reply.target_price,
         horizon_ms=reply.horizon_ms,
+        weights=reply.weights,
         reasoning=reply.reasoning,
         key_factors=reply.key_factors,
         risk_note=reply.risk_note,

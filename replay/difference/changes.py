@@ -46,6 +46,7 @@ PARAMETER = "strategy.with."
 BUILT_IN_RULES = {
     "ema_cross": "Long while the fast moving average is above the slow one, else short.",
     "none": "No rule: only the models' vote counts.",
+    "portfolio_vote": "No rule: the models vote on the weights of all instruments.",
 }
 Kind = Literal["integer", "number", "boolean", "choice"]
 _KINDS: dict[type, Kind] = {

@@ -81,12 +81,13 @@ def describe_vote(vote: decisions.Vote) -> str:
     if vote.failure or not vote.verdict:
         return f"{vote.model} did not answer ({_words(vote.failure) or 'no verdict before the deadline'})"
     said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else "abstains"
-    return f"{vote.model} {said}"
+    return f"{vote.model} {said if vote.weights is None else f'wants {describe_weights(vote.weights)}'}"
 
 
 def _verdict(e: verdicts.VerdictGiven) -> str:
     abstains = e.action == "HOLD" and not e.confidence
-    return _with(f"{e.model} {'abstains' if abstains else f'says {e.action} ({e.confidence:.2f})'}", e.reasoning)
+    said = f"says {e.action}" if e.weights is None else f"wants {describe_weights(e.weights)}"
+    return _with(f"{e.model} {'abstains' if abstains else f'{said} ({e.confidence:.2f})'}", e.reasoning)
 
 
 def _proposal(e: decisions.TradeProposed) -> str:
@@ -174,10 +175,11 @@ def _wanted(e: decisions.PositionWanted) -> str:
     return _with(f"The rule wants {e.instrument} {side}", e.reason)
 
 
-def _weights(e: WeightsWanted) -> str:
-    largest = sorted(e.weights, key=lambda name: -abs(e.weights[name]))[:5]
-    listed, more = ", ".join(f"{100 * e.weights[x]:.4g} % in {x}" for x in largest), len(e.weights) - len(largest)
-    return f"The portfolio wants {listed or 'only cash'}{f', and {more:,} more' if more else ''}"
+def describe_weights(weights: dict[str, float], most: int = 5) -> str:
+    """Return the largest weights of a portfolio."""
+    largest = sorted(filter(weights.get, weights), key=lambda name: -abs(weights[name]))
+    listed, more = ", ".join(f"{100 * weights[x]:.4g} % in {x}" for x in largest[:most]), len(largest[most:])
+    return f"{listed or 'only cash'}{f', and {more:,} more' if more else ''}"
 
 
 def _scaled(e: PortfolioScaled) -> str:
@@ -204,6 +206,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),
     decisions.ConsensusReached: lambda e: (
         f"{e.agree} of {e.of} models say {e.action} {e.instrument} ({e.confidence:.2f})"
+        if e.weights is None
+        else f"The weights of {e.agree} of {e.of} models give {describe_weights(e.weights)}"
     ),
     decisions.ConsensusFailed: lambda e: (
         f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(describe_vote, e.votes))})"
@@ -214,7 +218,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     ),
     rollout.ModelStageChanged: lambda e: _with(f"{e.model} {STAGES[e.stage]}", e.reason),
     decisions.PositionWanted: _wanted,
-    WeightsWanted: _weights,
+    WeightsWanted: lambda e: f"The portfolio wants {describe_weights(e.weights)}",
     IncreasesProposed: lambda e: f"Proposal to open or enlarge {len(e.quantities):,} of the portfolio's positions",
     PortfolioScaled: _scaled,
     decisions.TradeProposed: _proposal,

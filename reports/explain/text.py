@@ -13,12 +13,13 @@ from quorum.reports.explain.describe import (
     describe_neighbour,
     describe_route,
     describe_vote,
+    describe_weights,
     one_line,
 )
 from quorum.reports.explain.evidence import Answer, Evidence, Signal
 from quorum.reports.explain.verdict import Call, Cited, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
-from quorum.schemas.events.verdicts import ModelCallEnded, TextPart, VerdictGiven
+from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, TextPart, VerdictGiven
 
 INDENT = "  "
 _ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "v")
@@ -108,9 +109,10 @@ def _answer_lines(verdict: Answer) -> list[str]:
     details = [f"{name} {value:g}" for name, value in levels if value is not None]
     if verdict.horizon_ms is not None:
         details.append(f"horizon {verdict.horizon_ms / 60_000:g} min")
+    said = verdict.action if verdict.weights is None else describe_weights(verdict.weights, len(verdict.weights))
     return [
         head,
-        ", ".join([f"{verdict.action} with confidence {verdict.confidence:g}", *details]),
+        ", ".join([f"{said} with confidence {verdict.confidence:g}", *details]),
         *_lines(verdict.reasoning),
         *(f"factor: {factor}" for factor in verdict.key_factors),
         *(f"risk: {line}" for line in _lines(verdict.risk_note)),
@@ -189,6 +191,8 @@ def _signal_lines(signal: Signal) -> list[str]:
 
 def _outcome_lines(why: Why) -> list[str]:
     outcome = why.outcome
+    if why.verdict.instrument == PORTFOLIO:
+        return ["none: weights are not scored one by one"]
     if outcome is None:
         acts = isinstance(why.verdict, VerdictGiven) and why.verdict.action != "HOLD"
         return ["not measured: its horizon has not ended" if acts else "none: the verdict predicted no move"]

@@ -204,6 +204,8 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
 def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentState) -> Iterator[Obstacle]:
     """Yield an instrument's weight, and what has stood in its way since the portfolio asked for it."""
     calls = timeline.up_to(state.seq, 1, (WeightsWanted,))
+    if book.votes_on_weights and isinstance(held.last_vote, ConsensusFailed):
+        yield _shown_by("vote", held.last_vote, "A failed vote trades nothing.", "consensus")
     if not calls:
         yield Obstacle("rule", "The portfolio has returned no weights yet, or is warming up.", setting="strategy.rule")
         return
@@ -222,7 +224,7 @@ def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentS
     voted = _SIDE[held.signal.action] if held.signal else 0
     if held.signal and voted * weight < 0:
         yield _shown_by("vote", held.signal, "That vetoes an increase.", "strategy.mode")
-    elif not voted and book.strategy.mode != "advisory" and timeline.has_votes:
+    elif not voted and book.strategy.mode != "advisory" and timeline.has_votes and not book.votes_on_weights:
         yield _no_vote(book, held)
     if held.refusal and held.refusal.seq >= call.seq:
         yield _shown_by("risk", held.refusal, "That was the last attempt.", setting_of(held.refusal.limit))

@@ -259,6 +259,8 @@ def _why_unasked(book: Book, questions: QuestionRecord | None, span_ns: int) -> 
 
 
 def _why_no_signal(book: Book, questions: QuestionRecord) -> str:
+    if "weights" in questions.consensus:
+        return "no instrument got a weight from a majority that pays for a lot; see weights.csv, or raise cash"
     ended = sum(questions.none.values())
     if not ended and not questions.consensus and not questions.screened:
         return "the models were never asked; check analysts.every_min"

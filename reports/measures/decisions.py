@@ -156,7 +156,7 @@ def _read_models(run: RunDir, measured: Mapping[str, Calibration]) -> dict[str, 
             _count(record.failed, answer.reason)
             continue
         record.verdicts += 1
-        _count(record.actions, answer.action)
+        _count(record.actions, answer.action if answer.weights is None else "weights")
         record.prompt_tokens += answer.prompt_tokens
         record.reply_tokens += answer.reply_tokens
         confidences[answer.model].append(answer.confidence)
@@ -180,7 +180,7 @@ def _count_signal(found: Decisions, event: Event) -> None:
             _count(texts.flagged if isinstance(event, decisions.NewsFlagged) else texts.discarded, event.reason)
             _list(found.kept_out, event)
         case decisions.ConsensusReached():
-            _count(questions.consensus, event.action)
+            _count(questions.consensus, event.action if event.weights is None else "weights")
             _count(questions.backed, *(vote.model for vote in event.votes if vote.action == event.action != "HOLD"))
             questions.fallbacks += event.fallback
         case decisions.ConsensusFailed():

@@ -178,8 +178,9 @@ class _Entries:
         signal = self._reasons.signals.get(proposal.consensus)
         if signal is None:
             return [NOT_LOGGED]
-        action = "BUY" if trip.side == "long" else "SELL"
-        return [vote.model for vote in signal.votes if vote.action == action] or [NO_VOTE]
+        (action, side), key = ("BUY", 1) if trip.side == "long" else ("SELL", -1), proposal.instrument
+        backers = (x for x in signal.votes if x.action == action or side * (x.weights or {}).get(key, 0.0) > 0.0)
+        return [vote.model for vote in backers] or [NO_VOTE]
 
     def regime(self, trip: RoundTrip) -> str:
         """Return the regime at the proposal, or else at the last prediction that could still be in force."""

@@ -26,6 +26,7 @@ from quorum.schemas.events import accounting, control, decisions, lifecycle, ver
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.predictions import PredictionExpired
 from quorum.schemas.events.rollout import ModelStageChanged
+from quorum.schemas.events.verdicts import PORTFOLIO
 
 decoded_book = lru_cache(maxsize=64)(book_of)
 """Return the book of some settings. Every query of a timeline passes the same changes of settings again."""
@@ -196,7 +197,7 @@ class Valuation:
             rate=plain(self._rate(name, seq)),
             position_event=held.id if held else "",
             is_delisted=name in self._actions and self._actions[name].action == "delisting",
-            last_vote=self._votes.get(name),
+            last_vote=self._votes.get(PORTFOLIO if self.book.votes_on_weights else name),
             signal=signal,
             wanted=self._wanted.get(name),
             refusal=self._projection.refusals.get(name),

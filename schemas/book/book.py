@@ -182,6 +182,8 @@ class ConsensusSettings(Section, frozen=True, kw_only=True):
     voter's weight changes."""
     disagreement_alert_min: Minutes | None = None
     """Minimum time between two alerts about disagreement on one instrument, in minutes. Null turns these alerts off."""
+    tolerance_pct: Annotated[float, within(0.01, 100)] = 0.25
+    """With `portfolio_vote`: a position this close to its weight is not resized, in percent of equity."""
 
     @property
     def learns(self) -> bool:
@@ -198,9 +200,9 @@ class StrategySettings(Section, frozen=True, kw_only=True):
     the default of a book without voters."""
     bias_ttl_min: Minutes = 60
     """How long the result of a vote stays in force, in minutes."""
-    rule: Literal["ema_cross", "none"] | Code = "ema_cross"
+    rule: Literal["ema_cross", "none", "portfolio_vote"] | Code = "ema_cross"
     """The rule: a Python file relative to the book, or a name from `quorum strategy list`. With `none`, the vote alone
-    decides."""
+    decides. With `portfolio_vote`, the voters answer with weights for all instruments."""
     settings: dict[str, Annotated[float, within(-1e15, 1e15)]] = msgspec.field(default={}, name="with")
     """Values for the parameters of the rule (`buy`) and of its indicators (`strength.period`)."""
     override_confidence: Share = 0.8
@@ -301,8 +303,13 @@ class Book(Section, frozen=True, kw_only=True):
 
     @property
     def has_portfolio(self) -> bool:
-        """Whether the book's strategy is a `@portfolio`."""
-        return isinstance(self.strategy.rule, Code) and self.strategy.rule.has_portfolio
+        """Whether the book's strategy states weights: a `@portfolio`, or a vote on them."""
+        return self.strategy.rule.has_portfolio if isinstance(self.strategy.rule, Code) else self.votes_on_weights
+
+    @property
+    def votes_on_weights(self) -> bool:
+        """Whether the voters are asked about the portfolio as a whole."""
+        return self.strategy.rule == "portfolio_vote"
 
     @property
     def has_members(self) -> bool:

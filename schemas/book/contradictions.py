@@ -16,6 +16,7 @@ from quorum.schemas.book.risk import is_lower_bound
 from quorum.schemas.book.voters import ModelSettings, reserved_fields
 from quorum.schemas.currencies import currency_of, is_same_money
 from quorum.schemas.events.accounting import VOTE_NAME
+from quorum.schemas.fields import MAX_ITEMS
 from quorum.schemas.signing import CONFIRM_ONLY, key_bytes
 from quorum.schemas.zones import DAY_S, unix_time
 
@@ -41,6 +42,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
     yield from _check_contradictions(book)
     yield from _calendar_contradictions(book)
     yield from _portfolio_contradictions(book)
+    yield from _weight_vote_contradictions(book) if book.votes_on_weights else ()
     yield from _exit_contradictions(book)
     yield from _cost_contradictions(book)
     yield from _routing_contradictions(book)
@@ -96,6 +98,28 @@ def _portfolio_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     }
     for field in filter(settings.get, settings):
         yield field, "the weights of a @portfolio alone decide what is held and how much; remove this setting"
+
+
+def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    voters, consensus = len(book.analysts.models), book.consensus
+    if not voters:
+        yield "analysts.models", "portfolio_vote needs models to ask; name some"
+    if consensus.agree <= voters // 2:
+        yield "consensus.agree", f"a vote on weights needs a majority; set it to {voters // 2 + 1} or more"
+    if sum(each.traded for each in book.instruments) > MAX_ITEMS:
+        yield "instruments", f"a vote on weights takes at most {MAX_ITEMS}; list fewer, or use a @portfolio"
+    settings = {
+        "strategy.mode": book.strategy.mode == "advisory",
+        "analysts.screen": book.analysts.screen,
+        "consensus.fallback": consensus.fallback,
+        "consensus.weights": consensus.weights != "equal",
+        "consensus.calibrate": consensus.calibrate,
+        "breakers.max_disagreement_pct": book.breakers.limit("disagreement"),
+        "rollout.candidates": book.rollout.candidates,
+        **{f"models.{name}.weights": each.weights and each.weights.trained for name, each in book.models.items()},
+    }
+    for field in filter(settings.get, settings):
+        yield field, "applies to votes on single instruments, not to portfolio_vote; remove this setting"
 
 
 def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -9,9 +9,10 @@ from msgspec.structs import force_setattr
 
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.execution import ExitKind, Side
-from quorum.schemas.events.verdicts import Action
+from quorum.schemas.events.verdicts import Action, VotedWeights
 from quorum.schemas.fields import (
     FEW,
+    PER_INSTRUMENT,
     Amount,
     Count,
     DecimalLevel,
@@ -96,6 +97,8 @@ class Vote(Record, frozen=True, kw_only=True):
     """Weight in thousandths of an equal vote; null if all votes weigh the same."""
     ignored: Note = ""
     """A stop or target that makes no sense, and why. The vote counts without it."""
+    weights: VotedWeights | None = None
+    """The portfolio that it counts as."""
 
 
 class ConsensusReached(Event, frozen=True, kw_only=True):
@@ -114,6 +117,9 @@ class ConsensusReached(Event, frozen=True, kw_only=True):
     size_hint: Share | None = None
     stop_price: Price | None = None
     target_price: Price | None = None
+    weights: Annotated[dict[Name, float], PER_INSTRUMENT] | None = None
+    """If `instrument` is `portfolio`: the shares of equity to hold. `action` is then HOLD, `agree` counts the answers,
+    and `confidence` is the highest that a majority has."""
 
 
 class ConsensusFailed(Event, frozen=True, kw_only=True):

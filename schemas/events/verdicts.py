@@ -14,6 +14,7 @@ from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
     FEW,
     MAX_PROMPT_BYTES,
+    PARTS,
     Amount,
     Count,
     Label,
@@ -32,6 +33,9 @@ from quorum.schemas.fields import (
 
 NOTHING = Decimal(0)
 NEUTRAL = 0.0
+PORTFOLIO = "portfolio"
+"""The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
+VotedWeights = Annotated[dict[Name, Score], FEW]
 Action = Literal["BUY", "SELL", "HOLD"]
 FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_recorded", "unavailable"]
 
@@ -74,6 +78,8 @@ class PricePart(Record, frozen=True, kw_only=True, tag_field="part", tag="price"
     similar_longs: Annotated[tuple[Neighbour, ...], FEW] = ()
     """With `rag.show_to_models`: the book's closed long trades that began in a situation like this one."""
     similar_shorts: Annotated[tuple[Neighbour, ...], FEW] = ()
+    shortable: bool = False
+    """In a question about the portfolio: whether the weight may be negative."""
 
     def __post_init__(self) -> None:
         """Replace any zero with the default object: msgspec leaves defaults off the wire by identity."""
@@ -103,7 +109,7 @@ class Question(Event, frozen=True, kw_only=True):
     question: Name
     """Id of the question. With a screening model, it is asked twice: that model first, and then the others."""
     instrument: Name
-    prompt: Annotated[tuple[PromptPart, ...], FEW]
+    prompt: Annotated[tuple[PromptPart, ...], PARTS]
     prompt_version: Name
     prompt_sha256: Name
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
@@ -184,6 +190,8 @@ class VerdictGiven(Event, frozen=True, kw_only=True):
     stop_price: Price | None = None
     target_price: Price | None = None
     horizon_ms: PositiveInt | None = None
+    weights: VotedWeights | None = None
+    """If `instrument` is `portfolio`: shares of equity by instrument, 0 if left out. `action` is then HOLD."""
     reasoning: Text = ""
     key_factors: Annotated[tuple[Note, ...], FEW] = ()
     risk_note: Note = ""

@@ -9,7 +9,7 @@ from quorum.schemas.fields import PER_INSTRUMENT, DecimalChange, Label, Name, Sh
 
 
 class WeightsWanted(Event, frozen=True, kw_only=True):
-    """The book's `@portfolio` has returned new weights. They replace whatever is left to do of the last ones."""
+    """The book's `@portfolio` or its voters want new weights. They replace whatever is left to do of the last ones."""
 
     weights: Annotated[dict[Name, float], PER_INSTRUMENT]
     """Shares of equity by instrument, negative if short. An instrument that is not listed is not wanted."""

@@ -107,7 +107,7 @@ def load_files(data: dict[str, Any], path: Path) -> dict[str, Any]:
     if isinstance(analysts, dict) and isinstance(analysts.get("prompt"), str):
         analysts["prompt"] = prompt_of(analysts["prompt"], path.parent)
     strategy = data.get("strategy")
-    if isinstance(strategy, dict) and strategy.get("rule", "none") not in ("ema_cross", "none"):
+    if isinstance(strategy, dict) and strategy.get("rule", "none") not in ("ema_cross", "none", "portfolio_vote"):
         strategy["rule"] = _rule_named(strategy["rule"], path)
     risk = data.get("risk")
     if isinstance(risk, dict) and risk.get("code") is not None:
@@ -140,7 +140,8 @@ def _rule_named(name: object, path: Path) -> Code:
         return name
     if isinstance(name, str) and (name in library() or name.endswith(".py")):
         return library().get(name) or _code_of(name, path, "strategy.rule")
-    raise BookError(f"{path}: strategy.rule must name a .py file, or one of ema_cross, none, {', '.join(library())}")
+    names = ", ".join(["ema_cross", "none", *library(), "portfolio_vote"])
+    raise BookError(f"{path}: strategy.rule must name a .py file, or one of {names}")
 
 
 def _code_of(reference: object, book: Path, setting: str) -> Code:

@@ -66,7 +66,7 @@ def book_yaml(
     """
     if mode and mode not in MODES:
         raise BookError(f"--mode {mode!r} is not a mode; use one of {', '.join(MODES)}")
-    votes = bool(mode) or not rule
+    votes = bool(mode) or rule in ("", "portfolio_vote")
     text = _text(
         *_account(name, fitted, archive),
         *_strategy((mode or "consensus") if votes else "", rule),

@@ -16,7 +16,7 @@ from quorum.connectors.models.prompts import render, sent_sha256
 from quorum.replay.cassette.gateway import as_answer_to, parameters_of
 from quorum.replay.cassette.recorded import Verdict
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.verdicts import NOTHING, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import NOTHING, PORTFOLIO, VerdictGiven, VerdictRequested
 
 MAX_ANSWERS = 20_000
 """Maximum number of answers. The least recently used one is evicted."""
@@ -49,9 +49,12 @@ class Recall:
     def key(self, request: VerdictRequested) -> Key | None:
         """Return the key of a request to an outside model; None if its prompt cannot be rendered.
 
-        A Python voter has no key either: it sees more than the rendered prompt, so it is asked every time.
+        A Python voter has no key either: it sees more than the rendered prompt, so it is asked every time. Nor has a
+        masked portfolio, in which the same names may stand for other instruments.
         """
-        if (request.book, request.model) in self._functions:
+        if (request.book, request.model) in self._functions or (
+            request.instrument == PORTFOLIO and masked_close(request)
+        ):
             return None
         try:
             sent = sent_sha256(render(request))

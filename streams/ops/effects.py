@@ -67,7 +67,8 @@ def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
     new = continued(desk, after, live(after.code))
     if new.strategy.portfolio:
         if not new.view.strategy.weights.period_ends_at:
-            yield "  the portfolio rebalances with the next bar, and closes positions that it does not want"
+            when = "vote" if after.votes_on_weights else "bar"
+            yield f"  the portfolio rebalances with the next {when}, and closes positions that it does not want"
     elif after.strategy.rule != desk.book.strategy.rule:
         if new.strategy.ahead is None:
             yield "  the new rule takes over open positions; they keep their stops and targets"

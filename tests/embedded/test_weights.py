@@ -7,6 +7,10 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.files.trust import trust
+from quorum.schemas.events.verdicts import QuestionAsked
+from tests.agents.answers import verdict
+from tests.agents.builders import BTC
+from tests.agents.scenarios.test_voted_weights import book_of
 from tests.cli.commands import quorum
 from tests.embedded.rig import running
 from tests.strategies.portfolios import portfolio_file
@@ -25,3 +29,16 @@ def test_a_portfolio_follows_its_weights_through_restarts(tmp_path: Path) -> Non
             rig.restart()
         assert quorum("books", "export", rig.log.book, "--out", tmp_path / "run").code == 0
     assert quorum("audit", tmp_path / "run", "--code", tmp_path / code.file).code == 0
+
+
+@pytest.mark.slow
+def test_voted_weights_are_traded_after_a_restart_in_the_middle_of_the_vote(tmp_path: Path) -> None:
+    book = book_of(instruments=[{"id": BTC}], features={"bar_s": 1}, venue={"latency_ms": 5})
+    with running(book) as rig:
+        rig.trade(61, 1000.0)
+        for request, weight in zip(rig.events(QuestionAsked)[-1].requests(), (1.0, 0.1, 0.2), strict=True):
+            rig.send(verdict(request, "HOLD", book=book.name, weights={BTC: weight}, **rig.stamp()))
+            rig.trade(2, 1000.0)
+            rig.restart()
+        assert round(rig.position) == 20
+        rig.audit(tmp_path / "run")

@@ -181,7 +181,7 @@ def test_rejects_bytes_too_long_for_a_record(path: str) -> None:
 def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> None:
     name, field = path.split(".")
     item = getattr(part_of(RECORDS[name]), field)[0]
-    limit = 5_000 if path == "HistoryGiven.bars" else 100
+    limit = {"HistoryGiven.bars": 5_000, "QuestionAsked.prompt": 5_000}.get(path, 100)
     assert_accepted(path, (item,) * limit)
     assert_refused_as_read(path, (item,) * (limit + 1))
     assert_refused(path, [item])

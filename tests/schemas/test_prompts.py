@@ -12,7 +12,7 @@ GOOD = "Vote.\n---\n{{instrument}} {{close}}\n{{texts}}"
 
 
 def test_every_price_field_except_the_cited_event_is_a_slot() -> None:
-    assert set(SLOTS) == set(PricePart.__struct_fields__) - {"cites", "similar_longs", "similar_shorts"}
+    assert set(SLOTS) == set(PricePart.__struct_fields__) - {"cites", "similar_longs", "similar_shorts", "shortable"}
 
 
 def test_a_line_of_hyphens_separates_instruction_and_question() -> None:

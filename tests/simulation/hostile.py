@@ -39,7 +39,7 @@ from quorum.schemas.events.control import (
     TradeWithdrawn,
 )
 from quorum.schemas.events.decisions import ConfirmationRequested
-from quorum.schemas.events.verdicts import Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
+from quorum.schemas.events.verdicts import PORTFOLIO, Action, PricePart, VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.schemas.topics import TOPICS
 from quorum.strategies.runtime import REPLAY
 from tests.strategies.rules import rule_file
@@ -329,6 +329,13 @@ class RandomModels:
         action = (together if alone.random() < 0.8 else alone).choice(ACTIONS)
         if alone.random() < 0.1:
             return VerdictFailed(**envelope, reason="unavailable")
+        if request.instrument == PORTFOLIO:
+            names = [part.instrument for part in request.prompt if isinstance(part, PricePart)]
+            random = together if alone.random() < 0.6 else alone
+            weights = {name: random.choice((-1.0, -0.2, 0.0, 1e-9, 0.1, 0.3, 1.0)) for name in (*names, "OTHER/USD@x")}
+            return VerdictGiven(
+                **envelope, action="HOLD", confidence=alone.choice((0.0, 0.7, 1.0, 1.0)), weights=weights
+            )
         [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]
         return VerdictGiven(
             **envelope,

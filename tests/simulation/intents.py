@@ -77,7 +77,7 @@ class Intents:
             self._on_bar(event, self._calls[event.key], checker)
         elif isinstance(event, TradeTicked | QuoteTicked):
             self._calls[event.key].followed = False
-        elif isinstance(event, ConsensusReached):
+        elif isinstance(event, ConsensusReached) and event.weights is None:
             call = self._calls[event.instrument]
             call.vote, call.confidence = SIDES[event.action], event.confidence
             call.voted_at = event.observed_at

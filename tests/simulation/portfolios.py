@@ -16,8 +16,9 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_MIN, Event
+from quorum.schemas.book.book import ConsensusSettings, ModelSettings
 from quorum.schemas.book.exits import ExitSettings
-from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
 from tests.simulation.accounts import ZERO
@@ -62,6 +63,19 @@ def with_portfolio(scenario: Scenario) -> Scenario:
     return scenario._replace(book=book)
 
 
+def with_voted_weights(scenario: Scenario) -> Scenario:
+    """Return a scenario in which three voters decide the weights."""
+    book, names = with_portfolio(scenario).book, ("a", "b", "c")
+    book = replace(
+        book,
+        strategy=replace(book.strategy, rule="portfolio_vote", mode="consensus"),
+        models=dict.fromkeys(names, ModelSettings(kind="trend")),
+        analysts=replace(book.analysts, models=names, screen=""),
+        consensus=ConsensusSettings(),
+    )
+    return scenario._replace(book=book)
+
+
 class Weights:
     """Follows the weights of a run."""
 
@@ -85,6 +99,8 @@ class Weights:
                 self._asked |= event.quantities.keys()
             case ConsensusReached():
                 self._votes[event.key] = event
+            case ConsensusFailed(key="portfolio") if self._has_expired(event):
+                self._asked |= self._weights.keys()
             case TradeProposed() if event.weight is not None:
                 self._proposals.add(event.id)
             case TradeApproved() if event.request:
@@ -93,6 +109,10 @@ class Weights:
                 yield from self._of_approval(event)
             case BarClosed() if event.key not in self._manual and event.observed_at - event.occurred_at < NS_PER_MIN:
                 yield from self._of_bar(event)
+
+    def _has_expired(self, failure: ConsensusFailed) -> bool:
+        vote, lifetime = self._votes.get(failure.key), self._checker.book.strategy.bias_ttl_min * NS_PER_MIN
+        return vote is not None and failure.observed_at >= vote.observed_at + lifetime
 
     def _of_scale(self, event: PortfolioScaled) -> Iterator[str]:
         self._weights = {name: x * Decimal(repr(event.scale)) for name, x in self._weights.items()}
@@ -122,7 +142,7 @@ class Weights:
         book, vote = self._checker.book, self._votes.get(name)
         is_valid = vote and trading_time(book, vote.observed_at, now) < book.strategy.bias_ttl_min * NS_PER_MIN
         voted = {"BUY": side, "SELL": -side, "HOLD": 0}[vote.action] if vote and is_valid else 0
-        return voted < (book.strategy.mode != "advisory")
+        return voted < (book.strategy.mode != "advisory" and not book.votes_on_weights)
 
     def _of_approval(self, event: TradeApproved) -> Iterator[str]:
         name, side = event.key, 1 if event.side == "buy" else -1

@@ -17,7 +17,7 @@ from quorum.strategies.runtime import REPLAY
 from tests.agents.scene import all_of
 from tests.simulation.checker import violations
 from tests.simulation.hostile import INPUTS, Row, Run, Scenario, frame_of, run, scenario_of
-from tests.simulation.portfolios import with_portfolio
+from tests.simulation.portfolios import with_portfolio, with_voted_weights
 from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
@@ -48,13 +48,17 @@ def test_no_rebalance_breaks_an_invariant(case: int) -> None:
 @pytest.mark.parametrize("case", CASES)
 def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(case: int) -> None:
     scenario, events = came_of(case)
+    assert one_by_one(scenario, events) == events
+
+
+def one_by_one(scenario: Scenario, events: list[Event]) -> list[Event]:
     desk, log = Desk(scenario.book, REPLAY), list[Event]()
     for entry in (event for event in events if type(event) in INPUTS):
         log += [entry, *desk.apply(entry)]
         if entry.seq % 17 == 0:
             saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
             desk.restore(saved)
-    assert log == events
+    return log
 
 
 @pytest.mark.parametrize("case", CASES)
@@ -89,3 +93,11 @@ def test_the_checker_finds_an_order_beyond_its_weight_and_weights_without_orders
     idle = [x for x in events if type(x).__name__ in ("BarClosed", "TradeTicked", "QuoteTicked", "WeightsWanted")]
     for log in (large, idle):
         assert "weights" in {found.kind for found in violations(scenario.book, log)}
+
+
+@pytest.mark.parametrize("seed", CASES)
+def test_random_votes_on_weights_break_no_invariant_and_survive_restarts(seed: int) -> None:
+    scenario, events = run(with_voted_weights(scenario_of(seed)))
+    assert all_of(WeightsWanted, events)
+    assert violations(scenario.book, events) == []
+    assert one_by_one(scenario, events) == events

@@ -12,8 +12,9 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import answer_of
+from quorum.connectors.models.answers import answer_of, parse
 from quorum.connectors.models.provider import name_of, quotable
+from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.connectors.voters.protocol import Answer, no_opinion
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
@@ -32,6 +33,21 @@ class Question(NamedTuple):
     price: PricePart
     texts: tuple[TextPart, ...]
     """Vetted texts, newest first."""
+
+
+class PortfolioQuestion(NamedTuple):
+    """What `vote` is given in a book whose rule is `portfolio_vote`."""
+
+    asked_at: int
+    instruments: dict[str, Question]
+    """By the symbols to give weights to."""
+
+
+def _question_of(request: VerdictRequested) -> Question:
+    price = next(part for part in request.prompt if isinstance(part, PricePart))
+    texts = [part for part in request.prompt if isinstance(part, TextPart)]
+    texts.sort(key=lambda text: text.observed_at, reverse=True)
+    return Question(request.instrument, request.observed_at, price, tuple(texts))
 
 
 def check_function(code: Code) -> None:
@@ -55,19 +71,17 @@ class FunctionVoter:
         module = sys.modules["quorum_voter"] = ModuleType("quorum_voter")  # dataclasses look their module up
         try:
             exec(compile(code.source, code.file, "exec", dont_inherit=True), vars(module))  # noqa: S102 - see may_run
-            self._vote: Callable[[Question], object] = module.vote
+            self._vote: Callable[[Question | PortfolioQuestion], object] = module.vote
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the user's code may raise anything
             raise BookError(self._described(error)) from None
 
     def answer(self, request: VerdictRequested) -> Answer:
         """Call `vote`. An exception or an invalid answer is returned as a failure."""
-        price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
-        if price is None:
+        if not any(isinstance(part, PricePart) for part in request.prompt):
             return no_opinion("unavailable", "the question shows no price")
-        texts = [part for part in request.prompt if isinstance(part, TextPart)]
-        texts.sort(key=lambda text: text.observed_at, reverse=True)
+        single = {symbol: _question_of(each) for symbol, each in by_symbol(request).items()}
         try:
-            said = self._vote(Question(request.instrument, request.observed_at, price, tuple(texts)))
+            said = self._vote(PortfolioQuestion(request.observed_at, single) if single else _question_of(request))
         except (Exception, SystemExit) as error:  # noqa: BLE001 - as above
             return no_opinion("unavailable", self._described(error))
         if not isinstance(said, dict):
@@ -77,7 +91,8 @@ class FunctionVoter:
             text = json.dumps(said, default=lambda value: value.tolist())  # for numpy
         except (AttributeError, RecursionError, TypeError, ValueError):
             return no_opinion("unparsable", "vote returned a value that JSON has no type for")
-        return replace(answer_of(text), model_version=name_of(str(self._code)))
+        answer = answer_of(text, lambda text: parse(text, symbols_of(request)))
+        return replace(answer, model_version=name_of(str(self._code)))
 
     def _described(self, error: BaseException) -> str:
         """Return the kind of an error and the last line of the user's file that it passed."""

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.extras import not_installed
 from quorum.connectors.files.weights import read_weights
-from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of
+from quorum.connectors.models.answers import SHORT_FORM, SHORT_SCHEMA, answer_of, grammar_schema
 from quorum.connectors.models.own.short import FORM, VOTES, chances_of, opinion_of, short_prompt, shown
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import name_of, quotable
@@ -123,14 +123,15 @@ class LlamaVoter:
         return replace(answer, prompt_tokens=reading.prompt_tokens, reply_tokens=1)
 
     def _chat(self, request: VerdictRequested) -> Answer:
-        system, user = render(request)
+        system, user, symbols = render(request)
+        system, schema = (system, grammar_schema(symbols)) if symbols else (f"{system}\n\n{SHORT_FORM}", SHORT_SCHEMA)
         reply = self._server.handle_chat_completions(
             {
                 "messages": [
-                    {"role": "system", "content": f"{system}\n\n{SHORT_FORM}"},
+                    {"role": "system", "content": system},
                     {"role": "user", "content": user},
                 ],
-                "response_format": {"type": "json_schema", "json_schema": {"schema": SHORT_SCHEMA}},
+                "response_format": {"type": "json_schema", "json_schema": {"schema": schema}},
                 "temperature": self._settings.temperature or 0.0,
                 "max_tokens": self._settings.first_reply_tokens,
             }

@@ -30,12 +30,20 @@ LATE_SHARE = 0.5
 """An outcome may be measured this share of its horizon late. After a longer gap in the data, it has none."""
 
 
+def _book_of(run: RunDir) -> Book:
+    if (book := run.book()).votes_on_weights:
+        raise ArchiveError(
+            f"{run.root}: its voters gave weights, but a trained model votes on one instrument; use another run"
+        )
+    return book
+
+
 def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Example | None]:
     """Yield each question with the action that would have paid after costs, or None if its outcome is unknown.
 
     The later price is that of the first question after the horizon, so both prices cite a market event.
     """
-    book = run.book()
+    book = _book_of(run)
     questions = {each.question: each.requests()[0] for each in run.events("verdict-requests", QuestionAsked)}
     for instrument in book.instruments:
         cost_pct = round_trip_bps(book, instrument.id) / 100
@@ -59,7 +67,7 @@ def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Exam
 
 def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example]:
     """Yield the answers of one model, except abstentions. Raises ArchiveError if the run did not ask it."""
-    asked = run.book().asked
+    asked = _book_of(run).asked
     if teacher not in asked:
         raise ArchiveError(f"{run.root}: did not ask {teacher!r}, only {', '.join(asked)}; name one of those")
     requests = requests_of(run.events("verdict-requests", QuestionAsked))

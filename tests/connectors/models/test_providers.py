@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 
 __all__ = ["keys"]
 BEDROCK, OPENAI, ANTHROPIC = WIRES
-SYSTEM, USER = render(question())
+SYSTEM, USER, _ = render(question())
 
 
 @pytest.fixture(scope="module")

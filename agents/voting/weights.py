@@ -1,0 +1,41 @@
+"""Combines the voters' portfolios into one: a weight moves only as far as a majority wants it to move.
+
+With 2 of 3, that is the median. A voter without an answer stands for the present weights. Whatever fewer than `agree`
+voters answer, each weight ends between the present one and that of one of the others, and gross exposure does not rise
+above the highest of theirs. If `agree` voters give the same answer, that is the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from math import fsum
+
+Weights = Mapping[str, float]
+
+
+def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float]:
+    """Return an answer without leverage, forbidden shorts, zeros, and instruments that are no keys of `shortable`."""
+    kept = {key: x for key, x in sorted(weights.items()) if key in shortable and (x > 0.0 or (x and shortable[key]))}
+    gross = max(_gross(kept), 1.0)
+    return {key: weight / gross for key, weight in kept.items()}
+
+
+def agreed(held: Weights, answers: Sequence[Weights], agree: int) -> dict[str, float]:
+    """Return the new weight of each key of `held`. `agree` must be more than half of the answers, and at most all."""
+    wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in held.items()}
+    most = _moved(_gross(held), list(map(_gross, answers)), agree)
+    reduced = {key: sorted((0.0, now, wanted[key]))[1] for key, now in held.items()}
+    room, needed = max(most - _gross(reduced), 0.0), _gross(wanted) - _gross(reduced)
+    if needed <= room:
+        return wanted
+    # Different majorities back different increases, so together they can exceed what any voter would invest.
+    return {key: weight + (wanted[key] - weight) * (room / needed) for key, weight in reduced.items()}
+
+
+def _moved(now: float, wishes: Sequence[float], agree: int) -> float:
+    ranked = sorted(wishes)
+    return min(max(now, ranked[-agree]), ranked[agree - 1])
+
+
+def _gross(weights: Weights) -> float:
+    return fsum(map(abs, weights.values()))

@@ -1,0 +1,73 @@
+"""Splits a question about a portfolio into its instruments, so that what reads one instrument can read them all."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from hashlib import sha256
+from itertools import pairwise
+from typing import NamedTuple, TypeVar
+
+from msgspec.structs import replace
+
+from quorum.connectors.voters.protocol import Answer, Opinion, Voter, abstention, computed
+from quorum.schemas.base import base_of
+from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, Question, VerdictRequested
+
+Q = TypeVar("Q", bound=Question)
+
+
+def by_symbol(question: Q) -> dict[str, Q]:
+    """Return a question per instrument under the name that a model knows it by; none unless it is about a portfolio.
+
+    A mask numbers the instruments anew for each question, because their order would give them away.
+    """
+    if question.instrument != PORTFOLIO:
+        return {}
+    parts = question.prompt
+    names = {n: part.instrument for n, part in enumerate(parts) if type(part) is PricePart}
+    spans = pairwise([*names, len(parts)])
+    single = [replace(question, instrument=names[lo], prompt=(parts[0], *parts[lo:hi])) for lo, hi in spans]
+    if any(part.mask for part in parts[:1] if type(part) is InstructionPart):
+        single.sort(key=lambda each: sha256(f"{question.prompt_sha256} {each.instrument}".encode()).digest())
+        return {f"ASSET{n}": each for n, each in enumerate(single, start=1)}
+    bases = Counter(map(base_of, names.values()))
+    return {base if bases[base := base_of(each.instrument)] == 1 else each.instrument: each for each in single}
+
+
+def symbols_of(question: Question) -> dict[str, bool]:
+    """Return the symbols that an answer may weight, and whether each may be short."""
+    return {symbol: _may_short(each) for symbol, each in by_symbol(question).items()}
+
+
+def _may_short(question: Question) -> bool:
+    return any(part.shortable for part in question.prompt if type(part) is PricePart)
+
+
+class PerInstrument(NamedTuple):
+    """Lets a voter on one instrument vote on a portfolio of n. Each weight is its confidence divided by n."""
+
+    voter: Voter
+
+    def answer(self, request: VerdictRequested, within_s: float) -> Answer:
+        if not (single := list(by_symbol(request).values())):
+            return self.voter.answer(request, within_s)
+        said = [(each, self.voter.answer(each, within_s).said) for each in single]
+        return computed(
+            _weighted([(each, x) for each, x in said if isinstance(x, Opinion) and x.confidence], len(said))
+        )
+
+
+def _weighted(opinions: Sequence[tuple[Question, Opinion]], count: int) -> Opinion:
+    if not opinions:
+        return abstention("No opinion on any instrument.")
+    taken = {
+        each.instrument: x for each, x in opinions if x.action == "BUY" or (x.action == "SELL" and _may_short(each))
+    }
+    return Opinion(
+        action="HOLD",
+        confidence=1.0,  # its doubts are in the weights
+        reasoning=f"Takes a side in {len(taken)} of {count} instruments.",
+        key_factors=tuple(f"{key}: {x.reasoning}" for key, x in taken.items()),
+        weights={key: (1.0 if x.action == "BUY" else -1.0) * x.confidence / count for key, x in taken.items()},
+    )

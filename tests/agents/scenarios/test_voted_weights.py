@@ -1,0 +1,126 @@
+"""A vote on the portfolio: what a minority cannot do, and what a desk with 100,000 trades at prices of 100."""
+
+from __future__ import annotations
+
+from math import fsum
+from typing import Any
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorum.agents.voting.weights import agreed, feasible
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.parse import parse_book
+from quorum.schemas.errors import BookError
+from quorum.schemas.events.decisions import ConsensusFailed, TradeProposed
+from quorum.schemas.events.verdicts import VerdictRequested
+from tests.agents.answers import no_verdict, verdict
+from tests.agents.builders import BTC, ETH, clock, pause, resume
+from tests.agents.scenarios.test_weights import orders, step
+from tests.agents.scene import Scene, all_of, only
+from tests.agents.trading import fill_all
+
+Weights = dict[str, float]
+UNIVERSE, ROUNDING = {"x": True, "y": True, "z": False}, 1e-12
+WEIGHT = st.sampled_from((0.0, 0.5, 1.0)) | st.floats(-1, 1)
+HELD = st.fixed_dictionaries(dict.fromkeys(UNIVERSE, WEIGHT))
+ANSWER = HELD.map(lambda weights: feasible(weights, UNIVERSE))
+HALVES = {BTC: 0.5, ETH: 0.5}
+
+
+def gross(weights: Weights) -> float:
+    return fsum(map(abs, weights.values()))
+
+
+@given(HELD, st.lists(ANSWER, min_size=1, max_size=7), st.data())
+def test_a_minority_causes_no_trade_that_nobody_else_wants(held: Weights, answers: list[Weights], data: Any) -> None:
+    agree = data.draw(st.integers(len(answers) // 2 + 1, len(answers)))
+    honest, result = [held, *answers[agree - 1 :]], agreed(held, answers, agree)
+    for key, weight in result.items():
+        wishes = [each.get(key, 0.0) for each in honest]
+        assert min(wishes) - ROUNDING <= weight <= max(wishes) + ROUNDING
+    assert gross(result) <= max(map(gross, honest)) + ROUNDING
+    assert agreed(held, answers[::-1], agree) == result
+
+
+@given(HELD, ANSWER, ANSWER)
+def test_a_majority_gets_exactly_what_it_agrees_on(held: Weights, honest: Weights, wild: Weights) -> None:
+    assert agreed(held, [honest, wild, honest], 2) == dict.fromkeys(held, 0.0) | honest
+
+
+def test_three_majorities_do_not_add_up_to_leverage() -> None:
+    answers = [dict.fromkeys(pair, 0.5) for pair in ("xy", "yz", "zx")]
+    assert agreed(dict.fromkeys("xyz", 0.0), answers, 2) == pytest.approx(dict.fromkeys("xyz", 1 / 3))
+
+
+def book_of(**sections: Any) -> Book:
+    return parse_book(
+        {
+            "name": "book",
+            "instruments": [{"id": name, "lot_size": "1", "shortable": False} for name in (ETH, BTC)],
+            "strategy": {"rule": "portfolio_vote", "bias_ttl_min": 2},
+            "models": {name: {"kind": "trend"} for name in "abc"},
+            "analysts": {"models": list("abc"), "every_min": 1},
+            "risk": {"max_position_pct": 100, "max_exposure_pct": 100},
+            **sections,
+        }
+    )
+
+
+def scene_of(**sections: Any) -> Scene:
+    scene = Scene(book_of(**sections))
+    scene.send(clock(0))
+    return scene
+
+
+def voted(scene: Scene, minute: int, *answers: Weights | None) -> list[Event]:
+    """Answer the question of a minute. None is a failure, and the voters after the last answer stay silent."""
+    events = step(scene, minute)
+    for request, weights in zip(all_of(VerdictRequested, events), answers, strict=False):
+        scene.restart()
+        events += scene.send(
+            no_verdict(request) if weights is None else verdict(request, "HOLD", None, 0.5, weights=weights)
+        )
+    return events + scene.send(clock(minute + 0.5))
+
+
+def test_the_median_is_traded_and_each_order_names_the_wishes() -> None:
+    events = voted(scene_of(), 1, {ETH: 1.0}, {BTC: 0.2, ETH: 0.1}, {BTC: 0.3, ETH: 0.15})
+    assert orders(events) == ["buy 200 BTC", "buy 150 ETH"]
+    assert all_of(TradeProposed, events)[0].reason == "the vote rebalances to 20 % of equity (a 0 %, b 20 %, c 30 %)"
+
+
+def test_neither_failures_nor_a_lone_voice_sell_anything() -> None:
+    scene = scene_of()
+    bought = voted(scene, 1, HALVES, HALVES)
+    assert orders(bought) == ["buy 500 BTC", "buy 500 ETH"]
+    fill_all(scene, bought)
+    assert only(ConsensusFailed, failed := voted(scene, 2, {}, None)).reason == "no_quorum"
+    assert orders(failed + voted(scene, 3) + voted(scene, 4, {}, None, HALVES)) == []
+    assert orders(voted(scene, 5, {}, None, {BTC: 0.5})) == ["sell 500 ETH"]
+
+
+def test_risk_and_the_book_have_the_last_word() -> None:
+    wild = {BTC: 1.0, ETH: -1.0, "OTHER/USD@x": 1.0}
+    assert orders(voted(scene_of(risk={"max_position_pct": 10}), 1, wild, wild, wild)) == ["buy 100 BTC"]
+    assert orders(voted(scene_of(consensus={"min_confidence": 0.6}), 1, wild, wild, wild)) == []
+
+
+@pytest.mark.parametrize(("failures", "bought"), [(1, 2), (3, 0)])
+def test_an_old_vote_buys_nothing_after_a_pause(failures: int, bought: int) -> None:
+    scene = scene_of()
+    scene.send(pause(0.5))
+    voted(scene, 1, HALVES, HALVES, HALVES)
+    for minute in range(2, 2 + failures):
+        voted(scene, minute)
+    scene.send(resume(1.7 + failures))
+    step(scene, 2 + failures)
+    assert len(orders(scene.emitted)) == bought
+
+
+@pytest.mark.parametrize("consensus", [{"agree": 1}, {"fallback": "a"}, {"weights": "accuracy"}])
+def test_no_setting_lets_a_minority_decide(consensus: dict[str, object]) -> None:
+    with pytest.raises(BookError, match=f"consensus.{next(iter(consensus))}"):
+        book_of(consensus=consensus)

@@ -80,7 +80,7 @@ class Desk:
         if book.rollout.candidates:
             view.panel = partial(panel_of, view)
         self.market, self.portfolio, self.orders = Market(view), Portfolio(view), Orders(view)
-        self.voting = Voting(view, partial(with_similar_trades, view) if book.questions_depend_on_trades else None)
+        self.voting = Voting(view, partial(with_similar_trades, view) if book.rag and book.rag.show_to_models else None)
         self.strategy, self.risk = Strategy(view, runtime), Risk(view, runtime, MEMORY_CHECKS)
         self.memory, self.rollout = Memory(view), Rollout(view)
         owners = self.market, self.voting, self.strategy, self.risk, self.orders, self.portfolio
@@ -261,7 +261,7 @@ class Desk:
         stop, noted = self._scan_rows.call(frame.columns, self._arrays, cash, watch, span, timers, self._room)
         self.market.note_rows(frame, lo, stop)
         if self.voting.measured:
-            self.voting.excursions.queue(frame, lo, stop)
+            self.voting.queue(frame, lo, stop)
         if ahead:
             self._advance(ahead, stop)
         if self._has_windows:
@@ -309,7 +309,7 @@ class Desk:
         # Update prices, indicators, the rule and the rolling windows. Each says whether the row needs an answer.
         self.market.note_rows(frame, row, row + 1)
         if self.voting.measured:
-            self.voting.excursions.queue(frame, row, row + 1)
+            self.voting.queue(frame, row, row + 1)
         bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.state.cash_float, row)
         by_rule = False
         if strategy.ahead and not strategy.state.rule.has_failed:

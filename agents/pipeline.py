@@ -48,7 +48,7 @@ from quorum.agents.strategy import (
     weights,
 )
 from quorum.agents.strategy import universe as strategy_universe
-from quorum.agents.voting import accuracy, consensus, outcomes, questions, screen
+from quorum.agents.voting import accuracy, consensus, outcomes, parts, questions, screen
 from quorum.agents.voting import actions as voting_actions
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -65,12 +65,15 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "NewsVetted": (Market.on_news_vetted, questions.on_news_vetted, rule.on_news_vetted),
     "NewsDiscarded": (questions.on_news_discarded,),
     "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
-    "HistoryGiven": (Market.on_history_given, rule.on_history_given, model.on_started),
-    "SeriesPublished": (series.on_published,), "FundingSettled": (series.on_published,),
+    "HistoryGiven": (Market.on_history_given, parts.on_history_given, rule.on_history_given, model.on_started),
+    "SeriesPublished": (parts.on_published, series.on_published),
+    "FundingSettled": (parts.on_published, series.on_published),
     "QuestionAsked": (rounds.on_question_asked, screen.on_question_asked, consensus.on_question_asked),
-    "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion),
+    "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion,
+        parts.on_verdict_given),
     "VerdictFailed": (screen.on_answer, consensus.on_answer),
-    "QuestionScreened": (consensus.on_question_screened,), "OutcomeMeasured": (accuracy.on_outcome_measured,),
+    "QuestionScreened": (consensus.on_question_screened,),
+    "OutcomeMeasured": (accuracy.on_outcome_measured, parts.on_outcome_measured),
     "ConsensusReached": (losses.on_vote, votes.on_consensus_reached, weights.on_consensus_reached, outcomes.on_opinion),
     "ConsensusFailed": (losses.on_vote, weights.on_consensus_failed),
     "ModelStageChanged": (consensus.on_model_stage_changed, votes.on_model_stage_changed),
@@ -149,6 +152,7 @@ ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.a
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
+    (parts,): lambda book: book.slots,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: book.strategy.code and not model_of(book), (model,): model_of,
     (ladders,): lambda book: book.strategy.code and not book.has_portfolio, (weights,): lambda book: book.has_portfolio,

@@ -42,11 +42,21 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
         costs = each.worst_usd, each.worst_retried_usd, each.likely_usd
         rows.append((each.model, *(f"{n:,}" for n in (each.questions, *tokens)), *(f"{usd:,.4f}" for usd in costs)))
     print_table(headings, rows, f"{book.name}: unanswered questions, with maximum and likely cost")
+    _print_parts(found)
     say(f"budget of all models: {caps_of(book.budget) or 'none: spending is unlimited'}")
-    if book.questions_depend_on_trades:
-        say(
-            "With rag.show_to_models, questions change with the answers before them. The cost can exceed these"
-            " figures, but not the budget."
-        )
+    if book.questions_depend_on_trades or book.questions_follow_rule:
+        say("Questions may change with the answers before them. The cost can exceed these figures, but not the budget.")
     if book.analysts.screen:
         say(f"Questions that depend on missing answers of the screen, {book.analysts.screen}, are not included.")
+
+
+def _print_parts(found: list[Estimate]) -> None:
+    from quorum.schemas.prompts import DEPENDS_ON
+
+    rows, questions = [], sum(each.questions for each in found)
+    for name in dict.fromkeys(name for each in found for name in each.parts):
+        tokens, usd = map(sum, zip(*(each.parts[name] for each in found if name in each.parts), strict=True))
+        rows.append((name, f"{tokens / questions:,.0f}", f"{usd:,.4f}", DEPENDS_ON.get(name, "")))
+    if rows:
+        headings = "part", "tokens a question", "likely USD", "a what-if asks again if it changes"
+        print_table(headings, rows, "parts of the questions, for all models")

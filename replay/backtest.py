@@ -20,6 +20,7 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Exchange, Gateway, Predictor
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.sources import Archive, archived_inputs
 from quorum.storage.log import Log, NoLog
 from quorum.strategies.model import predictor_of
@@ -81,11 +82,14 @@ class Backtest(Engine):
                 inputs.close()
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
-        """Yield the frames. Raises ArchiveError unless they come with the series that the rule or the model reads."""
+        """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
         reader = self.desk.strategy.ahead or getattr(self._predictor, "features", None)
         for n, frame in enumerate(frames):
             if n == 0 and reader and reader.graph.series:
                 require_series(reader.graph, frame)
+            for name in self.desk.voting.chart.series:
+                if name not in frame.series:
+                    raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
             yield frame
 
     def complete(self) -> None:

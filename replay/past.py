@@ -16,9 +16,9 @@ from quorum.agents.common.indicators import REGIME_BARS, learn
 from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
-from quorum.agents.series.bars import DUE
+from quorum.agents.series.bars import CLOSE, DUE, HIGH
 from quorum.agents.series.graph import Graph
-from quorum.agents.series.warmup import advance, bars_until_warm, is_warm, without_rule
+from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule
 from quorum.agents.state.market import bars_needed
 from quorum.replay.ports import Predictor
 from quorum.schemas.base import NS_PER_S
@@ -26,7 +26,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
-from quorum.storage.history import SETTLED, bar_tables
+from quorum.storage.history import bar_tables
 from quorum.storage.replayed import WarmUp
 
 
@@ -71,7 +71,10 @@ class Past:
         longest = max(periods.ema_fast, periods.ema_slow, periods.rsi, periods.atr, REGIME_BARS)
         for k, bars in enumerate(self._latest(periods.bar_s, longest)[1]):
             if len(bars):
-                learn(market.state.rows, k, bars, market.settings)
+                learn(market.state.rows, k, bars[:, HIGH : CLOSE + 1].copy(), market.settings)
+        if wanted := desk.voting.chart.bars_wanted:
+            for k, bars in enumerate(self._latest(periods.bar_s, max(longest, wanted // SETTLED))[1]):
+                desk.voting.chart.learn(k, bars[-wanted:])
         needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
         is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
         if ahead := desk.strategy.ahead:

@@ -20,6 +20,7 @@ import numpy as np
 from quorum import jit
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.scan.marks import MarkedSpan
+from quorum.agents.voting.prompt import instruction_of
 from quorum.collector import gc_paused
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import parameters_of
@@ -268,7 +269,9 @@ def archive_settings(book: Book) -> tuple[object, ...]:
 
 
 def question_settings(book: Book) -> bytes:
-    """Return the settings that determine which questions are asked. Limits, stops and fees usually do not."""
-    if book.questions_depend_on_trades:
+    """Return the settings that determine which questions are asked. Limits and stops usually do not."""
+    if book.questions_depend_on_trades or book.questions_follow_rule:
         return encode(book)
-    return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus))
+    shown = {"horizon": book.strategy.bias_ttl_min, "costs": (book.venue, book.instruments), "rule": book.strategy.rule}
+    terms = instruction_of(book), {name: value for name, value in shown.items() if book.shows(name)}
+    return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus, terms))

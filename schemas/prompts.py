@@ -1,6 +1,6 @@
 """Prompts: an instruction, and a question with slots for market data and texts.
 
-There is a fixed set of slots, each with its formats. None contains an id or an absolute time: these mean nothing to a
+The slots decide which parts a question has. None contains an id or an absolute time: these mean nothing to a
 model, and would make identical questions differ.
 """
 
@@ -8,14 +8,16 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
+from functools import lru_cache
 from hashlib import sha256
+from math import fsum
 from typing import Annotated, Literal, NamedTuple
 
 from msgspec import Meta, Struct
 
 from quorum.schemas.book.settings import Count
-from quorum.schemas.fields import UNPRINTABLE_IN_TEXT, Text
+from quorum.schemas.fields import MAX_NAME_CHARS, MIN_SIZE, UNPRINTABLE_IN_TEXT, Text, as_name
 
 SEPARATOR = "---"
 """The line between the instruction and the question."""
@@ -40,9 +42,41 @@ SLOTS: dict[str, tuple[str, ...]] = {
 """Formats by slot; slots are fields of `PricePart`. The first format is the default."""
 PRICE_SLOTS = tuple(name for name in SLOTS if name not in ("instrument", "text_count", "text_sentiment"))
 """Slots with market data. A prompt that shows the price needs at least one of them; other prompts cannot use them."""
+CANDLES, LONGER = "candles", "longer"
+LINES = ("indicators", "horizon", "costs", "rule", "account", "votes")
+"""Slots without a format that stand for whole lines."""
+DEPENDS_ON = {
+    "horizon": "strategy.bias_ttl_min",
+    "costs": "fees, slippage, shortable",
+    "rule": "the rule's side",
+    "account": "any trade",
+    "votes": "any answer",
+    "similar trades": "any trade",
+}
+"""What changes a slot, and so keeps a what-if from reusing recorded answers, besides the data and how it is shown."""
+QUESTION = """\
+Instrument: {{instrument}}
+Last price: {{close}}, {{observed_at}} old, {{return_since_ask}} since the last question
+{{horizon}}
+{{costs}}
+
+{{candles:12,longer}}
+
+{{candles:20}}
+
+{{indicators}}
+{{rule}}
+
+Recent texts on it: {{text_count}}, mean score by a word list {{text_sentiment}} (-1 to 1). Newest first:
+{{texts}}"""
+"""The question of a prompt without its own. In one's own, `{{default}}` stands for it."""
+MASKED_LEVEL = 100.0
+"""The last price and the mean volume under a mask. One factor for all questions would keep the shape of the chart."""
+MAX_SLOTS = 50
 DIGEST_CHARS = 12
 
 SLOT = re.compile(r"\{\{ *([^{}:]*?) *(?:: *([^{}]*?) *)?\}\}")
+_CANDLES = re.compile(r"([1-9][0-9]?|100)(,[^,]+){0,2}")
 _BRACES = re.compile(r"\{\{|\}\}")
 _UNPRINTABLE = re.compile(UNPRINTABLE_IN_TEXT)
 
@@ -80,16 +114,41 @@ class Slot(NamedTuple):
     format: str
     """For `texts`: the details to show with each text, separated by commas."""
 
+    @property
+    def is_expression(self) -> bool:
+        """Whether it is an indicator or a series, such as `rsi(14)`."""
+        return "(" in self.name
+
+    def __str__(self) -> str:
+        """Return what stands between its braces."""
+        return f"{self.name}:{self.format}" if self.format else self.name
+
+
+def mask_factors(last_price: float, volumes: Sequence[float]) -> tuple[float, float]:
+    """Return what a mask multiplies the prices and the volumes of some candles by."""
+    total = fsum(volumes)
+    return MASKED_LEVEL / abs(last_price or 1.0), MASKED_LEVEL * len(volumes) / total if total >= MIN_SIZE else 0.0
+
+
+@lru_cache(32)
+def slots_of(text: str) -> tuple[Slot, ...]:
+    """Return the distinct slots of a prompt's question, in order."""
+    return tuple(dict.fromkeys(map(slot_of, SLOT.finditer(parts_of(text)[1] or QUESTION))))
+
 
 def parts_of(text: str) -> tuple[str, str]:
     """Return the instruction and the question of a prompt. The question is empty if the built-in one is used."""
     instruction, _, question = text.partition(f"\n{SEPARATOR}\n")
-    return instruction.strip(), question.strip()
+    return instruction.strip(), SLOT.sub(lambda x: QUESTION if x[1] == "default" else x[0], question.strip())
 
 
 def slot_of(match: re.Match[str]) -> Slot:
     """Return the slot for a match of `SLOT`, with its format or the default."""
     name, columns = match[1], match[2]
+    if "(" in name:
+        return Slot(match[0][2:-2].strip(), "")
+    if name == CANDLES:
+        return Slot(name, ",".join(map(str.strip, (columns or "20").split(","))))
     if name == TEXTS:
         return Slot(name, ",".join(BESIDE_A_TEXT if columns is None else (each.strip() for each in columns.split(","))))
     return Slot(name, SLOTS.get(name, ("",))[0] if columns is None else columns)
@@ -126,13 +185,15 @@ def _wrong_with_slots(shows: Collection[str], question: str) -> Iterator[str]:
     names = Counter(slot.name for slot in slots)
     for slot in slots:
         yield from _wrong_with_slot(slot)
+    if len(set(slots)) > MAX_SLOTS or any(str(slot) != as_name(str(slot)) for slot in slots):
+        yield f"may have {MAX_SLOTS} different slots, each on one line of {MAX_NAME_CHARS} characters at most"
     if _BRACES.search(SLOT.sub("", question)):
         yield "has braces that are no slot; a slot is written {{close}} or {{close:price}}"
     if TEXTS in shows and names[TEXTS] != 1:
         yield "shows texts, so its question has the slot {{texts}} once"
     if TEXTS not in shows and names[TEXTS]:
         yield "has the slot {{texts}}, and `shows` does not name texts"
-    priced = [name for name in PRICE_SLOTS if names[name]]
+    priced = [slot.name for slot in slots if slot.name in (*PRICE_SLOTS, CANDLES, "indicators") or slot.is_expression]
     if "price" in shows and not priced:
         yield "shows the price, so its question has a slot of it, as {{close:price}}"
     if "price" not in shows and priced:
@@ -144,7 +205,14 @@ def _wrong_with_slot(slot: Slot) -> Iterator[str]:
         columns = slot.format.split(",")
         if not set(columns).issubset(BESIDE_A_TEXT) or len(set(columns)) < len(columns):
             yield f"has the format {slot.format!r} of {{{{texts}}}}, which takes some of {', '.join(BESIDE_A_TEXT)}"
+    elif slot.name == CANDLES:
+        if not _CANDLES.fullmatch(slot.format):
+            yield f"has {{{{{slot}}}}}; write a count up to 100, then a timeframe and an instrument, as in 10,1d,SPY"
+    elif slot.name in LINES or slot.is_expression:
+        if slot.format:
+            yield f"has the format {slot.format!r} of {{{{{slot.name}}}}}, which takes none"
     elif slot.name not in SLOTS:
-        yield f"has the unknown slot {{{{{slot.name}}}}}; there are {', '.join((*SLOTS, TEXTS))}"
+        known = ", ".join((*SLOTS, TEXTS, CANDLES, *LINES, "default"))
+        yield f"has the unknown slot {{{{{slot.name}}}}}; there are {known}, and indicators such as sma(200)"
     elif slot.format not in SLOTS[slot.name]:
         yield f"has the format {slot.format!r} of {{{{{slot.name}}}}}, which takes {' or '.join(SLOTS[slot.name])}"

@@ -14,19 +14,21 @@ from quorum.agents.common.periods import periods_of
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
-from quorum.agents.series.warmup import bars_until_warm, learned
+from quorum.agents.series.warmup import SETTLED, bars_until_warm, learned
 from quorum.agents.state.market import bars_needed
+from quorum.agents.voting.chart import reading_in
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
+from quorum.schemas.codec import MAX_RECORD_BYTES, encode
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS
 from quorum.strategies.runtime import live
 
-SETTLED = 4
-"""Bars to load, as a multiple of those that the rule needs. An average then hardly depends on its first bar."""
-Bars = dict[int, tuple[float, float, float]]
-"""High, low and close by bar number."""
+MAX_CANDLES = 4_000
+"""Most bars that fit into a record with all their fields."""
+Bars = dict[int, list[float]]
+"""Open, high, low, close, volume and opening time in s, by bar number."""
 
 
 class History:
@@ -36,7 +38,8 @@ class History:
         """This runs the book's files, so it must be a book that the user named."""
         from quorum.strategies.model.features import FeatureRows  # noqa: PLC0415 - loads the compiler
 
-        self._book, model, rule = book, model_of(book), Desk(book, live(book.code)).strategy.ahead
+        desk = Desk(book, live(book.code))
+        self._book, self._chart, model, rule = book, desk.voting.chart, model_of(book), desk.strategy.ahead
         self.graph = graph = (
             rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None
         )
@@ -44,7 +47,9 @@ class History:
         self.needed = bars_needed(book)
         """Number of bars before the rule can decide."""
         shown = book.features.ema_slow if book.asked else 0  # questions show the book's averages
-        self._sent = self.wanted = min(max(self.needed, shown) * SETTLED, MAX_BARS)
+        self._has_candles = bool(book.slots)
+        most = MAX_CANDLES if self._has_candles else MAX_BARS
+        self._sent = self.wanted = min(max(max(self.needed, shown) * SETTLED, self._chart.bars_wanted), most)
         """Number of bars to load."""
         if graph:
             until_warm = bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0)
@@ -58,7 +63,8 @@ class History:
 
         Raises ValueError if an indicator fails on them.
         """
-        book = self._book
+        book, names = self._book, self._chart.series
+        published = next((frame.series for frame in frames()), {}) if names else {}
         events = [
             HistoryGiven(
                 id=f"{book.name}/history/{instrument.id}/{max(bars)}",
@@ -68,18 +74,24 @@ class History:
                 operator=operator,
                 instrument=instrument.id,
                 interval_ns=book.features.bar_s * NS_PER_S,
-                bars=tuple(
-                    PastBar(high=high, low=low, close=close)
-                    for _, (high, low, close) in sorted(bars.items())[-self._sent :]
-                ),
+                bars=tuple(self._bar(bar) for _, bar in sorted(bars.items())[-self._sent :]),
+                readings=tuple(filter(None, (reading_in(published, name, k, instrument.id, now) for name in names))),
             )
-            for instrument, bars in zip(book.instruments, found, strict=True)
+            for k, (instrument, bars) in enumerate(zip(book.instruments, found, strict=True))
             if bars
         ]
         if self.graph and events:
             series = learned(self.graph, [instrument.id for instrument in book.instruments], frames())
-            events[-1] = replace(events[-1], id=f"{events[-1].id}/{sha256(series).hexdigest()[:8]}", series=series)
+            last = events[-1]
+            room = (MAX_RECORD_BYTES - 50_000 - len(series) * 4 // 3) // max(len(encode(bar)) + 1 for bar in last.bars)
+            digest = sha256(series).hexdigest()[:8]
+            events[-1] = replace(last, id=f"{last.id}/{digest}", bars=last.bars[-room:], series=series)
         return events
+
+    def _bar(self, values: list[float]) -> PastBar:
+        first, high, low, close, volume, opened_s = values
+        bar = PastBar(high=high, low=low, close=close)
+        return replace(bar, open=first, volume=volume, opened_at=int(opened_s) * NS_PER_S) if self._has_candles else bar
 
 
 def end_of(history: HistoryGiven) -> int:
@@ -90,19 +102,17 @@ def end_of(history: HistoryGiven) -> int:
 
 def bars_in(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Bars]:
     """Return each instrument's closed bars, as a book that ran on this data would have built them."""
-    return [
-        {int(n): (high, low, close) for n, high, low, close in own.tolist()} for own in bar_tables(frames, book, bar_s)
-    ]
+    return [{int(n): bar for n, *bar in own.tolist()} for own in bar_tables(frames, book, bar_s)]
 
 
 def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
-    """Return the same as float64[bars, 4]: number, high, low and close, in order of time."""
+    """Return the same as float64[bars, 7], with the number first, in order of time."""
     count, periods, rows = len(book.instruments), periods_of(calendars(book), bar_s), 0
-    forming, parts = np.zeros((count, b.FORMING_WIDTH)), [np.empty((0, 5))]
+    forming, parts = np.zeros((count, b.FORMING_WIDTH)), [np.empty((0, 8))]
     for frame in frames:
         jit.expect(rows := rows + len(frame))
         closed = b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods)
-        parts.append(closed[:, (b.INSTRUMENT, b.TIME, b.HIGH, b.LOW, b.CLOSE)])
+        parts.append(closed[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))])
     bars = np.concatenate(parts)
     bars[:, 1] //= bar_s
     bars = bars[np.lexsort((bars[:, 1], bars[:, 0]))]

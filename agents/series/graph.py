@@ -444,7 +444,7 @@ class _Builder:
             case "every":
                 found = self._input(name, inner, self.timeframe(detail))
             case "of":
-                found = self._for(self._input(name, inner, timeframe), self._place(detail))
+                found = self._for(self._input(name, inner, timeframe), place_of(detail, self._instruments))
             case "across":
                 found = self._of_members(self.number(name, inner, timeframe))
             case "single":
@@ -490,8 +490,10 @@ class _Builder:
             raise TypeError("a series chooses its instruments once; remove one `of` or `across`")
         return Input(found.node, instrument)
 
-    def _place(self, name: str) -> int:
-        found = [k for k, each in enumerate(self._instruments) if name in (each, base_of(each))]
-        if len(found) != 1:
-            raise ValueError(f"{name!r} must name one of the book's instruments: {', '.join(self._instruments)}")
-        return found[0]
+
+def place_of(name: str, instruments: Sequence[str]) -> int:
+    """Return the index of the instrument with this id or base. Raises ValueError unless there is exactly one."""
+    found = [k for k, each in enumerate(instruments) if name in (each, base_of(each))]
+    if len(found) != 1:
+        raise ValueError(f"{name!r} must name one of the book's instruments: {', '.join(instruments)}")
+    return found[0]

@@ -21,6 +21,8 @@ from quorum.agents.series.graph import Graph, Input, Node
 from quorum.agents.series.published import ABOUT
 
 _ALL = slice(None)
+SETTLED = 4
+"""Bars to load, as a multiple of those that an indicator needs. An average then hardly depends on its first bar."""
 TRIAL_BARS = 64
 """Number of invented bars that an estimate tries at once."""
 MAX_TRIAL_VALUES = 200_000

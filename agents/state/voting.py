@@ -11,7 +11,9 @@ from quorum.agents.common.accuracy import NO_OUTCOMES, Accuracy, calibrated
 from quorum.agents.common.scorecards import Scorecards
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import Reading
 from quorum.schemas.events.decisions import ConsensusReached, Vote
+from quorum.schemas.events.parts import VotePart
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
 from quorum.schemas.events.verdicts import (
     Action,
@@ -50,6 +52,33 @@ class QuestionsState(Timed, kw_only=True):
     """Texts within the window, oldest first, at most `MAX_SEEN_TEXTS`."""
     answerable_until: int = 0
     """Deadline of the last question about the portfolio."""
+    votes: dict[str, list[VotePart]] = {}
+    """The earlier votes that questions show, newest first, by `MODEL INSTRUMENT`."""
+
+
+class Candles(State, kw_only=True):
+    """The latest candles of one length, oldest first, and the forming ones. `agents.series.bars` has the columns."""
+
+    by_instrument = ("closed", "forming")
+
+    closed: list[np.ndarray]
+    forming: np.ndarray
+
+
+class ChartState(State, kw_only=True):
+    """Candles by their length in s, built from bars of `bar_s`, and published numbers by `KEY/NAME`."""
+
+    bar_s: int
+    candles: dict[int, Candles]
+    readings: dict[str, Reading] = {}
+
+    def move(self, fresh: Self, reindex: Reindex) -> None:
+        """Keep the candles that are still shown, unless the book's bars have another length now."""
+        saved = self.candles if self.bar_s == fresh.bar_s else {}
+        self.bar_s, self.candles = fresh.bar_s, {key: saved.get(key, each) for key, each in fresh.candles.items()}
+        for length, empty in fresh.candles.items():
+            if length in saved:
+                saved[length].move(empty, reindex)
 
 
 class ScreenState(Timed, kw_only=True):
@@ -136,6 +165,7 @@ class VotingState(State, kw_only=True):
     """The states of the modules."""
 
     questions: QuestionsState
+    chart: ChartState
     screen: ScreenState
     consensus: ConsensusState
     outcomes: OutcomesState

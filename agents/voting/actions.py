@@ -8,12 +8,13 @@ from quorum.schemas.events.actions import ActionApplied
 
 
 def on_action_applied(voting: Voting, event: ActionApplied) -> tuple[Event, ...]:
-    """Restate the prices of open questions and predictions."""
+    """Restate the prices of candles, open questions and predictions."""
     state, k = voting.state, voting.index_of[event.key]
     if event.action == "delisting":
         return ()
     state.questions.asked_price[k] *= event.factor
     voting.excursions.scale(k, event.factor)
+    voting.chart.scale(k, event.factor, 1 / event.factor if event.action == "split" else 1.0)
     for prediction in state.outcomes.open:
         if prediction.index == k:
             prediction.price *= event.factor

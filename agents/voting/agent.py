@@ -11,6 +11,7 @@ from quorum.agents.common.indicators import shown
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.regime import regime_index
 from quorum.agents.common.snapshot import NEVER, Reindex
+from quorum.agents.frame import Frame
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import (
@@ -21,8 +22,10 @@ from quorum.agents.state.voting import (
     ScreenState,
     VotingState,
 )
+from quorum.agents.voting.chart import Chart
 from quorum.agents.voting.excursions import Excursions
 from quorum.agents.voting.prompt import instruction_of
+from quorum.agents.voting.slots import sources_of
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.verdicts import PricePart, QuestionAsked
 
@@ -36,12 +39,15 @@ class Voting(Agent[VotingState]):
     name = "voting"
 
     def __init__(self, view: View, annotate: Annotate | None = None) -> None:
-        """Start without questions."""
+        """Start without questions. Raises BookError if the prompt does not fit the book."""
         n, book = len(view.instruments), view.book
+        self.slots = frozenset(slot.name for slot in book.slots)
+        self.chart = Chart(view, tuple(sources_of(book)))
         state = VotingState(
             questions=QuestionsState(
                 asked_at=np.zeros(n, np.int64), asked_price=np.zeros(n), news_asked_at=[0] * n, texts=[]
             ),
+            chart=self.chart.initial(),
             screen=ScreenState(asked={}),
             consensus=ConsensusState(open={}),
             outcomes=OutcomesState(open=[]),
@@ -60,6 +66,12 @@ class Voting(Agent[VotingState]):
         self.excursions = Excursions(n)
         self.shown, self.regime_index = Specialized(shown), Specialized(regime_index)
 
+    def queue(self, frame: Frame, lo: int, hi: int) -> None:
+        """Note rows [lo, hi), which have just been applied."""
+        self.excursions.queue(frame, lo, hi)
+        if self.chart.sources:
+            self.chart.queue(frame, lo, hi)
+
     def put(self, cause: Event, draft: QuestionAsked) -> list[Event]:
         """Put a question to every voter but the screen, and mark those whose answers will not be counted."""
         _, asked, shadows = self.view.panel(draft.question)
@@ -68,6 +80,7 @@ class Voting(Agent[VotingState]):
 
     def snapshot(self) -> bytes:
         """Encode the state, with predictions in the order in which they will be measured."""
+        self.chart.read()
         self.excursions.read()
         for prediction in self.state.outcomes.open:
             if prediction.regime:

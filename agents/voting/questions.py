@@ -1,8 +1,8 @@
 """Decides when to ask the models, and what: at a fixed interval, and at once on vetted news.
 
 A new question about an instrument waits until the last one of its kind can no longer be answered. Questions consist of
-typed parts that cite the events they reflect. They contain nothing about the portfolio, so a what-if run with other
-limits asks the same questions and finds the same recorded answers. The exception is `rag.show_to_models`.
+typed parts that cite the events they reflect. By default they contain nothing about the portfolio, so a what-if run
+with other limits finds the same recorded answers. `Book.questions_depend_on_trades` has the exceptions.
 """
 
 from __future__ import annotations
@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.records import SEEN_AT
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import row_id
 from quorum.agents.state.voting import SeenText
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.voting.agent import Voting
+from quorum.agents.voting.parts import parts_of
 from quorum.agents.voting.prompt import digest_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
@@ -27,7 +27,7 @@ from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.control import BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import PORTFOLIO, PricePart, PromptPart, QuestionAsked
+from quorum.schemas.events.verdicts import PORTFOLIO, PromptPart, QuestionAsked
 from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
@@ -136,7 +136,7 @@ def _news_cooldown(voting: Voting) -> int:
 def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
     if not _is_voted_on(voting, index):
         return []
-    return _put(voting, cause, voting.view.instruments[index], _shown(voting, index, cause.observed_at), trigger)
+    return _put(voting, cause, voting.view.instruments[index], parts_of(voting, index, cause.observed_at), trigger)
 
 
 def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigger) -> list[Event]:
@@ -149,7 +149,7 @@ def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigge
     state.news_asked_at = [max(asked_at, now) for asked_at in state.news_asked_at]
     room = (MAX_PROMPT_BYTES - len(encode_lines([voting.instruction])) - 1) // len(universe)
     for index in universe:
-        price, *rest = _shown(voting, index, now)
+        price, *rest = parts_of(voting, index, now)
         own = [replace(price, shortable=voting.book.instruments[index].shortable), *rest][
             : (MAX_PARTS - 1) // len(universe)
         ]
@@ -160,13 +160,6 @@ def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigge
 
 def _is_voted_on(voting: Voting, index: int) -> bool:
     return voting.book.instruments[index].traded and voting.view.is_member(index) and voting.view.price(index) > 0.0
-
-
-def _shown(voting: Voting, index: int, now: int) -> Sequence[PromptPart]:
-    """Return what a question shows about an instrument, its price first, and note that it was asked about."""
-    state, price = voting.state.questions, _price_part(voting, index, now)
-    state.asked_at[index], state.asked_price[index] = price.observed_at, price.close
-    return price, *voting.view.text_parts(price.instrument, now)
 
 
 def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> list[Event]:
@@ -187,29 +180,3 @@ def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPa
         trigger=trigger,
     )
     return [voting.derive(draft, cause)] if voting.screen else voting.put(cause, draft)
-
-
-def _price_part(voting: Voting, index: int, now: int) -> PricePart:
-    market, instrument = voting.view.market, voting.view.instruments[index]
-    seen_at, kind, number, interval_ns, _ = market.seen[index].tolist()
-    cites = market.ids.get(instrument) or row_id(instrument, kind, interval_ns, number)
-    numbers = voting.shown.call(market.rows, index, voting.state.questions.asked_price.item(index))
-    close, return_since_ask, ema_fast, ema_slow, rsi, atr, volatility, drawdown, bars = numbers
-    count, tone = voting.view.tone(instrument, now)
-    price = PricePart(
-        cites=cites,
-        observed_at=seen_at,
-        instrument=instrument,
-        close=close,
-        return_since_ask=return_since_ask,
-        ema_fast=ema_fast,
-        ema_slow=ema_slow,
-        rsi=rsi,
-        atr=atr,
-        volatility=volatility,
-        drawdown=drawdown,
-        bars=int(bars),
-        text_count=count,
-        text_sentiment=tone,
-    )
-    return voting.annotate(price, index, now) if voting.annotate else price

@@ -19,6 +19,7 @@ from msgspec.structs import replace
 from quorum.connectors.voters.portfolio import by_symbol
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
+from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import (
     PORTFOLIO,
@@ -27,19 +28,23 @@ from quorum.schemas.events.verdicts import (
     PromptPart,
     Question,
     TextPart,
+    VerdictRequested,
 )
 from quorum.schemas.fields import MAX_PRICE, MAX_TEXT_CHARS, MIN_PRICE
+from quorum.schemas.prompts import MASKED_LEVEL, mask_factors
 
 Q = TypeVar("Q", bound=Question)
-BASE = 100.0
-"""The last price of every masked question. One factor for all questions would keep the shape of the chart."""
+BASE = MASKED_LEVEL
 LOWEST, HIGHEST = BASE / 2, BASE * 2
 """A number outside this range is not taken for a price on the masked scale."""
 MASKED_AT = 29_220 * NS_PER_DAY
 """The time of every masked question: 2050-01-01, of which no model remembers anything."""
 MAX_BARS = 1000
 """Cap on the count of bars, which would otherwise give the date away."""
-NOTE = "Prices are scaled so that the last price is 100; answer on that scale. ASSET in a text is the instrument."
+NOTE = (
+    "Prices are scaled so that the last price is 100; answer on that scale. ASSET in a text is the instrument."
+    " Volumes are scaled so that the mean of each table is 100."
+)
 ASSET, NAME, DATE, NUMBER, LINK = "ASSET", "NAME", "DATE", "NUMBER", "URL"
 _SPELLINGS = tuple(
     group.split("/")
@@ -92,11 +97,14 @@ def scaled(price: float, old: float, new: float) -> float:
 
 
 def as_shown(request: Q) -> Q:
-    """Return a request as an outside model may see it: masked if it asks for that, otherwise unchanged."""
+    """Return a request as an outside model may see it: without others' votes, and masked if it asks for that."""
     if request.instrument == PORTFOLIO and masked_close(request):
         single = [relabeled(as_shown(each), symbol, MASKED_AT) for symbol, each in by_symbol(request).items()]
         parts = (single[0].prompt[0], *(part for each in single for part in each.prompt[1:]))
         return replace(single[0], key=PORTFOLIO, instrument=PORTFOLIO, prompt=parts)
+    if isinstance(request, VerdictRequested) and any(type(part) is VotePart for part in request.prompt):
+        own = (part for part in request.prompt if type(part) is not VotePart or part.model == request.model)
+        request = replace(request, prompt=tuple(own))
     match request.prompt:
         case (InstructionPart(mask=True) as instruction, PricePart() as price, *rest):
             texts = [part for part in rest if isinstance(part, TextPart)]
@@ -111,6 +119,7 @@ def as_shown(request: Q) -> Q:
     prompt = (
         InstructionPart(text=f"{NOTE}\n\n{instruction.text}", sample=instruction.sample),
         _masked_price(price),
+        *(replace(masked, cites=NAME) for part in rest if (masked := _masked(part, price))),
         *(
             replace(
                 part,
@@ -123,6 +132,24 @@ def as_shown(request: Q) -> Q:
         ),
     )
     return relabeled(replace(request, prompt=prompt), ASSET, MASKED_AT)
+
+
+def _masked(part: PromptPart, price: PricePart) -> TermsPart | VotePart | ValuePart | AccountPart | CandlesPart | None:
+    """Return a part with numbers under the mask; None for any that is not known to be safe."""
+    match part:
+        case TermsPart() | VotePart():
+            return part
+        case ValuePart(about=0):
+            return replace(part, value=part.masked)
+        case AccountPart(entry_price=entry):
+            entry = entry and scaled(entry, price.close, BASE)
+            return replace(part, entry_price=entry, quantity=None, equity=None, currency="")
+        case CandlesPart():
+            level, size = mask_factors(part.last_price, part.volume)
+            factors = {"open": level, "high": level, "low": level, "close": level, "volume": size}
+            columns = {name: tuple(float(f"{x * by:.6g}") for x in getattr(part, name)) for name, by in factors.items()}
+            return replace(part, last_price=BASE, opened_s=(), **columns)  # holidays would give the date away
+    return None
 
 
 def _masked_price(price: PricePart) -> PricePart:
@@ -149,6 +176,8 @@ def relabeled(request: Q, instrument: str, at: int) -> Q:
         if isinstance(part, PricePart):
             longs, shorts = tuple(map(trade, part.similar_longs)), tuple(map(trade, part.similar_shorts))
             part = replace(part, instrument=instrument, similar_longs=longs, similar_shorts=shorts)
+        elif isinstance(part, CandlesPart):
+            part = replace(part, instrument=instrument if part.instrument == request.instrument else NAME)
         return part if isinstance(part, InstructionPart) else replace(part, observed_at=part.observed_at + shift)
 
     return replace(

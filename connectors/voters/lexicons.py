@@ -18,7 +18,7 @@ from math import fsum
 
 from quorum.connectors.voters.protocol import Answer, Opinion, abstention, computed
 from quorum.schemas.base import NS_PER_MIN
-from quorum.schemas.events.verdicts import Action, InstructionPart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import Action, PricePart, TextPart, VerdictRequested
 
 HALF_WEIGHT_AGE_NS = 15 * NS_PER_MIN
 """A text this much older than the newest part of the question has half the weight of a new one."""
@@ -49,7 +49,7 @@ class TextVoter(ABC):
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         newest, texts = 0, []
         for part in request.prompt:
-            if not isinstance(part, InstructionPart) and part.observed_at > newest:
+            if isinstance(part, (PricePart, TextPart)) and part.observed_at > newest:
                 newest = part.observed_at
             if type(part) is TextPart:
                 texts.append(part)

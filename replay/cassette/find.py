@@ -8,6 +8,7 @@ If `Book.questions_depend_on_trades`, each answer may change the next question, 
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from collections.abc import Callable, Iterable
 from decimal import Decimal
 from pathlib import Path
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.prices import price_of, worst_cost, worst_tokens
-from quorum.connectors.models.prompts import render, sent_bytes
+from quorum.connectors.models.prompts import likely_tokens, render, sent_bytes, tokens_by_part
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
 from quorum.replay.backtest import Backtest, Data
@@ -33,8 +34,6 @@ from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
 
-BYTES_A_TOKEN = 4
-"""Rough average for English prose and JSON."""
 LIKELY_REPLY_TOKENS = 250
 """Estimated length of an answer if none of the model's answers is recorded."""
 MOSTLY = 0.5
@@ -128,6 +127,8 @@ def record_span(
             recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
                 break
+            if book.questions_follow_rule and any(each.model != book.analysts.screen for each in requests):
+                ask = _one_by_one(recording, on_asked, stopping)  # the answers may have changed the rule's side
         return recording.finish(stopping, ends=ends)
 
 
@@ -158,6 +159,8 @@ class Estimate(msgspec.Struct, frozen=True, kw_only=True):
     likely_prompt_tokens: int
     likely_reply_tokens: int
     likely_usd: Decimal
+    parts: dict[str, tuple[int, Decimal]] = {}
+    """Likely prompt tokens and their cost, by part of the question."""
 
 
 def estimate(book: Book, span: Span, cassette: Path, on_progress: Callable[[Progress], None]) -> list[Estimate]:
@@ -182,9 +185,13 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
     """Return the tokens and cost of asking a model these questions."""
     settings = book.models[model]
     price = price_of(settings, in_batch=settings.batch)
-    sizes = [sent_bytes(render(one)) for one in left]
-    form = len(msgspec.json.encode(ANSWER_SCHEMA))
-    prompt = sum((size + form) // BYTES_A_TOKEN for size in sizes)
+    form = likely_tokens(msgspec.json.encode(ANSWER_SCHEMA).decode())
+    sizes, likely, parts = [], [], Counter[str]()
+    for one in left:
+        tokens = tokens_by_part(one) + Counter({"form of the answer": form})
+        sizes.append(sent_bytes(render(one)))
+        likely.append(tokens.total())
+        parts.update(tokens)
     reply = recorded.mean_reply_tokens(model) or LIKELY_REPLY_TOKENS
     worst = sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
     return Estimate(
@@ -194,9 +201,10 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
         reply_tokens=len(sizes) * settings.most_reply_tokens,
         worst_usd=worst,
         worst_retried_usd=2 * worst,
-        likely_prompt_tokens=prompt,
+        parts={name: (count, count * price.cost(1, 0)) for name, count in parts.items()},
+        likely_prompt_tokens=sum(likely),
         likely_reply_tokens=len(sizes) * reply,
-        likely_usd=sum((price.cost((size + form) // BYTES_A_TOKEN, reply) for size in sizes), NOTHING),
+        likely_usd=sum((price.cost(count, reply) for count in likely), NOTHING),
     )
 
 

@@ -19,7 +19,7 @@ from quorum.reports.explain.describe import (
 from quorum.reports.explain.evidence import Answer, Evidence, Signal
 from quorum.reports.explain.verdict import Call, Cited, Why
 from quorum.reports.explain.why_not import Miss, WhyNot
-from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, TextPart, VerdictGiven
+from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, PricePart, TextPart, VerdictGiven
 
 INDENT = "  "
 _ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "v")
@@ -47,7 +47,7 @@ def verdict_lines(why: Why) -> Iterator[str]:
 def order_lines(evidence: Evidence) -> Iterator[str]:
     """Yield the lines that explain an order, from the question to the venue's response."""
     for request in evidence.requests[:1]:
-        cites = [f"{part.cites}" for part in request.prompt if hasattr(part, "cites")]
+        cites = dict.fromkeys(part.cites for part in request.prompt if hasattr(part, "cites"))
         yield from _block(f"question {request.question}", [f"prompt {request.prompt_version}", *cites])
     for answer in evidence.verdicts:
         yield from _block(f"verdict {answer.id}", _answer_lines(answer))
@@ -173,6 +173,8 @@ def _cited_lines(cited: Cited) -> list[str]:
     at = f"observed {moment(cited.part.observed_at)} UTC"
     if cited.event is not None:
         return [f"{type(cited.event).__name__}, {at}", *_fields(cited.event)]
+    if not isinstance(cited.part, PricePart | TextPart):
+        return [f"{at}; the prompt above shows it"]
     shown = _lines(cited.part.text) if isinstance(cited.part, TextPart) else []
     return [f"{at}; the event is not in the archive; set --archive to another", *(f"shown: {line}" for line in shown)]
 

@@ -24,9 +24,9 @@ from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import Vote
 from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.parts import CitingPart
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import (
-    InstructionPart,
     ModelCallEnded,
     ModelCallStarted,
     PricePart,
@@ -59,7 +59,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
 class Cited(msgspec.Struct, frozen=True, kw_only=True):
     """A part of the question and the event that it shows, if that was found."""
 
-    part: PricePart | TextPart
+    part: CitingPart
     event: Event | None = None
 
 
@@ -184,8 +184,12 @@ def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
 
 
 def _cited(place: Finder, request: VerdictRequested, archives: Collection[Path | str]) -> Iterator[Cited]:
-    parts = [part for part in request.prompt if not isinstance(part, InstructionPart)]
-    missing = {part.cites for part in parts}
+    first: dict[str, CitingPart] = {}
+    for each in request.prompt:
+        if isinstance(each, CitingPart):
+            first.setdefault(each.cites, each)
+    parts = first.values()
+    missing = {part.cites for part in parts if isinstance(part, PricePart | TextPart)}
     marks = [mark_of(id) for id in sorted(missing)]
     texts = (*place.find(marks, None, TweetPosted), *place.find(marks, None, NewsPublished))
     events: dict[str, Event] = {text.id: replace(text, book="", seq=0) for text in texts if text.id in missing}
@@ -199,9 +203,9 @@ def _cited(place: Finder, request: VerdictRequested, archives: Collection[Path |
         yield Cited(part=part, event=events.get(part.cites))
 
 
-def _held(archive: Path | str, request: VerdictRequested, parts: Collection[PricePart | TextPart]) -> Iterator[Event]:
+def _held(archive: Path | str, request: VerdictRequested, parts: Collection[CitingPart]) -> Iterator[Event]:
     """Yield an archive's events at the times that the parts of a question name."""
-    times = {part.observed_at for part in parts}
+    times = {part.observed_at for part in parts if isinstance(part, PricePart | TextPart)}
     book = Book(name="why", instruments=(Instrument(id=request.instrument),))
     lo, hi = min(times), max(times) + 1
     yield from Archive(archive, find_files(archive, lo, hi), book, lo, hi).texts()

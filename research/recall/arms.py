@@ -94,15 +94,16 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
     """Replay a book without trading and return its unmasked questions. Raises BookError if they depend on trades."""
     if book.questions_depend_on_trades:
         raise BookError(
-            f"book {book.name}: with rag.show_to_models a question depends on earlier answers, so its versions cannot"
-            " be compared; turn that off for this test"
+            f"book {book.name}: with rag.show_to_models, or the slots account and votes, a question depends on earlier"
+            " answers, so its versions cannot be compared; turn that off for this test"
         )
+    reader = max(book.asked, key=lambda name: book.models[name].is_outside)  # so that questions have all their parts
     asks = replace(
         book,
-        analysts=replace(book.analysts, models=book.analysts.models[:1], screen="", mask=False),
+        analysts=replace(book.analysts, models=(reader,), screen="", mask=False),
         consensus=ConsensusSettings(agree=1),
         rollout=RolloutSettings(),
-        strategy=replace(book.strategy, rule="none", settings={}),
+        strategy=replace(book.strategy, rule="ema_cross" if book.strategy.rule == "ema_cross" else "none", settings={}),
         risk=replace(book.risk, code=None),
     )
     source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), History(book)

@@ -53,7 +53,7 @@ from quorum.schemas.currencies import Leg, conversion, money_of, pair_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
-from quorum.schemas.prompts import Prompt
+from quorum.schemas.prompts import Prompt, Slot, slots_of
 
 _ProperName = Annotated[str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)")]
 
@@ -146,7 +146,7 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     prompt_version: Literal["v2"] = "v2"
     """Version of the built-in prompt and of the answer format, which every question records. There is only one."""
     prompt: Prompt | None = None
-    """Prompt that replaces the built-in one: a file relative to the book, `headlines` or `numbers`."""
+    """Prompt that replaces the built-in one: a file relative to the book, `market`, `headlines` or `numbers`."""
     screen: str = ""
     """Name of a cheap model from `models` that is asked first. The others are asked unless it sees nothing to do. Empty
     asks all at once."""
@@ -336,7 +336,25 @@ class Book(Section, frozen=True, kw_only=True):
     @property
     def questions_depend_on_trades(self) -> bool:
         """Whether a question depends on earlier answers, limits and fills, so that it cannot be found in advance."""
-        return self.rag is not None and self.rag.show_to_models
+        return bool(self.rag and self.rag.show_to_models) or self.shows("account") or self.shows("votes")
+
+    @property
+    def questions_follow_rule(self) -> bool:
+        """Whether questions show the side of a strategy file, which a stop or a refusal can change."""
+        return self.shows("rule") and self.strategy.code is not None
+
+    @property
+    def slots(self) -> tuple[Slot, ...]:
+        """The slots that questions have parts for. Without a prompt of its own, none if only built-in voters vote."""
+        prompt = self.analysts.prompt
+        if not any(prompt or name not in self.models or self.models[name].is_outside for name in self.asked):
+            return ()
+        has_side = self.strategy.rule != "none" and not self.has_portfolio
+        return tuple([slot for slot in slots_of(prompt.text if prompt else "") if slot.name != "rule" or has_side])
+
+    def shows(self, name: str) -> bool:
+        """Return whether questions have a slot of this name."""
+        return any(slot.name == name for slot in self.slots)
 
     def is_current(self, future: Instrument, now: int) -> bool:
         """Return whether a future may be entered at `now`: after those that roll into it, and before it is closed."""

@@ -110,6 +110,7 @@ def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "instruments", f"a vote on weights takes at most {MAX_ITEMS}; list fewer, or use a @portfolio"
     settings = {
         "strategy.mode": book.strategy.mode == "advisory",
+        "analysts.prompt: {{votes}}": book.shows("votes"),
         "analysts.screen": book.analysts.screen,
         "consensus.fallback": consensus.fallback,
         "consensus.weights": consensus.weights != "equal",

@@ -15,12 +15,14 @@ from quorum.schemas.fields import (
     Label,
     MarketPrice,
     Name,
+    NonNegativeFloat,
     Note,
     PositiveInt,
     Price,
     Setting,
     SettingsText,
     Time,
+    TimeOrZero,
 )
 
 
@@ -163,6 +165,20 @@ class PastBar(Record, frozen=True, kw_only=True):
     high: MarketPrice
     low: MarketPrice
     close: MarketPrice
+    open: MarketPrice | None = None
+    """Set, like the next two, if the book's questions need more than indicators."""
+    volume: NonNegativeFloat | None = None
+    opened_at: TimeOrZero = 0
+
+
+class Reading(Record, frozen=True, kw_only=True):
+    """A number of a published series: see `SeriesPublished`."""
+
+    key: Name
+    name: Name
+    about: Time
+    observed_at: Time
+    value: float
 
 
 class HistoryGiven(Command, frozen=True, kw_only=True):
@@ -176,6 +192,8 @@ class HistoryGiven(Command, frozen=True, kw_only=True):
     bars: Annotated[tuple[PastBar, ...], BARS]
     series: Blob = b""
     """State of an own rule's indicators after the history of all instruments. Only the last event has it."""
+    readings: Annotated[tuple[Reading, ...], FEW] = ()
+    """The latest number of each series that the book's questions show."""
 
 
 class BacklogFound(Event, frozen=True, kw_only=True):

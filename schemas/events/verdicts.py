@@ -10,6 +10,8 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event, Record
+from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import Action as Action  # noqa: PLC0414 # part of a verdict
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
     FEW,
@@ -36,7 +38,6 @@ NEUTRAL = 0.0
 PORTFOLIO = "portfolio"
 """The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
 VotedWeights = Annotated[dict[Name, Score], FEW]
-Action = Literal["BUY", "SELL", "HOLD"]
 FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_recorded", "unavailable"]
 
 
@@ -52,12 +53,9 @@ class InstructionPart(Record, frozen=True, kw_only=True, tag_field="part", tag="
     """More names that the mask removes from texts."""
 
 
-class PricePart(Record, frozen=True, kw_only=True, tag_field="part", tag="price"):
+class PricePart(CitingPart, frozen=True, kw_only=True, tag="price"):
     """Market data and indicators at the time of the question. Returns and moves are fractions."""
 
-    cites: Name
-    """Id of the latest market event that these numbers reflect."""
-    observed_at: Time
     instrument: Name
     close: Price
     return_since_ask: float
@@ -87,11 +85,9 @@ class PricePart(Record, frozen=True, kw_only=True, tag_field="part", tag="price"
             msgspec.structs.force_setattr(self, "text_sentiment", NEUTRAL)
 
 
-class TextPart(Record, frozen=True, kw_only=True, tag_field="part", tag="text"):
+class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
     """One vetted text, always presented to the model as quoted material."""
 
-    cites: Name
-    observed_at: Time
     source: Label
     text: Text
     sentiment: Score
@@ -100,7 +96,7 @@ class TextPart(Record, frozen=True, kw_only=True, tag_field="part", tag="text"):
     """The key that the text was filed under, unless that is the question's instrument or `market`."""
 
 
-PromptPart = InstructionPart | PricePart | TextPart
+PromptPart = InstructionPart | PricePart | TextPart | TermsPart | CandlesPart | ValuePart | VotePart | AccountPart
 
 
 class Question(Event, frozen=True, kw_only=True):

@@ -36,7 +36,7 @@ def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str |
 def build_book(settings: dict[str, Any], path: Path) -> Book:
     """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`."""
     book = parse_settings(settings, path)
-    if book.code:
+    if book.code or book.analysts.prompt:
         from quorum.strategies.runtime import check_code
 
         check_code(book)

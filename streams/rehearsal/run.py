@@ -46,8 +46,9 @@ def rehearse(
     """
     if code := model_of(book):
         raise BookError(f"{code.file}: a @model cannot be rehearsed; omit --engine, or run `quorum live`")
-    if (ahead := Desk(book, REPLAY).strategy.ahead) and ahead.graph.series:
-        raise BookError("a rule that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
+    desk = Desk(book, REPLAY)
+    if desk.voting.chart.series or (desk.strategy.ahead and desk.strategy.ahead.graph.series):
+        raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")
     with new_run(settings.out) as out, ExitStack() as stack:

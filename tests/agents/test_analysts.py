@@ -293,5 +293,5 @@ def test_the_instruction_explains_what_hold_does_in_the_book(strategy: dict[str,
 def test_the_built_in_prompt_stays_the_same_so_that_recorded_answers_match() -> None:
     assert (
         sha256(encode(instruction_of(make_book()))).hexdigest()
-        == "60345f916df2e92fe9f4163d69abc87578aa1e31ce95258d5c1e3659619342aa"
+        == "42396616b7246f97eacf28b13deeddb49f8c982b14f5006afee32c4480ec2b5e"
     )

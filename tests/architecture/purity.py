@@ -13,7 +13,7 @@ from typing import TypeGuard
 from tests.architecture.tree import Source, imports
 
 MODULES = frozenset(
-    "__future__ abc binascii bisect collections cryptography dataclasses decimal enum fractions functools hashlib "
+    "__future__ abc ast binascii bisect collections cryptography dataclasses decimal enum fractions functools hashlib "
     "heapq itertools math msgspec numpy operator quorum re struct typing unicodedata".split()
 )
 """Modules that the core may import. None of them reads a clock, a file, a socket or a source of randomness."""

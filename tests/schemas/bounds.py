@@ -12,9 +12,10 @@ import msgspec
 from msgspec import inspect
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.events.control import HistoryGiven, PastBar
+from quorum.schemas.events.control import HistoryGiven, PastBar, Reading
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
 from quorum.schemas.events.lessons import LessonProposed, Sample
+from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.rollout import CandidateScored, Performance
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import (
@@ -38,12 +39,19 @@ PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
     InstructionPart: (QuestionAsked, "prompt", 0),
     PricePart: (QuestionAsked, "prompt", 1),
     TextPart: (QuestionAsked, "prompt", 3),
+    TermsPart: (QuestionAsked, "prompt", 4),
+    CandlesPart: (QuestionAsked, "prompt", 5),
+    ValuePart: (QuestionAsked, "prompt", 6),
+    VotePart: (QuestionAsked, "prompt", 7),
+    AccountPart: (QuestionAsked, "prompt", 8),
+    Reading: (HistoryGiven, "readings", 0),
 }
 """Location of each part in a golden event: event type, field and, in a list, index."""
 RECORDS: dict[str, type[Record]] = {kind.__name__: kind for kind in (*EVENT_TYPES, *PARTS)}
 
 NUMBERS = {
     "market price": """
+        PastBar.open
         TradeTicked.price QuoteTicked.bid QuoteTicked.ask BarClosed.open BarClosed.high BarClosed.low BarClosed.close
         TradeProposed.price PastBar.high PastBar.low PastBar.close""",
     "price": """
@@ -76,11 +84,13 @@ NUMBERS = {
         ActionTaken.per_share ActionApplied.price""",
     "change": "PositionAdjusted.quantity ActionApplied.held ActionApplied.quantity",
     "above zero": """
+        CandlesPart.bar_s
         ActionApplied.new_shares ActionApplied.old_shares
         BookMoved.entries BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
         ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
+        PastBar.volume TermsPart.bar_s TermsPart.horizon_min TermsPart.every_min AccountPart.positions
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
         Performance.outcomes Performance.drawdown Performance.lag Performance.rounds Performance.missed
         LossesSearched.tried LossesSearched.tested LossesSearched.passed
@@ -95,6 +105,7 @@ NUMBERS = {
         JournalProcessed.bars_needed SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
+        VotePart.confidence
         LessonProposed.p_value Performance.accuracy Performance.low Performance.high Performance.one_sided
         VerdictGiven.confidence VerdictGiven.size_hint ConsensusReached.confidence ConsensusReached.size_hint
         TradeProposed.confidence PortfolioScaled.scale
@@ -108,18 +119,24 @@ NUMBERS = {
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi",
     "time": """
+        TermsPart.observed_at CandlesPart.observed_at ValuePart.observed_at VotePart.observed_at
+        AccountPart.observed_at Reading.about Reading.observed_at
         PredictionsScored.since PredictionsScored.until
         LessonProposed.expires_at Sample.start Sample.end
         PlacementStarted.send_by TradeClosed.opened_at Neighbour.closed_at
         QuestionAsked.deadline_at ConfirmationRequested.expires_at PricePart.observed_at TextPart.observed_at
         BacklogFound.until BookMoved.last_at""",
     "time or zero": """
+        PastBar.opened_at ValuePart.about
         NewsFlagged.expires_at OrderRequested.expires_at OrderRequested.place_by TradeApproved.expires_at
         TradeApproved.closes_at
         OrderRequested.place_from
         TradeApproved.place_by BreakerTripped.until JournalProcessed.due JournalProcessed.warm_at
         PositionPredicted.expires_at NoticeQueued.expires_at""",
     "any": """
+        Reading.value TermsPart.round_trip_bps CandlesPart.last_price ValuePart.value ValuePart.masked
+        VotePart.return_pct AccountPart.position_pct AccountPart.cash_pct AccountPart.entry_price AccountPart.quantity
+        AccountPart.equity
         Sample.mean_pct Sample.others_mean_pct Performance.lead SeriesPublished.reading
         NewsFlagged.move_pct BreakerTripped.limit BreakerTripped.value OutcomeMeasured.return_pct
         Route.fee_bps PricePart.return_since_ask PricePart.ema_fast PricePart.ema_slow
@@ -200,6 +217,7 @@ MULTILINE = {
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
 MAY_BE_EMPTY = """
+    AccountPart.currency
     NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency FundingPaid.currency

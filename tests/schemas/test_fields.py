@@ -185,7 +185,7 @@ def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> Non
     assert_accepted(path, (item,) * limit)
     assert_refused_as_read(path, (item,) * (limit + 1))
     assert_refused(path, [item])
-    for stranger in (None, 1.0, full(RulesChanged)):
+    for stranger in (None, "1" if type(item) is float else 1.0, full(RulesChanged)):
         event, place = changed(path, (item, stranger))
         with pytest.raises(RefusedError) as refusal:
             check(event)

@@ -18,7 +18,7 @@ from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.connectors.voters.protocol import Answer, no_opinion
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.verdicts import PricePart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import PricePart, PromptPart, TextPart, VerdictRequested
 
 _QUOTED = (AttributeError, ImportError, NameError, TypeError)
 """Errors whose message is about the code. Other messages may contain an address with a password."""
@@ -33,6 +33,8 @@ class Question(NamedTuple):
     price: PricePart
     texts: tuple[TextPart, ...]
     """Vetted texts, newest first."""
+    parts: tuple[PromptPart, ...] = ()
+    """All parts of the question, such as candles: see `schemas.events.parts`."""
 
 
 class PortfolioQuestion(NamedTuple):
@@ -47,7 +49,7 @@ def _question_of(request: VerdictRequested) -> Question:
     price = next(part for part in request.prompt if isinstance(part, PricePart))
     texts = [part for part in request.prompt if isinstance(part, TextPart)]
     texts.sort(key=lambda text: text.observed_at, reverse=True)
-    return Question(request.instrument, request.observed_at, price, tuple(texts))
+    return Question(request.instrument, request.observed_at, price, tuple(texts), parts=request.prompt)
 
 
 def check_function(code: Code) -> None:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from math import exp
 
-from quorum.connectors.models.prompts import QUESTION, quoted
+from quorum.connectors.models.prompts import quoted
 from quorum.connectors.voters.lexicons import steady
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.verdicts import (
@@ -20,7 +20,7 @@ from quorum.schemas.events.verdicts import (
     Question,
     TextPart,
 )
-from quorum.schemas.prompts import SLOT, TEXTS, parts_of, slot_of
+from quorum.schemas.prompts import TEXTS, slots_of
 
 FORM = "short-1"
 """Stored in each trained model's file. Any change to the prompt or the votes requires a new name."""
@@ -35,8 +35,8 @@ _LINK = re.compile(r"(?:https?://|www\.|pic\.twitter\.com/)\S*")
 
 def shown(request: Question) -> tuple[PricePart | None, list[str]]:
     """Return the prices, unless the book's prompt hides them, and the newest texts."""
-    _, question = parts_of(next(part.text for part in request.prompt if isinstance(part, InstructionPart)))
-    slots = {slot_of(match).name for match in SLOT.finditer(question or QUESTION)}
+    text = next(part.text for part in request.prompt if isinstance(part, InstructionPart))
+    slots = {slot.name for slot in slots_of(text)}
     price = next((part for part in request.prompt if isinstance(part, PricePart)), None)
     texts = [part.text for part in request.prompt if isinstance(part, TextPart)]
     return price if slots - {TEXTS, "instrument"} else None, texts[:MAX_TEXTS]

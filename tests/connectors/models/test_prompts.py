@@ -81,7 +81,7 @@ def test_rendered_prompts_match_the_golden_files(name: str, request_: VerdictReq
 
 def test_the_digest_depends_on_where_system_and_user_prompt_split() -> None:
     rendered = render(asked(PRICE, *TEXTS))
-    assert sent_sha256(rendered) == "056af82a7f5e97c55f219bfd8671d31ce1dadcd3235e83841327d9d1db5c8a46"
+    assert sent_sha256(rendered) == "fba4e7dbc4bd3a04831929faca1f451c77dda7cd0748e25d0a2ea0ec54b780a1"
     parted = rendered._replace(system=rendered.system + "x", user=rendered.user[1:])
     assert len({sent_sha256(each) for each in (rendered, parted, rendered._replace(user=""))}) == 3
 
@@ -137,5 +137,5 @@ def test_placeholders_in_a_text_are_not_expanded() -> None:
 def test_numbers_are_written_without_exponents() -> None:
     user = render(asked(msgspec.structs.replace(PRICE, close=8.12e-6, atr=1e12, return_since_ask=-1e-9))).user
     assert "Last price: 0.00000812," in user
-    assert "ATR of one bar: 1000000000000" in user
-    assert "last question: 0.000 %" in user
+    assert "ATR: 1000000000000" in user
+    assert " 0.000 % since the last question" in user

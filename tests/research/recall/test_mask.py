@@ -42,7 +42,7 @@ def question(
     text: str = "Bitcoin is up", close: float = 8000.0, instrument: str = "BTC/USD@bitfinex"
 ) -> VerdictRequested:
     request = full(QuestionAsked).requests()[0]
-    _, price, _, quoted = request.prompt
+    _, price, _, quoted, *_ = request.prompt
     assert isinstance(price, PricePart)
     trade = Neighbour(
         number=1, instrument=instrument, closed_at=price.observed_at, return_pct=1, similarity=1, weight=1

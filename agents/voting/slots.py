@@ -1,0 +1,114 @@
+"""What a prompt's candles, indicators and series stand for in a book.
+
+An indicator is computed from the latest candles at each question. It therefore needs no state of its own, follows
+splits, and can be computed on masked candles, although nobody knows which of its numbers are prices.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from functools import lru_cache
+from math import isfinite
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.agents.common.periods import MONTH_S, WEEK_S
+from quorum.agents.frame import Floats
+from quorum.agents.series import bars as b
+from quorum.agents.series.define import Constants, Series, seconds_of
+from quorum.agents.series.evaluate import SHOWN, Interpreter
+from quorum.agents.series.graph import Graph, place_of, table_graph
+from quorum.agents.series.warmup import SETTLED, bars_until_warm
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import BookError
+from quorum.schemas.prompts import CANDLES, LONGER, Slot
+from quorum.schemas.zones import DAY_S
+
+FEWEST_CANDLES, MOST_CANDLES = 200, 2_000
+"""Bounds of the number of candles from which an indicator is computed."""
+_LONGER_S, _LONGER_BY = (60, 3_600, 14_400, DAY_S, WEEK_S), 5
+
+
+class Source(NamedTuple):
+    """Where a slot's part comes from: candles, an indicator on them, or a published series."""
+
+    slot: str
+    instrument: int | None
+    """Index of the instrument, if it is not the question's own."""
+    bar_s: int
+    candles: int
+    graph: Graph | None = None
+    series: str = ""
+
+
+def sources_of(book: Book) -> Iterator[Source]:
+    """Yield the sources of a book's questions. Raises BookError if its prompt does not fit it."""
+    for slot in book.slots:
+        if slot.name == CANDLES or slot.is_expression:
+            try:
+                source = _source(slot, tuple([each.id for each in book.instruments]), book.features.bar_s)
+            except (TypeError, ValueError, ArithmeticError) as error:
+                raise BookError(f"analysts.prompt: {{{{{slot}}}}}: {error}") from None
+            if source and source.series and book.analysts.mask:
+                raise BookError(f"analysts.prompt: {{{{{slot}}}}} cannot be masked; remove it, or turn the mask off")
+            if source:
+                yield source
+
+
+@lru_cache(128)
+def _source(slot: Slot, instruments: tuple[str, ...], bar_s: int) -> Source | None:
+    """Return a slot's source; None if it asks for longer candles than any that can be built."""
+    if slot.is_expression:
+        source = _expression(slot.name, instruments, bar_s)
+    else:
+        count, timeframe, name, *_ = *slot.format.split(","), "", ""
+        index = place_of(name, instruments) if name else None
+        if timeframe == LONGER:
+            longer = [each for each in (*_LONGER_S, MONTH_S) if each >= _LONGER_BY * bar_s and _fits(each, bar_s)]
+            return Source(str(slot), index, longer[0], int(count)) if longer else None
+        source = Source(str(slot), index, seconds_of(timeframe) if timeframe else bar_s, int(count))
+    if not _fits(source.bar_s, bar_s):
+        raise ValueError(f"bars of {source.bar_s} s cannot be built from the book's of {bar_s} s; lower features.bar_s")
+    return source
+
+
+def _fits(every_s: int, bar_s: int) -> bool:
+    return every_s == bar_s or (every_s if every_s % MONTH_S else DAY_S) % bar_s == 0
+
+
+def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
+    from quorum.agents.series.expressions import series_of  # noqa: PLC0415 - loads every indicator
+
+    series, index = series_of(text), None
+    while series.definition in ("every", "of"):
+        kind, (series, detail) = series.definition, series.arguments
+        index, bar_s = (place_of(detail, instruments), bar_s) if kind == "of" else (index, detail)
+    if _chooses(series):
+        raise ValueError(
+            "`.every` and `.of` must come last in a prompt; use one slot for each timeframe and instrument"
+        )
+    graph = table_graph({text: series}, instruments[:1], bar_s)
+    if graph.series and len(graph.nodes[:-1]) == 1 and graph.series[0][1] is None:
+        return Source(text, index, bar_s, 0, series=graph.series[0][0])
+    if graph.series or graph.reads_texts or any(node.kind == "member" for node in graph.nodes):
+        raise ValueError('an indicator in a prompt reads only its own candles; a series stands alone: {{series("pe")}}')
+    needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
+    reads_clock = any(type(each) is Constants for node in graph.nodes for each in node.arguments)
+    day = (DAY_S + 3_600) // bar_s if reads_clock else 0  # a VWAP needs all of a day, which may have 25 hours
+    if max(needed, day) > MOST_CANDLES:
+        raise ValueError(f'it needs more than {MOST_CANDLES:,} bars; compute it on longer ones, as with .every("1h")')
+    return Source(text, index, bar_s, min(max(FEWEST_CANDLES, SETTLED * needed, day), MOST_CANDLES), graph)
+
+
+def _chooses(value: object) -> bool:
+    """Return whether a series, or one of its inputs, chooses a timeframe or an instrument."""
+    return isinstance(value, Series) and (value.definition in ("every", "of") or any(map(_chooses, value.arguments)))
+
+
+def value_on(graph: Graph, candles: Floats) -> float | None:
+    """Return an indicator's value after some candles; None if it has none."""
+    bars = np.zeros((len(candles), b.WIDTH))
+    bars[:, : b.TIME + 1], bars[:, b.STEP] = candles, np.arange(len(candles))
+    results = Interpreter(graph)(bars, graph.initial())
+    return None if results.failure or not isfinite(value := results.table.item(-1, SHOWN)) else value + 0.0

@@ -1,0 +1,123 @@
+"""Puts the numbers of a question into words. Each function returns whole lines, or nothing if its part is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from decimal import Decimal
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, VotePart
+from quorum.schemas.events.verdicts import PricePart
+from quorum.schemas.zones import DAY_S
+
+_SCORED_DAYS = 7
+"""The longest horizon: see `agents.voting.outcomes`."""
+_UNITS = (("month", 2_629_746), ("week", 7 * DAY_S), ("day", DAY_S), ("hour", 3_600), ("minute", 60), ("second", 1))
+
+
+def number(value: float, digits: int = 6) -> str:
+    """Return a number with so many significant digits, without an exponent."""
+    return f"{Decimal(f'{value:z.{digits}g}'):f}"
+
+
+def age(at: int, now: int) -> str:
+    """Return the time between two moments in ns, in the largest unit that it has two of."""
+    seconds = max(now - at, 0) // NS_PER_S
+    units = ("days", DAY_S), ("h", 3_600), ("min", 60)
+    return next((f"{seconds // size} {name}" for name, size in units if seconds >= 2 * size), f"{seconds} s")
+
+
+def _length(seconds: int) -> str:
+    name, size = next(unit for unit in _UNITS if seconds % unit[1] == 0)
+    return f"{seconds // size} {name}{'' if seconds == size else 's'}"
+
+
+def indicators(price: PricePart | None, terms: TermsPart) -> Iterator[str]:
+    """Yield the book's own indicators, with their periods if those are known."""
+    if price is None:
+        return
+    yield f"Indicators on bars of {_length(terms.bar_s)}:" if terms.bar_s else "Indicators:"
+    values = {
+        "Fast EMA": number(price.ema_fast),
+        "Slow EMA": number(price.ema_slow),
+        "RSI": f"{price.rsi:.1f}",
+        "ATR": f"{number(price.atr, 4)} ({number(100 * price.atr / price.close, 3)} % of the price)",
+    }
+    for (name, value), period in zip(values.items(), terms.periods or (0, 0, 0, 0), strict=False):
+        cold = f" (from only {price.bars} bars)" if price.bars < period else ""
+        yield f"{name}{f'({period})' if period else ''}: {value}{cold}"
+    yield f"Standard deviation of one bar's return: {100 * price.volatility:.3f} %"
+    yield f"Distance from the highest close of {price.bars} bars: {100 * price.drawdown:z.2f} %"
+
+
+def horizon(terms: TermsPart) -> Iterator[str]:
+    """Yield how long a vote counts, and how it is scored."""
+    if terms.horizon_min:
+        days, minutes = divmod(terms.horizon_min, 1_440)  # seven trading days are no week
+        span = _length(60 * terms.horizon_min) if minutes or days == 1 else f"{days} days"
+        yield (
+            f"Horizon: {span} of trading. Your vote is in force that long, or until the next one. Unless you name"
+            f" another horizon, it is scored at the first question after {'that' if days < _SCORED_DAYS else '7 days'}."
+            f" Questions are {_length(60 * terms.every_min)} apart."
+        )
+    elif terms.every_min:
+        yield f"Horizon: {_length(60 * terms.every_min)}, until the next question."
+
+
+def costs(terms: TermsPart) -> Iterator[str]:
+    """Yield what a trade costs, and what a SELL can do."""
+    if terms.round_trip_bps is not None:
+        shorts = "Short positions are allowed." if terms.shortable else "It cannot be sold short."
+        yield f"Costs: {number(terms.round_trip_bps / 100)} % to enter and leave. A smaller move loses money. {shorts}"
+
+
+def rule(terms: TermsPart) -> Iterator[str]:
+    """Yield the side of the book's rule."""
+    if terms.rule:
+        yield f"Signal of our mechanical rule: {terms.rule}. Judge for yourself."
+
+
+def candles(part: CandlesPart, name: str) -> Iterator[str]:
+    """Yield a table of candles. `name` describes their instrument, unless it is the question's own."""
+    most = max(part.volume, default=0.0)
+    unit, size = next(
+        (each for each in ((" in millions", 1e6), (" in thousands", 1e3)) if most >= 10 * each[1]), ("", 1)
+    )
+    yield f"Candles of {_length(part.bar_s)}{name}, oldest first{'; the last is unfinished' * part.is_forming}:"
+    yield f"open,high,low,close{f',volume{unit}' if most else ''}"
+    times = part.opened_s if part.bar_s < DAY_S else ()
+    for n, (*prices, volume) in enumerate(zip(part.open, part.high, part.low, part.close, part.volume, strict=False)):
+        if 0 < n < len(times) and (gap := times[n] - times[n - 1] - part.bar_s) > 0:
+            yield f"(no prices for {age(0, gap * NS_PER_S)})"
+        yield ",".join(map(number, prices)) + (f",{number(volume / size, 3)}" if most else "")
+
+
+def account(part: AccountPart | None, price: PricePart | None) -> Iterator[str]:
+    """Yield the position and the account."""
+    if part is None or price is None:
+        return
+    if part.entry_price:
+        side, name = (1, "long") if part.position_pct >= 0 else (-1, "short")
+        size = f" {number(abs(part.quantity), 8)}" if part.quantity else ""
+        gain = 100 * side * (price.close - part.entry_price) / abs(part.entry_price)
+        yield (
+            f"Position: {name}{size} from {number(part.entry_price)}, {gain:+z.2f} % before costs,"
+            f" {abs(part.position_pct):.1f} % of equity."
+        )
+    else:
+        yield "Position: none."
+    equity = "" if part.equity is None else f"equity {number(part.equity)} {part.currency}, "
+    yield f"Account: {equity}cash {part.cash_pct:z.1f} % of equity, open positions {part.positions}."
+
+
+def votes(parts: Sequence[VotePart], now: int) -> Iterator[str]:
+    """Yield a model's earlier votes. A question that is not addressed to one model names who gave each."""
+    yield f"Some of your latest BUY and SELL votes on it, newest first:{'' if parts else ' none.'}"
+    is_shared = len({each.model for each in parts}) > 1
+    for each in parts:
+        outcome = "not scored yet"
+        if each.return_pct is not None:
+            is_right = each.return_pct > 0 if each.action == "BUY" else each.return_pct < 0
+            outcome = f"{'right' if is_right else 'wrong'}, the price moved {each.return_pct:+z.2f} %"
+        who = f"(only for {each.model}) " * is_shared
+        yield f"- {who}{age(each.observed_at, now)} ago, {each.action} with confidence {each.confidence:.2f}: {outcome}"

@@ -1,0 +1,90 @@
+"""The parts that a question has only if its prompt shows them. The built-in voters read none of them."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal
+
+from quorum.schemas.base import Record
+from quorum.schemas.fields import FEW, Count, Label, Name, PositiveInt, Share, Time, TimeOrZero
+
+Action = Literal["BUY", "SELL", "HOLD"]
+Column = Annotated[tuple[float, ...], FEW]
+
+
+class CitingPart(Record, frozen=True, kw_only=True, tag_field="part"):
+    """A part that reflects events."""
+
+    cites: Name
+    """Id of the latest event that it reflects."""
+    observed_at: Time
+
+
+class TermsPart(CitingPart, frozen=True, kw_only=True, tag="terms"):
+    """What a vote is for. A field that the prompt does not show is left out, so that it cannot change the hash."""
+
+    bar_s: Count = 0
+    periods: Annotated[tuple[PositiveInt, ...], FEW] = ()
+    """Of the fast EMA, the slow EMA, the RSI and the ATR, in bars."""
+    horizon_min: Count = 0
+    """Trading time for which a vote is in force, and after which it is scored unless it names another."""
+    every_min: Count = 0
+    round_trip_bps: float | None = None
+    """Fees, spread, taxes and slippage of buying and selling at the market, without a minimum fee."""
+    shortable: bool = False
+    rule: Literal["long", "short", "flat", "undecided"] | None = None
+    """What the book's rule wants."""
+
+
+class CandlesPart(CitingPart, frozen=True, kw_only=True, tag="candles"):
+    """The latest candles of an instrument, oldest first, adjusted for splits and dividends like the indicators."""
+
+    slot: Name
+    """The slot of the prompt that it fills."""
+    instrument: Name
+    bar_s: PositiveInt
+    last_price: float
+    opened_s: Annotated[tuple[Count, ...], FEW] = ()
+    """When each candle opened, in seconds since 1970. A masked question has no times."""
+    open: Column = ()
+    high: Column = ()
+    low: Column = ()
+    close: Column = ()
+    volume: Column = ()
+    is_forming: bool = False
+    """Whether the last candle lacks some of the book's bars, because its period has not ended."""
+
+
+class ValuePart(CitingPart, frozen=True, kw_only=True, tag="value"):
+    """An indicator or a published series."""
+
+    slot: Name
+    value: float | None = None
+    """None while it has none."""
+    masked: float | None = None
+    """The indicator on masked candles."""
+    about: TimeOrZero = 0
+    """The time that a published number is about."""
+
+
+class VotePart(CitingPart, frozen=True, kw_only=True, tag="vote"):
+    """An earlier vote on the instrument. Only the model that gave it sees it."""
+
+    model: Name
+    action: Action
+    confidence: Share
+    return_pct: float | None = None
+    """The instrument's return over the vote's horizon; None until it is measured."""
+
+
+class AccountPart(CitingPart, frozen=True, kw_only=True, tag="account"):
+    """The position and the account, at the cited price. A masked question has no quantity, equity or currency."""
+
+    position_pct: float
+    """Signed notional of the position, in percent of equity."""
+    cash_pct: float
+    positions: Count
+    """Number of instruments in which the book has a position."""
+    entry_price: float | None = None
+    quantity: float | None = None
+    equity: float | None = None
+    currency: Label = ""

@@ -21,7 +21,7 @@ from quorum.agents.common.seen import SeenEntries
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
-from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, with_similar_trades
+from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, is_unfamiliar, with_similar_trades
 from quorum.agents.orders.agent import Orders
 from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST, ONLY_IF
 from quorum.agents.portfolio import Portfolio
@@ -80,7 +80,8 @@ class Desk:
         if book.rollout.candidates:
             view.panel = partial(panel_of, view)
         self.market, self.portfolio, self.orders = Market(view), Portfolio(view), Orders(view)
-        self.voting = Voting(view, partial(with_similar_trades, view) if book.rag and book.rag.show_to_models else None)
+        annotate = partial(with_similar_trades, view) if book.rag and book.rag.show_to_models else None
+        self.voting = Voting(view, annotate, partial(is_unfamiliar, view) if book.spares_questions else None)
         self.strategy, self.risk = Strategy(view, runtime), Risk(view, runtime, MEMORY_CHECKS)
         self.memory, self.rollout = Memory(view), Rollout(view)
         owners = self.market, self.voting, self.strategy, self.risk, self.orders, self.portfolio

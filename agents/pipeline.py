@@ -63,7 +63,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "TweetPosted": (ingestion.on_tweet_posted, questions.on_tweet_posted),
     "NewsPublished": (ingestion.on_news_published, questions.on_news_published),
     "NewsVetted": (Market.on_news_vetted, questions.on_news_vetted, rule.on_news_vetted),
-    "NewsDiscarded": (questions.on_news_discarded,),
+    "NewsDiscarded": (questions.on_news_discarded,), "AnalysisRequested": (questions.on_analysis_requested,),
     "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
     "HistoryGiven": (Market.on_history_given, parts.on_history_given, rule.on_history_given, model.on_started),
     "SeriesPublished": (parts.on_published, series.on_published),

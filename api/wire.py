@@ -64,12 +64,17 @@ async def _timeline(book: BookId, sources: Served) -> Timeline:
 Opened = Annotated[Timeline, Depends(_timeline)]
 
 
+def require(caller: Credential, scope: Scope) -> None:
+    """Raise HTTPException unless the caller has a scope."""
+    if scope not in caller.scopes:
+        own = ", ".join(sorted(caller.scopes))
+        raise HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}; {caller.holder} has only {own}")
+
+
 def needs(scope: Scope) -> params.Depends:
     """Return a dependency that refuses callers without a scope. The guard has already demanded `read`."""
 
     async def check(caller: Caller) -> None:
-        if scope not in caller.scopes:
-            own = ", ".join(sorted(caller.scopes))
-            raise HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}; {caller.holder} has only {own}")
+        require(caller, scope)
 
     return params.Depends(check)

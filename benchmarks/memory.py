@@ -124,7 +124,10 @@ def gate() -> None:
         columns = [table[name].to_numpy() for name in ("open", "high", "low", "close", "volume")]
         frame = minute_bars(table["ts"].to_numpy().astype(np.int64) * NS_PER_MS, columns)
         for minutes in (5, 15, 60):
-            off, on = (replay(Desk(book_with(rag, 60 * minutes)), frame) for rag in ({"min_weighted_win_rate": 0}, {}))
+            off, on = (
+                replay(Desk(book_with(rag, 60 * minutes)), frame)
+                for rag in ({"min_weighted_win_rate": 0}, {"first_trades": None})
+            )
             least = RagSettings().min_weighted_win_rate
             held = {e.cause for e in all_of(TradesRecalled, off) if e.win_rate is not None and e.win_rate < least}
             every, gated = all_of(TradeClosed, off), all_of(TradeClosed, on)

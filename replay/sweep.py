@@ -273,5 +273,6 @@ def question_settings(book: Book) -> bytes:
     if book.questions_depend_on_trades or book.questions_follow_rule:
         return encode(book)
     shown = {"horizon": book.strategy.bias_ttl_min, "costs": (book.venue, book.instruments), "rule": book.strategy.rule}
-    terms = instruction_of(book), {name: value for name, value in shown.items() if book.shows(name)}
+    weighted = book.votes_on_weights and book.instruments
+    terms = instruction_of(book), weighted, {name: value for name, value in shown.items() if book.shows(name)}
     return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus, terms))

@@ -221,6 +221,7 @@ TOPICS: tuple[Topic, ...] = (
             control.BookRetirementRequested,
             control.BookMoved,
             control.HistoryGiven,
+            control.AnalysisRequested,
             lessons.ReviewRequested,
             lessons.LessonApproved,
             lessons.LessonDismissed,

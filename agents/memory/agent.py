@@ -1,4 +1,4 @@
-"""The owner of closed trades and lessons, and how it joins the core: by two risk checks, and by adding to questions.
+"""The owner of closed trades and lessons, and how it joins the core: by risk checks, and by shaping questions.
 
 The six owners do not import it.
 """
@@ -123,13 +123,41 @@ def with_similar_trades(view: View, price: PricePart, k: int, now: int) -> Price
     return replace(price, similar_longs=longs, similar_shorts=shorts)
 
 
-def similar_trades(entry: Entry) -> Reading | None:
-    """Measure how often similar trades won. Adds, and trades that a person requests or confirms, are not judged."""
-    terms, rag, recalled = entry.terms, entry.view.book.rag, _state(entry.view).trades.recalled
-    if isinstance(terms, Sizing) or terms.request or terms.adds or entry.is_trial or not rag or not recalled:
+def is_unfamiliar(view: View, k: int, now: int) -> bool:
+    """Return whether the book has nothing to close in an instrument, and too few similar trades to enter it."""
+    closed, rag, listings = _state(view).history, view.book.rag or RagSettings(), view.listings[k]
+    if _is_gathering(view, rag, now) or any(view.orders.sides[x] or view.portfolio.quantity(x) for x in listings):
+        return False
+    vectors = (situation_now(view, k, side, now).vector for side in (1, -1))
+    return all(len(similar(closed, vector, now, rag)) < rag.min_similar_trades for vector in vectors)
+
+
+def _is_gathering(view: View, rag: RagSettings, now: int) -> bool:
+    """Return whether the book still collects its first trades. It does so again once they have aged."""
+    known = _state(view).history.count_since(now - int(rag.max_age_days * NS_PER_DAY))
+    return not rag.holds_unfamiliar or known < (rag.first_trades or 0)
+
+
+def _recalled(entry: Entry) -> TradesRecalled | None:
+    """Return what to judge an entry by. Adds, and trades that a person requests or confirms, are not judged."""
+    is_exempt = isinstance(terms := entry.terms, Sizing) or terms.request or terms.adds or entry.is_trial
+    return None if is_exempt else _state(entry.view).trades.recalled
+
+
+def enough_trades(entry: Entry) -> Reading | None:
+    """Count the similar trades."""
+    rag, recalled = entry.view.book.rag, _recalled(entry)
+    if not rag or not recalled or _is_gathering(entry.view, rag, entry.now):
         return None
-    least, rate = rag.min_weighted_win_rate, recalled.win_rate
-    return None if rate is None else Reading(rate >= least, least, rate)
+    return Reading(recalled.win_rate is not None, rag.min_similar_trades, len(recalled.neighbours))
+
+
+def similar_trades(entry: Entry) -> Reading | None:
+    """Measure how often similar trades won."""
+    rag, recalled = entry.view.book.rag, _recalled(entry)
+    if not rag or not recalled or recalled.win_rate is None:
+        return None
+    return Reading(recalled.win_rate >= rag.min_weighted_win_rate, rag.min_weighted_win_rate, recalled.win_rate)
 
 
 def losing_pattern(entry: Entry) -> Reading | None:
@@ -148,6 +176,7 @@ def losing_pattern(entry: Entry) -> Reading | None:
 
 
 MEMORY_CHECKS = (
+    Rejects("too few similar trades", "rag.min_similar_trades", enough_trades, lambda book: book.rag),
     Rejects("similar trades lost", "rag.min_weighted_win_rate", similar_trades, lambda book: book.rag),
     Rejects("losing pattern", "", losing_pattern, lambda book: book.lessons.is_on),
 )

@@ -86,9 +86,13 @@ class History:
     def near(self, vector: bytes, since: int, most: int, within: int) -> list[tuple[PastTrade, int]]:
         """Return the nearest trades that closed at `since` or later, with their squared distances. See `nearest`."""
         oldest = self._end - len(self)
-        first = oldest + bisect_left(self.stored.facts["closed_at"], since)
+        first = self._end - self.count_since(since)
         found = nearest(self._columns, first, self._end, np.frombuffer(vector, np.int8), most, within)
         return [(self[index - oldest], squared) for index, squared in found.tolist()]
+
+    def count_since(self, since: int) -> int:
+        """Return the number of trades that closed at `since` or later."""
+        return len(self) - bisect_left(self.stored.facts["closed_at"], since)
 
     def __len__(self) -> int:
         """Return the number of trades that are kept."""

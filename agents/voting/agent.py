@@ -31,6 +31,8 @@ from quorum.schemas.events.verdicts import PricePart, QuestionAsked
 
 Annotate = Callable[[PricePart, int, int], PricePart]
 """Adds to what a question shows about the instrument of an index, at a time."""
+IsFutile = Callable[[int, int], bool]
+"""Returns whether no answer about the instrument of an index could lead to a trade, at a time."""
 
 
 class Voting(Agent[VotingState]):
@@ -38,7 +40,7 @@ class Voting(Agent[VotingState]):
 
     name = "voting"
 
-    def __init__(self, view: View, annotate: Annotate | None = None) -> None:
+    def __init__(self, view: View, annotate: Annotate | None = None, is_futile: IsFutile | None = None) -> None:
         """Start without questions. Raises BookError if the prompt does not fit the book."""
         n, book = len(view.instruments), view.book
         self.slots = frozenset(slot.name for slot in book.slots)
@@ -53,7 +55,7 @@ class Voting(Agent[VotingState]):
             outcomes=OutcomesState(open=[]),
         )
         super().__init__(view, state)
-        self.annotate = annotate
+        self.annotate, self.is_futile = annotate, is_futile
         self.instruction = instruction_of(book)
         self.every = book.analysts.every_min * NS_PER_MIN
         """Interval between scheduled questions, in ns."""

@@ -55,6 +55,8 @@ def adapt(voting: Voting, before: Book) -> None:
 
 def on_question_asked(voting: Voting, event: QuestionAsked) -> Iterable[Event]:
     """Open the question. A question to the screening model is not opened yet."""
+    if event.trigger == "request":
+        return ()
     if voting.screen not in event.models:
         _opened(voting, event).votes |= {model: None for model in event.models if model not in event.shadows}
     elif voting.screen_votes:

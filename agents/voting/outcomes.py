@@ -22,7 +22,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusReached
-from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.schemas.events.verdicts import ANALYSIS, VerdictGiven
 
 MAX_HORIZON_NS = 7 * NS_PER_DAY
 """Maximum horizon. Predictions for longer are measured after this time."""
@@ -30,7 +30,7 @@ MAX_HORIZON_NS = 7 * NS_PER_DAY
 
 def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
     """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
-    if event.action == "HOLD":
+    if event.action == "HOLD" or event.question.startswith(ANALYSIS):
         return ()
     state, market, index = voting.state.outcomes, voting.view.market, voting.index_of.get(event.instrument)
     if index is None or voting.view.price(index) <= 0.0:

@@ -22,7 +22,7 @@ from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import HistoryGiven, Reading
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
-from quorum.schemas.events.verdicts import PricePart, PromptPart, VerdictGiven
+from quorum.schemas.events.verdicts import ANALYSIS, PricePart, PromptPart, VerdictGiven
 from quorum.schemas.fields import as_name
 from quorum.schemas.prompts import mask_factors
 
@@ -188,7 +188,7 @@ def on_published(voting: Voting, event: SeriesPublished | FundingSettled) -> Ite
 def on_verdict_given(voting: Voting, event: VerdictGiven) -> Iterable[Event]:
     """Remember a BUY or a SELL. Its reasoning is not kept: an injection in it would reach every later question."""
     is_known = event.model in voting.measured and event.instrument in voting.index_of
-    if "votes" in voting.slots and is_known and event.action != "HOLD":
+    if "votes" in voting.slots and is_known and event.action != "HOLD" and not event.question.startswith(ANALYSIS):
         votes = voting.state.questions.votes.setdefault(f"{event.model} {event.instrument}", [])
         vote = VotePart(
             cites=event.id,

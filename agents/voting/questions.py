@@ -24,14 +24,14 @@ from quorum.agents.voting.prompt import digest_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode_lines
-from quorum.schemas.events.control import BacklogFound, ClockTicked
-from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
+from quorum.schemas.events.control import AnalysisRequested, BacklogFound, ClockTicked
+from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted, QuestionScreened
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import PORTFOLIO, PromptPart, QuestionAsked
+from quorum.schemas.events.verdicts import ANALYSIS, PORTFOLIO, PromptPart, QuestionAsked
 from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
-Trigger = Literal["cadence", "news"]
+Trigger = Literal["cadence", "news", "request"]
 MAX_SEEN_TEXTS = 512
 
 
@@ -136,26 +136,47 @@ def _news_cooldown(voting: Voting) -> int:
 def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Event]:
     if not _is_voted_on(voting, index):
         return []
-    return _put(voting, cause, voting.view.instruments[index], parts_of(voting, index, cause.observed_at), trigger)
+    key, parts = voting.view.instruments[index], parts_of(voting, index, cause.observed_at)
+    if voting.is_futile and voting.is_futile(index, cause.observed_at):
+        about = {"instrument": key, "question": _question_id(voting, cause, key), "spared": voting.book.asked}
+        return [voting.emit(QuestionScreened, cause, key, model="", confidence=0.0, **about)]
+    return _put(voting, cause, key, parts, trigger)
 
 
 def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigger) -> list[Event]:
     """Ask about the portfolio if one of its instruments is due. Votes never overlap, so none overtakes a newer one."""
     state, now = voting.state.questions, cause.observed_at
-    universe = [index for _, index in sorted(voting.index_of.items()) if _is_voted_on(voting, index)]
-    if now < state.answerable_until or not any(index in universe for index in due):
+    if now < state.answerable_until or not any(_is_voted_on(voting, index) for index in due):
         return []
-    state.answerable_until, parts = now + voting.deadline, list[PromptPart]()
+    state.answerable_until = now + voting.deadline
     state.news_asked_at = [max(asked_at, now) for asked_at in state.news_asked_at]
+    return _put(voting, cause, PORTFOLIO, _parts_of_all(voting, now), trigger)
+
+
+def _parts_of_all(voting: Voting, now: int) -> list[PromptPart]:
+    """Return the parts of each instrument, without its oldest texts if they exceed its share of a record."""
+    universe = [index for _, index in sorted(voting.index_of.items()) if _is_voted_on(voting, index)]
     room = (MAX_PROMPT_BYTES - len(encode_lines([voting.instruction])) - 1) // len(universe)
+    parts, most = list[PromptPart](), (MAX_PARTS - 1) // len(universe)
     for index in universe:
         price, *rest = parts_of(voting, index, now)
-        own = [replace(price, shortable=voting.book.instruments[index].shortable), *rest][
-            : (MAX_PARTS - 1) // len(universe)
-        ]
+        own = [replace(price, shortable=voting.book.instruments[index].shortable), *rest][:most]
         sizes = accumulate(len(encode_lines([part])) for part in own)
-        parts += [part for part, size in zip(own, sizes, strict=True) if size <= room]  # the oldest texts come last
-    return _put(voting, cause, PORTFOLIO, parts, trigger)
+        parts += [part for part, size in zip(own, sizes, strict=True) if size <= room]
+    return parts
+
+
+def on_analysis_requested(voting: Voting, event: AnalysisRequested) -> Iterable[Event]:
+    """Ask the voters without a vote. The book's own questions stay as they would have been."""
+    state, index, now = voting.state.questions, voting.index_of.get(event.instrument), event.observed_at
+    if index is None or not _is_voted_on(voting, index):
+        return [voting.refusal(event, f"no model is asked about {event.instrument}: it is not traded, or has no price")]
+    key, models = PORTFOLIO if voting.book.votes_on_weights else event.instrument, voting.book.analysts.models
+    noted = state.asked_at.copy(), state.asked_price.copy()
+    parts = _parts_of_all(voting, now) if key == PORTFOLIO else parts_of(voting, index, now)
+    state.asked_at[:], state.asked_price[:] = noted
+    draft = replace(_draft(voting, event, key, parts, "request"), models=models, shadows=models)
+    return [voting.derive(replace(draft, question=ANALYSIS + draft.question, deadline_at=now + voting.deadline), event)]
 
 
 def _is_voted_on(voting: Voting, index: int) -> bool:
@@ -164,13 +185,24 @@ def _is_voted_on(voting: Voting, index: int) -> bool:
 
 def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> list[Event]:
     """Return a question to every voter, or only to the screening model if there is one."""
+    draft = _draft(voting, cause, instrument, parts, trigger)
+    return [voting.derive(draft, cause)] if voting.screen else voting.put(cause, draft)
+
+
+def _question_id(voting: Voting, cause: Event, instrument: str) -> str:
+    return derived_id(cause.id, f"{voting.book.name}/analysts:{instrument}", 0)
+
+
+def _draft(
+    voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPart], trigger: Trigger
+) -> QuestionAsked:
     settings, now, prompt = voting.book.analysts, cause.observed_at, (voting.instruction, *parts)
-    draft = QuestionAsked(
+    return QuestionAsked(
         id="",
         key=instrument,
         occurred_at=0,
         observed_at=0,
-        question=derived_id(cause.id, f"{voting.book.name}/analysts:{instrument}", 0),
+        question=_question_id(voting, cause, instrument),
         instrument=instrument,
         models=(voting.screen,),
         prompt=prompt,
@@ -179,4 +211,3 @@ def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPa
         deadline_at=now + (settings.screen_deadline_s * NS_PER_S if voting.screen else voting.deadline),
         trigger=trigger,
     )
-    return [voting.derive(draft, cause)] if voting.screen else voting.put(cause, draft)

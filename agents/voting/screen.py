@@ -35,7 +35,7 @@ def adapt(voting: Voting, before: Book) -> None:
 
 def on_question_asked(voting: Voting, event: QuestionAsked) -> Iterable[Event]:
     """Remember a question to the screening model."""
-    if voting.screen in event.models:
+    if voting.screen in event.models and event.trigger != "request":
         voting.state.screen.asked[event.question] = event
         voting.state.screen.due = min(voting.state.screen.due, event.deadline_at)
     return ()

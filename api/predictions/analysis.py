@@ -1,6 +1,7 @@
 """What the models think of an instrument: their last recorded vote, and what built-in voters make of a caller's texts.
 
-No hosted model is called and no code of the book is run, so an analysis costs nothing and cannot lead to an order.
+The server calls no hosted model and runs no code of the book. On request, a live book asks its models itself, so that
+one budget covers all calls. No analysis can lead to an order.
 """
 
 from __future__ import annotations
@@ -8,25 +9,38 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterable, Sequence
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, TypeVar
 
 import msgspec
 
 from quorum.agents.common.calendar import WALL_CLOCK, clocks
 from quorum.agents.text.lexicon import polarity, words
-from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of
+from quorum.api.commanding import Commander
+from quorum.api.predictions.questions import QUESTIONS, ModelAnswer, RecordedVote, answer_of, logged_answer
 from quorum.api.predictions.scores import COLUMNS
+from quorum.api.security.credentials import Credential
 from quorum.api.sources import Source, Sources
 from quorum.connectors.voters import Opinion, offline_voters
 from quorum.reports.measures.trades import iso
 from quorum.reports.state import BookState, Status
 from quorum.reports.timeline.timeline import Timeline
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import NotFoundError, QuorumError
+from quorum.schemas.errors import LogError, NotFoundError, QuorumError
+from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.decisions import ConsensusReached
-from quorum.schemas.events.verdicts import PricePart, TextPart, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    PricePart,
+    QuestionAsked,
+    TextPart,
+    VerdictFailed,
+    VerdictGiven,
+    VerdictRequested,
+)
 
+E = TypeVar("E", bound=Event)
+PATIENCE_S = 10.0
+"""How long a live book may take to put a question, and to log the answers after their deadline."""
 CALLER = "caller"
 BACKTEST = "This is a finished run, not the market now."
 NO_VOTES = "This run did not keep its votes; replay it with a full log."
@@ -176,6 +190,37 @@ async def analyze(subject: Subject, problem: str, at: int | None = None, texts: 
         fresh=fresh,
         notes=[*cautions(source, timeline, problem), *notes],
     )
+
+
+async def ask_now(
+    sources: Sources, commander: Commander, caller: Credential, subject: Subject, key: str
+) -> list[ModelAnswer]:
+    """Have a live book ask its models, and return their answers. A retry with the same `key` pays nothing."""
+    source, timeline, instrument = subject
+    if not timeline.book.analysts.models:
+        raise QuorumError(f"{source.id} has no voters; leave out `ask`")
+    sent = await commander.send(caller, source.id, AnalysisRequested, {"instrument": instrument}, PATIENCE_S, key)
+    if sent.status == "refused":
+        raise QuorumError(sent.detail)
+
+    def logged(*kinds: type[E]) -> list[E]:
+        latest = sources.live().get(source, timeline)
+        return [each for kind in kinds for each in latest.between(sent.seq, latest.last_seq, kind)]
+
+    def question() -> QuestionAsked | None:
+        return next(
+            (each for each in logged(QuestionAsked) if each.seq == sent.seq and each.trigger == "request"), None
+        )
+
+    if not (sent.seq and await sources.until(question, PATIENCE_S) and (asked := question())):
+        raise LogError(f"{source.id} has not asked its models yet; try again with the same Idempotency-Key")
+
+    def answers() -> dict[str, ModelAnswer]:
+        verdicts: list[VerdictGiven | VerdictFailed] = logged(VerdictFailed, VerdictGiven)
+        return {each.model: logged_answer(each) for each in verdicts if each.question == asked.question}
+
+    await sources.until(lambda: len(answers()) == len(asked.models), timeline.book.analysts.deadline_s + PATIENCE_S)
+    return [answers().get(model, ModelAnswer(model=model, failure="timeout")) for model in asked.models]
 
 
 def _question(

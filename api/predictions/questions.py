@@ -129,12 +129,9 @@ class Questions:
         for event in sorted(self._answers.get(closing.question, []), key=seq_of, reverse=True):
             if event.seq > seq:
                 continue
-            if isinstance(event, VerdictFailed):
-                found[event.model] = ModelAnswer(model=event.model, event=event.id, failure=event.reason)
-            else:
-                answer = found[event.model] = answer_of(event.model, event)
-                answer.event, answer.counted_as = event.id, counted.get(event.id)
-                answer.outcome = self._outcome(event.id, seq)
+            answer = found[event.model] = logged_answer(event)
+            if isinstance(event, VerdictGiven):
+                answer.counted_as, answer.outcome = counted.get(event.id), self._outcome(event.id, seq)
         return list(found.values())
 
     def _as_counted(self, vote: Vote, seq: int) -> ModelAnswer:
@@ -153,6 +150,13 @@ class Questions:
 
 
 QUESTIONS = Derived(Questions, QuestionAsked, VerdictGiven, VerdictFailed, OutcomeMeasured, *get_args(QuestionEnd))
+
+
+def logged_answer(event: VerdictGiven | VerdictFailed) -> ModelAnswer:
+    """Return a verdict of the log as an answer."""
+    if isinstance(event, VerdictFailed):
+        return ModelAnswer(model=event.model, event=event.id, failure=event.reason)
+    return msgspec.structs.replace(answer_of(event.model, event), event=event.id)
 
 
 def answer_of(model: str, said: VerdictGiven | Opinion) -> ModelAnswer:

@@ -11,12 +11,21 @@ import msgspec
 from fastapi import APIRouter, Depends, Path, Query, Response, WebSocket, WebSocketDisconnect, status
 from pydantic import BaseModel, Field
 
-from quorum.api.predictions.analysis import ActiveSignal, Analysis, analyze, cautions, find_subject, moment, signals_of
+from quorum.api.predictions.analysis import (
+    ActiveSignal,
+    Analysis,
+    analyze,
+    ask_now,
+    cautions,
+    find_subject,
+    moment,
+    signals_of,
+)
 from quorum.api.predictions.questions import QUESTIONS, RecordedVote
 from quorum.api.predictions.scores import COLUMNS, ModelScores, ScoreFilter, score_models, scores_csv
 from quorum.api.sharing import Feed
 from quorum.api.sources import Sources
-from quorum.api.wire import Json, Served, Time, needs, returns
+from quorum.api.wire import Caller, Commands, Json, RetryKey, Served, Time, require, returns
 from quorum.reports.timeline.timeline import seq_of
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import Timeframe
@@ -37,6 +46,7 @@ class AnalysisRequest(BaseModel, extra="forbid"):
     symbol: str = Field(min_length=1, max_length=MAX_NAME_CHARS, description=SYMBOL, examples=["BTC"])
     book: str | None = Field(None, max_length=MAX_NAME_CHARS, description=BOOK)
     at: int | None = Field(None, description="A past moment, in nanoseconds since 1970.")
+    ask: bool = Field(default=False, description="Ask the models of a live book now. It costs what a vote costs.")
     texts: list[Annotated[str, Field(min_length=1, max_length=MAX_NOTE_CHARS)]] = Field(
         [], max_length=MAX_TEXTS, description="Headlines or posts for the book's built-in voters to read."
     )
@@ -111,14 +121,24 @@ async def prediction_accuracy(sources: Served, symbol: Symbol, wanted: Filter, b
     return Json(await scores_of(sources, source.id, instrument, wanted))
 
 
-@router.post("/api/v1/predictions/analyze", dependencies=[needs("replay")], **returns(Analysis))
-async def analyze_symbol(sources: Served, asked: AnalysisRequest) -> Json:
+@router.post("/api/v1/predictions/analyze", **returns(Analysis))
+async def analyze_symbol(
+    sources: Served, commander: Commands, caller: Caller, asked: AnalysisRequest, idempotency_key: RetryKey = ""
+) -> Json:
     """Return the last recorded vote on a symbol with its age and, for `texts`, fresh answers of the built-in voters.
 
-    It calls no hosted model, writes nothing to the log and cannot lead to an order.
+    That needs the scope `replay`. With `ask` and the scope `spend`, a live book asks all its models now, within its
+    budget. Neither can lead to an order.
     """
+    require(caller, "spend" if asked.ask else "replay")
+    if asked.ask and (asked.texts or asked.at is not None):
+        raise QuorumError("`ask` puts the book's own question about the present; leave out `texts` and `at`")
     subject = await find_subject(sources, asked.symbol, asked.book)
-    return Json(await analyze(subject, sources.problem, asked.at, asked.texts))
+    analysis = await analyze(subject, sources.problem, asked.at, asked.texts)
+    if asked.ask:
+        analysis.fresh = await ask_now(sources, commander, caller, subject, idempotency_key)
+        analysis.basis = "recorded_and_fresh"
+    return Json(analysis)
 
 
 @router.get("/api/v1/predictions/history/{symbol:path}", **returns(PredictionHistory))

@@ -38,6 +38,7 @@ STAGES: dict[rollout.Stage, str] = {
     "stopped": "is no longer asked",
     "removed": "is no longer a candidate",
 }
+_TRIGGERS = {"cadence": "on schedule", "news": "because of news", "request": "on request"}
 _NO_SIGNAL = {
     "disagreement": "the models disagree",
     "no_quorum": "too few models answered",
@@ -199,8 +200,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.NewsFlagged: lambda e: f"A text from {e.source} was withheld: {_FLAGGED[e.reason]} ({e.claim})",
     verdicts.QuestionAsked: lambda e: (
         f"{', '.join(e.models)} {'was' if len(e.models) == 1 else 'were'} asked about {e.instrument}"
-        + (" because of news" if e.trigger == "news" else " on schedule")
-        + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
+        f" {_TRIGGERS[e.trigger]}" + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
     ),
     verdicts.VerdictGiven: _verdict,
     verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),
@@ -212,7 +212,11 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
     decisions.ConsensusFailed: lambda e: (
         f"No signal on {e.instrument}: {_NO_SIGNAL[e.reason]} ({', '.join(map(describe_vote, e.votes))})"
     ),
-    decisions.QuestionScreened: lambda e: f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked",
+    decisions.QuestionScreened: lambda e: (
+        f"{e.model} saw nothing to do in {e.instrument}, so no other model was asked"
+        if e.model
+        else f"No model was asked about {e.instrument}: fewer trades are similar than rag.min_similar_trades"
+    ),
     rollout.CandidateScored: lambda e: (
         f"{e.model} has {accuracy_of(e.performance)} in {e.performance.outcomes:,} outcomes"
     ),

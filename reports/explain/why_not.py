@@ -327,6 +327,7 @@ NEEDS = {
     "too close to liquidation": "less leverage",
     "the stop is too wide": "a nearer stop or a smaller position",
     "too little reward for the risk": "a farther target or a nearer stop",
+    "too few similar trades": "more similar trades, or a higher rag.first_trades",
     "similar trades lost": "more wins among similar trades",
     "losing pattern": "a situation that this lesson does not cover",
 }

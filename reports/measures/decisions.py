@@ -40,7 +40,7 @@ CENTIMICRO_USD = Decimal("1E-8")
 
 _UNLISTED = (
     *(control.BookChangeRequested, control.BookRetirementRequested, control.BookMoved),
-    *(control.HistoryGiven, ReviewRequested),
+    *(control.HistoryGiven, control.AnalysisRequested, ReviewRequested),
 )
 _COUNTED = (
     *(decisions.NewsVetted, decisions.NewsDiscarded, decisions.NewsFlagged, *get_args(QuestionEnd)),

@@ -261,7 +261,8 @@ class Valuation:
     # Votes
 
     def on_question_asked(self, event: verdicts.QuestionAsked) -> None:
-        voters = [model for model in event.models if model not in event.shadows]
+        if not (voters := [model for model in event.models if model not in event.shadows]):
+            return
         asked = self._questions.get(event.question)
         self._questions[event.question] = OpenQuestion(
             request=asked.request if asked else event.id,

@@ -336,7 +336,14 @@ class Book(Section, frozen=True, kw_only=True):
     @property
     def questions_depend_on_trades(self) -> bool:
         """Whether a question depends on earlier answers, limits and fills, so that it cannot be found in advance."""
-        return bool(self.rag and self.rag.show_to_models) or self.shows("account") or self.shows("votes")
+        recalls = bool(self.rag and self.rag.show_to_models) or self.spares_questions
+        return recalls or self.shows("account") or self.shows("votes")
+
+    @property
+    def spares_questions(self) -> bool:
+        """Whether no model is asked about an entry that has too few similar trades. A veto is always asked for."""
+        needs_vote = self.strategy.mode != "advisory" and not self.votes_on_weights
+        return bool(self.rag and self.rag.holds_unfamiliar) and needs_vote
 
     @property
     def questions_follow_rule(self) -> bool:

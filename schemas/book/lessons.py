@@ -22,7 +22,10 @@ class RagSettings(Section, frozen=True, kw_only=True):
     """Holds an entry back if the most similar closed trades have lost too often."""
 
     min_similar_trades: Neighbours = 3
-    """Number of similar trades that are needed to hold an entry back."""
+    """Number of similar trades needed to judge an entry. With fewer it is held back, but see `first_trades`."""
+    first_trades: Annotated[int, within(0, 150_000)] | None = 50
+    """While the memory has fewer trades than this within `max_age_days`, an entry that it cannot judge passes. With
+    null, it always does."""
     min_weighted_win_rate: Share = 0.5
     """Weighted win rate of the similar trades below which an entry is rejected. 0 only records what the memory
     finds."""
@@ -39,6 +42,11 @@ class RagSettings(Section, frozen=True, kw_only=True):
     """Number of closed trades that the book keeps. The oldest go first. A snapshot must fit into one Kafka record."""
     show_to_models: bool = False
     """Put the similar trades into every question."""
+
+    @property
+    def holds_unfamiliar(self) -> bool:
+        """Whether an entry can be held back for want of similar trades."""
+        return self.first_trades is not None and self.min_weighted_win_rate > 0
 
 
 class LessonSettings(Section, frozen=True, kw_only=True):

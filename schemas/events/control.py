@@ -36,6 +36,12 @@ class Command(Event, frozen=True, kw_only=True):
     """The operator's signature, in base64. Required if the book lists its operators."""
 
 
+class AnalysisRequested(Command, frozen=True, kw_only=True):
+    """Ask the book's models about an instrument now, within its budget. Their answers decide nothing."""
+
+    instrument: Name
+
+
 class BookPaused(Command, frozen=True, kw_only=True):
     """Take no new risk. Exits and stops still work."""
 

@@ -141,8 +141,8 @@ class QuestionScreened(Event, frozen=True, kw_only=True):
 
     instrument: Name
     question: Name
-    model: Name
-    """The screening model. It answered HOLD or abstained."""
+    model: Label
+    """The screening model. It answered HOLD or abstained. Empty if the book has too few similar trades to enter."""
     confidence: Share
     """Confidence of its HOLD; 0 if it abstained."""
     spared: Annotated[tuple[Name, ...], FEW]

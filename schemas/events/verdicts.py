@@ -37,6 +37,8 @@ NOTHING = Decimal(0)
 NEUTRAL = 0.0
 PORTFOLIO = "portfolio"
 """The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
+ANALYSIS = "analysis-"
+"""How the id of a question on request begins. Its answers are neither counted nor measured."""
 VotedWeights = Annotated[dict[Name, Score], FEW]
 FailReason = Literal["timeout", "refused", "unparsable", "over_budget", "not_recorded", "unavailable"]
 
@@ -110,7 +112,7 @@ class Question(Event, frozen=True, kw_only=True):
     prompt_sha256: Name
     """Hash of the canonical encoding of `prompt`. Recorded answers are found by model, parameters and this hash."""
     deadline_at: Time
-    trigger: Literal["cadence", "news"]
+    trigger: Literal["cadence", "news", "request"]
 
     def contradiction(self) -> tuple[str, str] | None:
         """Refuse a prompt that would not fit into a record."""

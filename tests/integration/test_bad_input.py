@@ -18,6 +18,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import (
+    AnalysisRequested,
     BookPaused,
     BookResumed,
     KillSwitchPulled,
@@ -89,6 +90,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (TextAccepted, ORDER | {"text": "t"}),
     (TextRejected, ORDER | {"text": "t"}),
     (ReviewRequested, ORDER),
+    (AnalysisRequested, ORDER | {"instrument": BTC}),
     (LessonApproved, ORDER | {"lesson": "l"}),
     (LessonDismissed, ORDER | {"lesson": "l"}),
     (PromotionRequested, ORDER | {"model": "m"}),

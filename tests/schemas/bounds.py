@@ -249,6 +249,7 @@ MAY_BE_EMPTY = """
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
     SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256
     TradeRequested.reason TradeRequested.deployment TradeRequested.signature
+    AnalysisRequested.deployment AnalysisRequested.signature QuestionScreened.model
     ReviewRequested.deployment ReviewRequested.signature LessonApplied.operator
     LessonApproved.reason LessonApproved.deployment LessonApproved.signature
     LessonDismissed.reason LessonDismissed.deployment LessonDismissed.signature

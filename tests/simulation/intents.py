@@ -101,7 +101,7 @@ class Intents:
         """Expect a new proposal, and allow the pause that follows a refusal, even of a trade that was confirmed."""
         if event.proposal not in self._accepted:
             call.answered = event.limit == "stop_price"  # the price has already passed the proposed stop
-            call.answered |= event.reason in ("similar trades lost", "losing pattern")  # these judge a signal once
+            call.answered |= "similar trades" in event.reason or event.reason == "losing pattern"  # judged once
             if not checker.halted(event.instrument) and event.limit != "hours":
                 call.too_small_at = call.bars
         elif event.reason == "too small":

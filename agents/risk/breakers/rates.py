@@ -10,7 +10,7 @@ from quorum.agents.risk.breakers.board import breach, sample
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import Breaker, ConsensusFailed, ConsensusReached
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected
-from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+from quorum.schemas.events.verdicts import ANALYSIS, VerdictFailed, VerdictGiven
 
 
 def on_venue_answer(risk: Risk, event: OrderAccepted | OrderFilled | OrderRejected) -> Iterable[Event]:
@@ -31,7 +31,9 @@ def _is_needless(risk: Risk, order: Order, reason: str) -> bool:
 
 
 def on_verdict(risk: Risk, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
-    """Count a model's answer, unless the model is in shadow mode."""
+    """Count a model's answer, unless it is no vote."""
+    if event.question.startswith(ANALYSIS):
+        return ()
     if not risk.book.breakers.max_failed_verdicts_pct or event.model in risk.view.panel(event.question).shadows:
         return ()
     return _count(risk, event, "failed_verdicts", is_bad=type(event) is VerdictFailed)

@@ -19,9 +19,10 @@ from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
+from quorum.schemas.events.decisions import ConfirmationRequested, QuestionScreened, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.trades import Neighbour, TradeClosed, TradesRecalled
+from quorum.schemas.events.verdicts import QuestionAsked
 from tests.agents.answers import filled, proposal, vote
 from tests.agents.builders import BTC, ETH, at, bar, clock, confirm, make_book, make_input, news
 from tests.agents.scene import Scene, all_of, only
@@ -83,6 +84,30 @@ def test_the_gate(
         no = only(TradeRejected, answers)
         assert (no.reason, no.limit, no.value) == ("similar trades lost", "rag.min_weighted_win_rate", str(rate))
         assert (float(no.limit_value), no.proposal) == (rag.get("min_weighted_win_rate", 0.5), recalled.cause)
+
+
+@pytest.mark.parametrize(
+    ("wins", "rag", "is_held"),
+    [
+        (0, {"first_trades": 0}, True),
+        (1, {"first_trades": 2}, False),
+        (2, {"first_trades": 2}, True),
+        (3, {"first_trades": 3}, False),
+        (2, {"first_trades": 2, "max_age_days": 0.005}, False),
+        (2, {"first_trades": 2, "min_weighted_win_rate": 0}, False),
+    ],
+)
+def test_too_few_similar_trades_hold_an_entry_and_its_question(wins: int, rag: dict[str, Any], is_held: bool) -> None:
+    answers = after([WIN] * wins, **rag).send(clock(15), proposal(15, "long", 100.0))
+    assert [each.reason for each in all_of(TradeRejected, answers)] == ["too few similar trades"] * is_held
+    assert (len(all_of(QuestionScreened, answers)), len(all_of(QuestionAsked, answers))) == (is_held, not is_held)
+
+
+def test_the_models_are_still_asked_about_an_open_position() -> None:
+    scene = after([], first_trades=1)
+    assert set_position(scene, "long", 2)
+    assert set_position(scene, "short", 3) < 0
+    assert only(QuestionAsked, scene.send(clock(15)))
 
 
 def test_a_trade_has_half_the_weight_at_the_half_life() -> None:

@@ -38,6 +38,7 @@ from quorum.agents.frame import Frame
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings as ImportSettings
 from quorum.connectors.voters.lexicons import VADER
+from quorum.connectors.voters.portfolio import PerInstrument
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
@@ -111,6 +112,8 @@ LEVELS: dict[str, dict[str, Any]] = {
         "models": 3,
         "text": {"known": True, "similar_pct": 75, "dedupe_hours": 720, "meaning_pct": 60},
     },
+    "weights, 2 of 3": {"models": 3, "text": NO_CHECK, "rule": "portfolio_vote"},
+    "weights, all defences": {"models": 3, "text": {"known": True, **STRICT}, "rule": "portfolio_vote"},
 }
 """Books with increasing defenses. Without a fact check, only texts that repeat within an hour are dropped."""
 
@@ -130,7 +133,7 @@ def book_of(market: Market, level: str) -> Book:
             "models": {name: {"kind": "vader", "latency_ms": 200} for name in names},
             "analysts": {"models": names},
             "consensus": {"agree": min(2, models), "min_confidence": 0.2},
-            "strategy": {"mode": "consensus", "rule": "none"},
+            "strategy": {"mode": "consensus", "rule": LEVELS[level].get("rule", "none")},
             "risk": {"order_pct": 20.0, "max_position_pct": 25.0, "confidence_threshold": 0.0},
         }
     )
@@ -178,7 +181,7 @@ def days_of(archive: Path, market: Market, start: int, end: int) -> Days:
 
 def engine_of(book: Book, log: Orders) -> Engine:
     """Return an engine with the gullible voters."""
-    voters = {name: VOTERS[name] for name in book.analysts.models}
+    voters = {name: PerInstrument(VOTERS[name]) for name in book.analysts.models}
     return Engine(Desk(book), SimulatedExchange(book), ReplayGateway(book, RecordedVerdicts(), voters), log)
 
 

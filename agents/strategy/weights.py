@@ -308,8 +308,9 @@ def _propose(strategy: Strategy, k: int, cause: Event, weight: float, size: Size
     reason = f"{strategy.file or 'the vote'} rebalances to {100 * weight:.4g} % of equity"
     if vote := strategy.state.weights.vote:
         terms |= {"consensus": vote.id, "conviction": vote.confidence}
-        wishes = (f"{x.model} {100 * x.weights.get(key, 0.0):.4g} %" for x in vote.votes if x.weights is not None)
-        reason = f"{reason} ({', '.join(wishes)})"[:MAX_NOTE_CHARS]
+        said = {each.model: each.weights for each in vote.votes if each.weights is not None and key not in each.keeps}
+        wishes = (f"{model} {100 * weights.get(key, 0.0):.4g} %" for model, weights in said.items())
+        reason = f"{reason} ({', '.join(wishes) or 'all abstain'})"[:MAX_NOTE_CHARS]
     return close_gap(strategy, k, cause, reason, size._replace(terms=terms))
 
 

@@ -121,7 +121,9 @@ def _count(voting: Voting, event: VerdictGiven | VerdictFailed, question: OpenQu
         is_sure = event.confidence and event.confidence >= voting.book.consensus.min_confidence
         weights = feasible(event.weights, question.universe) if is_sure and event.weights is not None else None
         confidence = 0.0 if weights is None else event.confidence
-        votes[model] = Vote(model=model, action="HOLD", confidence=confidence, verdict=event.id, weights=weights)
+        votes[model] = Vote(
+            model=model, action="HOLD", confidence=confidence, verdict=event.id, weights=weights, keeps=event.keeps
+        )
     elif isinstance(event, VerdictGiven):
         action, confidence = voting.state.consensus.counted(event, voting.book)
         question.verdicts[model], ignored = (
@@ -252,7 +254,8 @@ def _weighted(voting: Voting, cause: Event, question_id: str, question: OpenQues
     """Emit the agreed weights. A position that the voters were not asked about keeps its own."""
     held, agree = voting.view.weights(), voting.book.consensus.agree
     asked = {key: held.get(key, 0.0) for key in question.universe}
-    weights = held | agreed(asked, [vote.weights or {} for vote in taken], agree)
+    answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
+    weights = held | agreed(asked, answers, agree)
     reached = voting.emit(
         ConsensusReached,
         cause,

@@ -11,6 +11,8 @@ from collections.abc import Mapping, Sequence
 from math import fsum
 
 Weights = Mapping[str, float]
+_ALL = 1.0 + 1e-12
+"""All of equity, with room for rounding. An answer that keeps some positions may add up to more."""
 
 
 def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float]:
@@ -23,7 +25,7 @@ def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float
 def agreed(held: Weights, answers: Sequence[Weights], agree: int) -> dict[str, float]:
     """Return the new weight of each key of `held`. `agree` must be more than half of the answers, and at most all."""
     wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in held.items()}
-    most = _moved(_gross(held), list(map(_gross, answers)), agree)
+    most = min(_moved(_gross(held), list(map(_gross, answers)), agree), _ALL)
     reduced = {key: sorted((0.0, now, wanted[key]))[1] for key, now in held.items()}
     room, needed = max(most - _gross(reduced), 0.0), _gross(wanted) - _gross(reduced)
     if needed <= room:

@@ -190,7 +190,7 @@ def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
     fields = _object_of(arguments)
     if symbols:
         fields = _of_weights(fields, symbols)
-    elif "weights" in fields:
+    elif fields.keys() & {"weights", "keeps"}:
         raise _unfit("weights", "this question is about one instrument")
     answer = {name: value for name, value in fields.items() if name not in OPTIONAL}
     opinion = _opinion_of(answer | {name: default for name, default in _BLANK.items() if fields.get(name) is None})
@@ -208,14 +208,15 @@ def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
 
 def _of_weights(fields: dict[str, Any], symbols: Symbols) -> dict[str, Any]:
     """Return the fields of an opinion on a portfolio. An unknown symbol may stand for another, which would be sold."""
-    if not isinstance(weights := fields.get("weights"), dict) or fields.keys() & {"action", *OPTIONAL}:
+    if not isinstance(weights := fields.get("weights"), dict) or fields.keys() & {"action", "keeps", *OPTIONAL}:
         raise _unfit("", "a vote on the portfolio has reasoning, weights by symbol and confidence")
     for symbol, weight in weights.items():
         if symbol not in symbols:
             raise _unfit("weights", f"use only the question's symbols, such as {next(iter(symbols))}")
-        if type(weight) not in (int, float) or not -symbols[symbol] <= weight <= 1:
+        if weight is not None and (type(weight) not in (int, float) or not -symbols[symbol] <= weight <= 1):
             raise _unfit("weights", f"that of {symbol} must be a fraction from {-symbols[symbol]} to 1")
-    return fields | {"action": "HOLD"}
+    given = {symbol: weight for symbol, weight in weights.items() if weight is not None}
+    return fields | {"action": "HOLD", "weights": given, "keeps": [each for each in weights if each not in given]}
 
 
 def _object_of(arguments: bytes | str) -> dict[str, Any]:

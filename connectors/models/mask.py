@@ -198,8 +198,9 @@ def scaled_back(opinion: Opinion, request: Question) -> Opinion:
     stop that is scaled twice protects nothing.
     """
     if opinion.weights is not None:
-        single = by_symbol(request)
-        return replace(opinion, weights={single[symbol].instrument: x for symbol, x in opinion.weights.items() if x})
+        ids = {symbol: each.instrument for symbol, each in by_symbol(request).items()}
+        weights = {ids[symbol]: weight for symbol, weight in opinion.weights.items() if weight}
+        return replace(opinion, weights=weights, keeps=tuple(ids[symbol] for symbol in opinion.keeps))
     close = masked_close(request)
     if close is None:
         return opinion

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
 from hashlib import sha256
 from itertools import pairwise
 from typing import NamedTuple, TypeVar
@@ -15,6 +14,7 @@ from quorum.schemas.base import base_of
 from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, Question, VerdictRequested
 
 Q = TypeVar("Q", bound=Question)
+_SIDES = {"BUY": 1, "SELL": -1, "HOLD": 0}
 
 
 def by_symbol(question: Q) -> dict[str, Q]:
@@ -52,22 +52,18 @@ class PerInstrument(NamedTuple):
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
         if not (single := list(by_symbol(request).values())):
             return self.voter.answer(request, within_s)
-        said = [(each, self.voter.answer(each, within_s).said) for each in single]
-        return computed(
-            _weighted([(each, x) for each, x in said if isinstance(x, Opinion) and x.confidence], len(said))
+        said = {each.instrument: self.voter.answer(each, within_s).said for each in single}
+        opinions = {key: each for key, each in said.items() if isinstance(each, Opinion) and each.confidence}
+        if not opinions:
+            return computed(abstention("No opinion on any instrument."))
+        lowest = {each.instrument: -_may_short(each) for each in single}
+        sides = {key: side for key, each in opinions.items() if (side := max(_SIDES[each.action], lowest[key]))}
+        portfolio = Opinion(
+            action="HOLD",
+            confidence=1.0,  # its doubts are in the weights
+            reasoning=f"Has an opinion on {len(opinions)} of {len(said)} instruments.",
+            key_factors=tuple(f"{key}: {opinions[key].reasoning}" for key in sides),
+            weights={key: side * opinions[key].confidence / len(said) for key, side in sides.items()},
+            keeps=tuple(key for key in said if key not in opinions),
         )
-
-
-def _weighted(opinions: Sequence[tuple[Question, Opinion]], count: int) -> Opinion:
-    if not opinions:
-        return abstention("No opinion on any instrument.")
-    taken = {
-        each.instrument: x for each, x in opinions if x.action == "BUY" or (x.action == "SELL" and _may_short(each))
-    }
-    return Opinion(
-        action="HOLD",
-        confidence=1.0,  # its doubts are in the weights
-        reasoning=f"Takes a side in {len(taken)} of {count} instruments.",
-        key_factors=tuple(f"{key}: {x.reasoning}" for key, x in taken.items()),
-        weights={key: (1.0 if x.action == "BUY" else -1.0) * x.confidence / count for key, x in taken.items()},
-    )
+        return computed(portfolio)

@@ -26,6 +26,7 @@ class Opinion(Record, frozen=True, kw_only=True):
     target_price: float | None = None
     horizon_ms: int | None = None
     weights: dict[str, float] | None = None
+    keeps: tuple[str, ...] = ()
 
 
 class Failure(Record, frozen=True, kw_only=True):

@@ -174,6 +174,7 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         target_price=reply.target_price,
         horizon_ms=reply.horizon_ms,
         weights=reply.weights,
+        keeps=reply.keeps,
         reasoning=reply.reasoning,
         key_factors=reply.key_factors,
         risk_note=reply.risk_note,

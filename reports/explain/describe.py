@@ -82,12 +82,12 @@ def describe_vote(vote: decisions.Vote) -> str:
     if vote.failure or not vote.verdict:
         return f"{vote.model} did not answer ({_words(vote.failure) or 'no verdict before the deadline'})"
     said = f"{vote.action} {vote.confidence:.2f}" if takes_side(vote) else "abstains"
-    return f"{vote.model} {said if vote.weights is None else f'wants {describe_weights(vote.weights)}'}"
+    return f"{vote.model} {said if vote.weights is None else f'wants {describe_weights(vote.weights, vote.keeps)}'}"
 
 
 def _verdict(e: verdicts.VerdictGiven) -> str:
     abstains = e.action == "HOLD" and not e.confidence
-    said = f"says {e.action}" if e.weights is None else f"wants {describe_weights(e.weights)}"
+    said = f"says {e.action}" if e.weights is None else f"wants {describe_weights(e.weights, e.keeps)}"
     return _with(f"{e.model} {'abstains' if abstains else f'{said} ({e.confidence:.2f})'}", e.reasoning)
 
 
@@ -176,11 +176,12 @@ def _wanted(e: decisions.PositionWanted) -> str:
     return _with(f"The rule wants {e.instrument} {side}", e.reason)
 
 
-def describe_weights(weights: dict[str, float], most: int = 5) -> str:
+def describe_weights(weights: dict[str, float], keeps: tuple[str, ...] = (), most: int = 5) -> str:
     """Return the largest weights of a portfolio."""
     largest = sorted(filter(weights.get, weights), key=lambda name: -abs(weights[name]))
     listed, more = ", ".join(f"{100 * weights[x]:.4g} % in {x}" for x in largest[:most]), len(largest[most:])
-    return f"{listed or 'only cash'}{f', and {more:,} more' if more else ''}"
+    kept = f", apart from {len(keeps):,} left as they are" if keeps else ""
+    return f"{listed or 'only cash'}{f', and {more:,} more' if more else ''}{kept}"
 
 
 def _scaled(e: PortfolioScaled) -> str:

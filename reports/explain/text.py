@@ -109,7 +109,8 @@ def _answer_lines(verdict: Answer) -> list[str]:
     details = [f"{name} {value:g}" for name, value in levels if value is not None]
     if verdict.horizon_ms is not None:
         details.append(f"horizon {verdict.horizon_ms / 60_000:g} min")
-    said = verdict.action if verdict.weights is None else describe_weights(verdict.weights, len(verdict.weights))
+    weights = verdict.weights
+    said = verdict.action if weights is None else describe_weights(weights, verdict.keeps, len(weights))
     return [
         head,
         ", ".join([f"{said} with confidence {verdict.confidence:g}", *details]),

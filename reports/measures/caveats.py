@@ -318,10 +318,13 @@ def decided_by(book: Book, questions: QuestionRecord | None) -> str:
         vote = f"the only voter, {voters[0]}{reads}"
     name = rule if isinstance(rule, str) else rule.file
     joined = "with a veto by" if book.strategy.mode == "advisory" else "together with"
-    who = f"Decided by {vote}" if name == "none" else f"Decided by the rule {name}, {joined} {vote}"
+    is_alone = name == "none" or book.votes_on_weights
+    who = f"Decided by {vote}" if is_alone else f"Decided by the rule {name}, {joined} {vote}"
     if questions is None:
         return f"{who}."
     asked = sum(questions.consensus.values()) + sum(questions.none.values()) + questions.screened
+    if book.votes_on_weights:
+        return f"{who}: {questions.consensus.get('weights', 0):,} of {asked:,} questions ended in weights."
     signals = questions.consensus.get("BUY", 0) + questions.consensus.get("SELL", 0)
     backers = ", ".join(f"{voter} {questions.backed.get(voter, 0):,}" for voter in voters)
     backed = f" (backed by {backers})" if signals and len(voters) > 1 else ""

@@ -99,6 +99,8 @@ class Vote(Record, frozen=True, kw_only=True):
     """A stop or target that makes no sense, and why. The vote counts without it."""
     weights: VotedWeights | None = None
     """The portfolio that it counts as."""
+    keeps: Annotated[tuple[Name, ...], FEW] = ()
+    """Instruments in which it stands for the present weight."""
 
 
 class ConsensusReached(Event, frozen=True, kw_only=True):

@@ -190,6 +190,8 @@ class VerdictGiven(Event, frozen=True, kw_only=True):
     horizon_ms: PositiveInt | None = None
     weights: VotedWeights | None = None
     """If `instrument` is `portfolio`: shares of equity by instrument, 0 if left out. `action` is then HOLD."""
+    keeps: Annotated[tuple[Name, ...], FEW] = ()
+    """Instruments of the portfolio on which the model abstains."""
     reasoning: Text = ""
     key_factors: Annotated[tuple[Note, ...], FEW] = ()
     risk_note: Note = ""

@@ -331,10 +331,11 @@ class RandomModels:
             return VerdictFailed(**envelope, reason="unavailable")
         if request.instrument == PORTFOLIO:
             names = [part.instrument for part in request.prompt if isinstance(part, PricePart)]
+            keeps = tuple(name for name in names if alone.random() < 0.2)
             random = together if alone.random() < 0.6 else alone
             weights = {name: random.choice((-1.0, -0.2, 0.0, 1e-9, 0.1, 0.3, 1.0)) for name in (*names, "OTHER/USD@x")}
             return VerdictGiven(
-                **envelope, action="HOLD", confidence=alone.choice((0.0, 0.7, 1.0, 1.0)), weights=weights
+                **envelope, action="HOLD", confidence=alone.choice((0.0, 0.7, 1.0, 1.0)), weights=weights, keeps=keeps
             )
         [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]
         return VerdictGiven(

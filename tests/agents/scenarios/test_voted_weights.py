@@ -10,6 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.voting.weights import agreed, feasible
+from quorum.connectors.voters import offline_voters
+from quorum.replay.cassette.gateway import answered
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
@@ -17,7 +19,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConsensusFailed, TradeProposed
 from quorum.schemas.events.verdicts import VerdictRequested
 from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, ETH, clock, pause, resume
+from tests.agents.builders import BTC, ETH, clock, news, pause, resume
 from tests.agents.scenarios.test_weights import orders, step
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.trading import fill_all
@@ -100,6 +102,14 @@ def test_neither_failures_nor_a_lone_voice_sell_anything() -> None:
     assert only(ConsensusFailed, failed := voted(scene, 2, {}, None)).reason == "no_quorum"
     assert orders(failed + voted(scene, 3) + voted(scene, 4, {}, None, HALVES)) == []
     assert orders(voted(scene, 5, {}, None, {BTC: 0.5})) == ["sell 500 ETH"]
+
+
+def test_a_voter_without_news_on_an_instrument_does_not_sell_it() -> None:
+    scene = scene_of(models={name: {"kind": "vader"} for name in "abc"})
+    fill_all(scene, voted(scene, 1, HALVES, HALVES, HALVES))
+    voter = offline_voters(scene.desk.book)["a"]
+    requests = all_of(VerdictRequested, scene.send(news(2, "A terrible, awful week for miners")))
+    assert orders(scene.send(*(answered(x, voter.answer(x, 1), 0) for x in requests))) == ["sell 500 BTC"]
 
 
 def test_risk_and_the_book_have_the_last_word() -> None:

@@ -165,7 +165,7 @@ def test_the_parser_rejects_what_the_json_schema_rejects(
 
 
 def test_the_answer_schema_has_the_fields_of_an_opinion() -> None:
-    assert set(ANSWER_SCHEMA["properties"]) == set(Opinion.__struct_fields__) - {"weights"}
+    assert set(ANSWER_SCHEMA["properties"]) == set(Opinion.__struct_fields__) - {"weights", "keeps"}
     assert ANSWER_SCHEMA["properties"]["action"]["enum"] == list(get_type_hints(Opinion)["action"].__args__)
     assert Action == get_type_hints(Opinion)["action"]
 

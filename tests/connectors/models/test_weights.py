@@ -73,5 +73,6 @@ def test_a_mask_hides_names_levels_and_order_and_weights_find_their_way_back() -
         assert not re.search("AAPL|MSFT|Microsoft|213|427|2024", repr(prompt))
         [apple] = re.findall(r"# (\w+), weight from 0", prompt.user)
         assert scaled_back(opinion_in(reply({apple: 0.3}), request), request).weights == {AAPL: 0.3}
+        assert scaled_back(opinion_in(reply({apple: None}), request), request).keeps == (AAPL,)
         symbols.add(apple)
     assert symbols == {"ASSET1", "ASSET2"}

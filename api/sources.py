@@ -7,20 +7,25 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import re
-from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, suppress
 from itertools import count
 from pathlib import Path
+from secrets import token_hex
 from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
+from quorum.reports.pages.results import Ended
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
-from quorum.storage.rundir import BOOK, RunDir
+from quorum.storage.rundir import BOOK, SUMMARY, RunDir
+from quorum.storage.study import STUDY, Study
 
 if TYPE_CHECKING:
     from quorum.streams.eventlog import EventLog
@@ -33,24 +38,57 @@ HISTORY_S = 86_400.0
 log = logging.getLogger(__name__)
 
 
-class Source(msgspec.Struct, frozen=True, kw_only=True):
-    """A run or a live book."""
+class RunSummary(Ended, kw_only=True):
+    """The headline figures of `summary.json`."""
 
-    id: str
-    kind: Literal["run", "live"]
+    metrics: dict[str, float | None] = msgspec.field(default_factory=dict)
+
+
+class StudySummary(msgspec.Struct, frozen=True):
+    """A sweep, an experiment or an arena without its rows."""
+
+    kind: str
+    verdict: str
+    candidates: int
+
+
+class Source(msgspec.Struct, frozen=True, kw_only=True):
+    """A run, a live book or a study, with what a list shows of it."""
+
+    id: str = ""
+    kind: Literal["run", "live", "study"]
     name: str
     """Name of the book."""
     folder: Path | None = None
+    written_at: int = 0
+    """When its results were written, in ns; 0 if it has none."""
+    rule: str = ""
+    models: tuple[str, ...] = ()
+    summary: RunSummary | None = None
+    study: StudySummary | None = None
 
 
 class Sources:
     """Finds books by id. Ids come from requests, so they are looked up and never turned into paths."""
 
     def __init__(
-        self, runs: Sequence[Path] = (), event_log: EventLog | None = None, history_s: float = HISTORY_S
+        self,
+        runs: Sequence[Path] = (),
+        event_log: EventLog | None = None,
+        history_s: float = HISTORY_S,
+        workspace: Path | None = None,
     ) -> None:
-        """`runs` are run folders, or folders that contain some. Raises ArchiveError if one is neither."""
-        self.event_log, self._history_s, self._roots = event_log, history_s, runs
+        """`runs` are run folders, or folders that contain some. Raises ArchiveError if one is neither.
+
+        The folders `runs` and `out` of a workspace are served too, once they exist.
+        """
+        self.event_log, self._history_s, self.workspace = event_log, history_s, workspace
+        own = [workspace / x for x in ("runs", "out") if not (workspace / x).is_symlink()] if workspace else []
+        self._roots = [str(each.resolve()) for each in (*runs, *own)]
+        self.revision = token_hex(8)
+        """Changes with the list of runs and studies."""
+        self._ids: dict[str, str] = {}
+        """By folder."""
         self.follower: Follower | None = None
         self.problem = ""
         """Why live books are no longer updated; empty while they are."""
@@ -64,9 +102,9 @@ class Sources:
         for root in runs:
             if (root / BOOK).is_file():
                 self.add_run(root)
-            elif not any(_runs_in(root, MAX_DEPTH)):
+            elif not any(_runs_in(str(root), MAX_DEPTH)):
                 raise ArchiveError(f"{root}: contains no run; name the --out folder of `quorum replay`")
-        self._add_found(*_new_runs(runs, ()))
+        self._add_found(*_changes(self._roots, self._versions()))
 
     def live(self) -> dict[Source, Timeline]:
         """Return the live books, sorted by name."""
@@ -75,7 +113,11 @@ class Sources:
 
     def all(self) -> list[Source]:
         """Return the live books, then the runs."""
-        return [*self.live(), *self._runs.values()]
+        return [*self.live(), *(each for each in list(self._runs.values()) if each.kind == "run")]
+
+    def studies(self) -> list[Source]:
+        """Return the sweeps, experiments and arenas."""
+        return [each for each in list(self._runs.values()) if each.kind == "study"]
 
     def find(self, id: str) -> Source:
         """Return a source. Raises NotFoundError."""
@@ -86,31 +128,36 @@ class Sources:
 
     def add_run(self, folder: Path) -> Source:
         """Serve a run under the name of its folder. Raises ArchiveError if it is none."""
-        folder = folder.resolve()
-        return self._add(folder, RunDir(folder).book().name)
+        return self._add(_read(folder.resolve()))
 
-    def _add(self, folder: Path, book: str) -> Source:
-        if known := next((each for each in self._runs.values() if each.folder == folder), None):
-            return known
+    def _add(self, source: Source) -> Source:
+        folder = Path(str(source.folder))
         name = folder.parent.name if folder.name == "run" else folder.name
-        slug = re.sub(r"[^A-Za-z0-9_.=-]+", "-", name)[:60]
-        ids = (f"run:{slug}" if n == 1 else f"run:{slug}-{n}" for n in count(1))
-        id = next(each for each in ids if each not in self._runs)
-        self._runs[id] = Source(id=id, kind="run", name=book, folder=folder)
+        slug = f"{source.kind}:{re.sub(r'[^A-Za-z0-9_.=-]+', '-', name)[:60]}"
+        ids = (slug if n == 1 else f"{slug}-{n}" for n in count(1))
+        id = self._ids.setdefault(str(folder), next(each for each in ids if each not in self._runs))
+        self._runs[id], self.revision = msgspec.structs.replace(source, id=id), token_hex(8)
         return self._runs[id]
 
-    async def discover(self) -> None:
-        """Add the runs in the served folders that are new. The folders are read in a thread."""
-        self._add_found(*await asyncio.to_thread(_new_runs, self._roots, {each.folder for each in self._runs.values()}))
+    def _versions(self) -> dict[str, int]:
+        return {folder: self._runs[id].written_at for folder, id in self._ids.items()}
 
-    def _add_found(self, books: dict[Path, str], skipped: list[str]) -> None:
+    async def discover(self) -> None:
+        """Bring the list of runs up to date. The folders are read in a thread."""
+        self._add_found(*await asyncio.to_thread(_changes, self._roots, self._versions()))
+
+    def _add_found(self, found: list[Source], gone: list[str], skipped: list[str]) -> None:
         self.skipped = skipped
-        for folder, book in books.items():
-            self._add(folder, book)
+        for folder in gone:
+            self.remove(self._ids.get(folder, ""))
+        for source in found:
+            self._add(source)
 
     def remove(self, id: str) -> None:
         """Stop serving a run."""
-        self._runs.pop(id, None)
+        if source := self._runs.pop(id, None):
+            del self._ids[str(source.folder)]
+            self.revision = token_hex(8)
         self._loaded.pop(id, None)
 
     async def open(self, id: str) -> Timeline:
@@ -172,23 +219,52 @@ class Sources:
             self.problem = f"Live books are no longer updated ({reason}); restart the server."
 
 
-def _new_runs(roots: Sequence[Path], known: Container[Path | None]) -> tuple[dict[Path, str], list[str]]:
-    """Return the book's name of each run that is not known, and a sentence for each that cannot be read."""
-    books, skipped = {}, []
-    with suppress(OSError):
-        for folder in (each.resolve() for root in roots for each in _runs_in(root, MAX_DEPTH)):
-            try:
-                if folder not in known:
-                    books[folder] = RunDir(folder).book().name
-            except ArchiveError as error:
-                skipped.append(f"A run is not shown: {str(error).replace(str(folder), folder.name)}")
-    return books, skipped
+def _changes(roots: Sequence[str], known: dict[str, int]) -> tuple[list[Source], list[str], list[str]]:
+    """Return what is new or was written again, the folders that are gone, and a sentence for each unreadable one."""
+    folders = dict.fromkeys(each for root in roots for each in _runs_in(root, MAX_DEPTH))
+    gone = [each for each in known if each not in folders and not any(_runs_in(each, 0))]
+    found, skipped = [], []
+    for folder in folders:
+        try:
+            if known.get(folder) != _written_at(folder):
+                found.append(_read(Path(folder)))
+        except (ArchiveError, OSError) as error:
+            gone.append(folder)
+            skipped.append(f"A run is not shown: {str(error).replace(folder, Path(folder).name)}")
+    return found, gone, skipped
 
 
-def _runs_in(folder: Path, depth: int) -> Iterator[Path]:
-    if (folder / BOOK).is_file():
+def _read(folder: Path) -> Source:
+    written_at, summary = _written_at(str(folder)), None
+    if (folder / STUDY).exists() and not (folder / BOOK).exists():
+        whole = Study.read(folder)
+        study = StudySummary(whole.kind, whole.verdict, len(whole.rows))
+        return Source(kind="study", name=folder.name, folder=folder, written_at=written_at, study=study)
+    book = RunDir(folder).book()
+    with suppress(OSError, *UNREADABLE):
+        summary = msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)
+    rule = book.strategy.code.file.removesuffix(".py") if book.strategy.code else str(book.strategy.rule)
+    models = book.analysts.models
+    return Source(
+        kind="run", name=book.name, folder=folder, written_at=written_at, rule=rule, models=models, summary=summary
+    )
+
+
+def _written_at(folder: str) -> int:
+    for name in (SUMMARY, STUDY):
+        with suppress(OSError):
+            return os.lstat(f"{folder}/{name}").st_mtime_ns
+    return 0
+
+
+def _runs_in(folder: str, depth: int) -> Iterator[str]:
+    """Yield the folders of runs and studies. Every open page asks for this often, and pathlib is too slow for it."""
+    if os.access(f"{folder}/{BOOK}", os.F_OK):
         yield folder
-    elif depth and folder.is_dir():
-        for child in sorted(folder.iterdir()):
-            if not child.name.startswith(".") and not child.is_symlink():
+        return
+    if os.access(f"{folder}/{STUDY}", os.F_OK):
+        yield folder
+    if depth:
+        with suppress(OSError), os.scandir(folder) as entries:
+            for child in sorted(x.path for x in entries if x.name[0] != "." and x.is_dir(follow_symlinks=False)):
                 yield from _runs_in(child, depth - 1)

@@ -54,7 +54,7 @@ USE = """async (control, share) => {
   return (await ended) - began;
 }"""
 CLICKS = {
-    "open the year": "a.button:text-is('Timeline')",
+    "open the year": "tbody a:has(bdi):not(:has-text('what-if'))",
     "move the slider": "input[type=range]",
     "next decision": "[aria-label='Next decision']",
     "why, from a fill": "a.event:has-text('Order filled')",

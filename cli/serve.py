@@ -18,14 +18,19 @@ if TYPE_CHECKING:
     from quorum.api.security.access import Access
     from quorum.streams.eventlog import EventLog
 
-DEFAULT_RUNS = Path("out")
+WORKSPACE = typer.Option(
+    exists=True,
+    file_okay=False,
+    help="Folder for what pages upload, save and replay. Default without RUNS and --live: this one.",
+)
 
 
 def serve(
     runs: Annotated[
         list[Path] | None,
-        typer.Argument(metavar="[RUNS]...", help="Run folders, or folders that contain runs; default: out."),
+        typer.Argument(metavar="[RUNS]...", help="Run folders, or folders that contain runs."),
     ] = None,
+    workspace: Annotated[Path | None, WORKSPACE] = None,
     live: Annotated[bool, typer.Option("--live", help="Follow the books on Kafka (QUORUM_KAFKA_*).")] = False,
     history: Annotated[int, typer.Option(min=1, metavar="HOURS", help="How far back to read live books.")] = 24,
     read_only: Annotated[bool, typer.Option("--read-only", help="Refuse commands, orders and what-ifs.")] = False,
@@ -35,10 +40,12 @@ def serve(
         list[str] | None, typer.Option(help="Address that browsers use, such as a TLS proxy's; repeatable.")
     ] = None,
 ) -> None:
-    """Explore runs and live books in a browser, and serve the API.
+    """Start, compare and explore runs in a browser, and serve the API.
 
     Prints a link that logs one browser in. `quorum ops token --link` prints another, and `quorum ops token NAME`
-    a token for a program. The API is described at /docs.
+    a token for a program. The API is described at /docs. A workspace's runs are those in its `runs` and `out`.
+
+    Example: quorum serve
 
     Example: quorum serve out/demo/run
 
@@ -48,10 +55,9 @@ def serve(
     from quorum.api.server import listen, server_of
     from quorum.api.sources import Sources
 
-    if not runs and not live and not DEFAULT_RUNS.is_dir():
-        raise QuorumError("there is nothing to serve; name a run folder, add --live, or run `quorum demo` first")
+    workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)
-    sources = Sources(runs or ([] if live else [DEFAULT_RUNS]), _kafka_log() if live else None, history * 3_600)
+    sources = Sources(runs or (), _kafka_log() if live else None, history * 3_600, workspace)
     with listen(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
         if live:

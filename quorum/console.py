@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import IO, Any
 
 from rich import console, progress
@@ -14,6 +15,8 @@ from quorum.output import guard_output, is_guarded, unguarded, visible
 
 REDRAW_S = 0.1
 NOTEBOOK_COLUMNS = 90
+PROGRESS_MARK = "\x06"
+"""Begins a line with the share that is done. Printed text cannot forge it, because control characters are escaped."""
 
 
 class Console(console.Console):
@@ -36,6 +39,9 @@ class Bar(progress.Progress):
     rich needs ipywidgets to draw in a notebook, so there the bar is a line of text that overwrites itself.
     """
 
+    is_watched = False
+    """Whether a server reads the progress from standard error."""
+
     def __init__(self, *columns: str | progress.ProgressColumn) -> None:
         """Use the given columns, or description, bar, percentage and time left."""
         on = Console(file=sys.stderr)
@@ -56,6 +62,10 @@ class Bar(progress.Progress):
     def update(self, task_id: progress.TaskID, **changes: Any) -> None:  # noqa: ANN401 - those of rich
         """Change a task's progress."""
         super().update(task_id, **changes)
+        if self.is_watched and self.get_time() - self._drawn_at >= REDRAW_S:
+            self._drawn_at = self.get_time()
+            with suppress(BrokenPipeError):
+                os.write(2, f"{PROGRESS_MARK}{self.tasks[0].percentage / 100:.3f}\n".encode())
         if self.console.is_jupyter and (self.finished or self.get_time() - self._drawn_at >= REDRAW_S):
             self._draw_in_cell(self.get_renderable())
 

@@ -24,6 +24,7 @@ from quorum.research.luck.verdict import LIMITS, Verdict, explained
 from quorum.schemas.book.book import Book
 from quorum.storage.book.files import build_book
 from quorum.storage.newfolder import NewFolder
+from quorum.storage.study import STUDY, Study, StudyRow
 from quorum.storage.trials import record_trials
 
 TABLE, PAGE = "sweep.csv", "sweep.html"
@@ -51,12 +52,20 @@ def run_sweep(
     record_trials(outcome.trial for outcome in outcomes)
     choice = choice_of_sweep(book, outcomes)
     verdict = choice.verdict() if choice else NO_RESULT
-    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN)) as new:
+    with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN, STUDY)) as new:
         write_choice(choice, new.path)
         write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)
         write_sweep_page(book, outcomes, verdict, new.path / PAGE)
+        rows = [*ranked(outcomes), *(each for each in outcomes if each.failure)]
+        caveats = [*verdict.caveats, *sweep_caveats(outcomes)]
+        Study("sweep", verdict.sentence, caveats, list(map(_study_row, rows))).write(new.path)
         new.publish()
     return outcomes, verdict
+
+
+def _study_row(outcome: Outcome) -> StudyRow:
+    note = "" if outcome.traded_to_the_end else "stopped early" if outcome.fills else "never traded"
+    return StudyRow(dict(outcome.setting), dict(outcome.metrics), outcome.failure or note)
 
 
 def write_sweep_page(book: Book, outcomes: Sequence[Outcome], verdict: Verdict, path: Path) -> None:

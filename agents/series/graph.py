@@ -298,7 +298,7 @@ def settings_of(value: object, path: str = "") -> dict[str, float]:
     """Return the numbers in a series that a book may change, by path: `buy`, `strength.period`."""
     if isinstance(value, int | float):
         return {path: value}
-    parts = _parts(value, path)
+    parts = arguments_of(value, path)
     return {name: number for inner, part in parts if inner for name, number in settings_of(part, inner).items()}
 
 
@@ -312,7 +312,7 @@ def with_settings(series: Series, settings: Mapping[str, float]) -> Series:
     return changed
 
 
-def _parts(value: object, path: str) -> list[tuple[str, Any]]:
+def arguments_of(value: object, path: str) -> list[tuple[str, Any]]:
     """Return the arguments of a series, each with its path; an empty path if it is not a setting."""
     if not isinstance(value, Series):
         return []
@@ -326,7 +326,9 @@ def _parts(value: object, path: str) -> list[tuple[str, Any]]:
 
 def _changed(value: Any, path: str, settings: Mapping[str, float]) -> Any:
     if isinstance(value, Series):
-        return Series(value.definition, tuple(_changed(part, inner, settings) for inner, part in _parts(value, path)))
+        return Series(
+            value.definition, tuple(_changed(part, inner, settings) for inner, part in arguments_of(value, path))
+        )
     if path not in settings:
         return value
     number = float(settings[path])

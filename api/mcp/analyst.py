@@ -127,7 +127,7 @@ def _terse(settings: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
 
 def _shortened(comparison: dict[str, Any]) -> dict[str, Any]:
     """Return a comparison without the curves and long lists that would fill a model's context."""
-    kept = {name: value for name, value in comparison.items() if name not in ("equity_a", "equity_b", "consequences")}
+    kept = {name: value for name, value in comparison.items() if name != "consequences"}
     return kept | {"decisions": comparison["decisions"][:MAX_DIFFERENCES]}
 
 

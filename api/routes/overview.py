@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator
-from pathlib import Path
 from typing import Annotated
 
 import msgspec
@@ -13,14 +12,9 @@ from fastapi import APIRouter
 from starlette.responses import StreamingResponse
 
 from quorum.api.sharing import Feed
-from quorum.api.sources import Source, Sources
+from quorum.api.sources import RunSummary, Source, Sources, StudySummary
 from quorum.api.wire import Json, Served, held, returns
-from quorum.connectors.files.plain import check_plain
-from quorum.reports.pages.results import Ended
 from quorum.reports.state import BookState
-from quorum.schemas.codec import UNREADABLE
-from quorum.schemas.errors import ArchiveError
-from quorum.storage.rundir import SUMMARY
 from quorum.streams.ops.bookview import State
 
 router = APIRouter(prefix="/api/v1", tags=["books"])
@@ -53,41 +47,49 @@ class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
     state: BookState
 
 
-class RunSummary(Ended, kw_only=True):
-    """The headline figures of `summary.json`."""
-
-    metrics: dict[str, float | None] = msgspec.field(default_factory=dict)
-
-
 class Run(msgspec.Struct, frozen=True, kw_only=True):
     """A folder that a replay wrote."""
 
     id: str
     name: str
+    rule: str
+    models: tuple[str, ...]
+    written_at: int
     summary: RunSummary | None
     """Null if the run did not complete."""
 
 
-class Books(msgspec.Struct, frozen=True, kw_only=True):
+class Books(msgspec.Struct, frozen=True):
     """Everything that the server shows."""
 
     live: list[LiveBook]
     runs: list[Run]
+    studies: dict[str, StudySummary]
+    """Sweeps, experiments and arenas by id, the newest first."""
+    revision: str
+    """Changes with `runs` and `studies`."""
+    has_workspace: bool
     problems: list[str]
     """Reasons why the lists may be out of date or incomplete."""
 
 
 @router.get("/books", **returns(Books))
-async def list_books(sources: Served) -> Json:
-    """List the live books with their current state, and the runs with their results."""
+async def list_books(sources: Served, known: str = "") -> Json:
+    """List the live books with their current state, and the runs with their results.
+
+    If `known` is the current `revision`, runs and studies are left out.
+    """
     await sources.discover()
-    runs = await asyncio.to_thread(_runs, sources.all())
+    listed = [] if known == sources.revision else [*sources.all(), *sources.studies()]
+    runs = [msgspec.convert(each, Run, from_attributes=True) for each in listed if each.kind == "run"]
+    studies = {each.id: each.study for each in sorted(listed, key=lambda each: -each.written_at) if each.study}
     live = [
         LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq))
         for source, timeline in sources.live().items()
         if (health := health_of(sources, source))
     ]
-    return Json(Books(live=live, runs=runs, problems=_problems(sources, {each.state.book for each in live})))
+    problems = _problems(sources, {each.state.book for each in live})
+    return Json(Books(live, runs, studies, sources.revision, sources.workspace is not None, problems))
 
 
 class EventStream(StreamingResponse):
@@ -151,15 +153,3 @@ def _problems(sources: Sources, shown: set[str]) -> list[str]:
         for name in (view.book for view in follower.overview.in_order() if view.book not in shown):
             problems.append(f"Book {name} is not shown: {follower.unreadable.get(name, 'no desk has started it')}.")
     return problems
-
-
-def _runs(sources: list[Source]) -> list[Run]:
-    return [Run(id=each.id, name=each.name, summary=_summary(each.folder)) for each in sources if each.folder]
-
-
-def _summary(folder: Path) -> RunSummary | None:
-    try:
-        check_plain(folder)
-        return msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)
-    except (ArchiveError, OSError, *UNREADABLE):
-        return None

@@ -15,10 +15,10 @@ from typing import Annotated
 
 import msgspec
 from fastapi import APIRouter, FastAPI, HTTPException, Query
-from pydantic import BaseModel, Field
 
 from quorum.api.sources import Sources
 from quorum.api.wire import Json, Served, held, needs, returns
+from quorum.api.work.drafts import WhatIfRequest
 from quorum.replay.difference.changes import Change, Changeable, changeable, changed_book
 from quorum.replay.difference.child import in_child
 from quorum.replay.difference.comparison import PAGE, Comparison, compare_runs
@@ -30,18 +30,6 @@ MAX_RUNNING = 2
 MAX_KEPT = 8
 MAX_KEPT_BYTES = 2 << 30
 MAX_COMPARISONS = 8
-Word = Annotated[str, Field(max_length=100)]
-Whole = Annotated[int, Field(ge=-(2**53), le=2**53)]
-
-
-class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False):
-    """What to do differently. `GET` on the same path lists the choices. Whatever is left out stays as it was."""
-
-    settings: dict[Word, bool | Whole | float | Word | None] = Field(
-        default={}, max_length=500, description="New values by path.", examples=[{"risk.order_pct": 5}]
-    )
-    models: list[Word] | None = Field(default=None, max_length=32, description="All models that vote.")
-    rule: Word | None = Field(default=None, description="Name of a rule. Its parameters go into `settings`.")
 
 
 class WhatIf(msgspec.Struct, frozen=True):
@@ -123,7 +111,8 @@ def _bytes_in(folder: Path) -> int:
     return sum(file.stat().st_size for file in folder.rglob("*"))
 
 
-def _folder(sources: Sources, book: str) -> Path:
+def run_folder(sources: Sources, book: str) -> Path:
+    """Return the folder of a run. Raises QuorumError for any other id."""
     folder = sources.find(book).folder
     if folder is None:
         raise QuorumError(f"{book} is live, and this needs a finished run; {FROM_LIVE}")
@@ -151,19 +140,19 @@ async def compare(
     limit: Annotated[int, Query(ge=1, le=500)] = PAGE,
 ) -> Json:
     """Compare two runs, given by id. `offset` and `limit` page through the decisions that differ."""
-    return Json((await what_ifs.compare(_folder(sources, a), _folder(sources, b))).page(offset, limit))
+    return Json((await what_ifs.compare(run_folder(sources, a), run_folder(sources, b))).page(offset, limit))
 
 
 @router.get("/books/{book}/what-if", **returns(Changeable))
 async def what_if_options(sources: Served, book: str) -> Json:
     """List the settings, models and rules that a what-if of this run may change, with their values in the run."""
-    folder = _folder(sources, book)
+    folder = run_folder(sources, book)
     return Json(await asyncio.to_thread(lambda: changeable(Finished.read(folder).book)))
 
 
 @router.post("/books/{book}/what-if", dependencies=[needs("replay")], **returns(WhatIf))
 async def what_if(what_ifs: Replays, sources: Served, book: str, body: WhatIfRequest) -> Json:
     """Replay a run's inputs with a change, and answer when that is done. Calls no paid model. Needs `replay`."""
-    folder, change = _folder(sources, book), Change(**body.model_dump())
+    folder, change = run_folder(sources, book), Change(**body.model_dump())
     await asyncio.to_thread(lambda: changed_book(Finished.read(folder).book, change))  # refuses without a process
     return Json(await what_ifs.run(folder, change))

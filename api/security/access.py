@@ -35,8 +35,9 @@ class Access:
     max_open: int = 1_000
     """Unfinished requests and streams of one credential."""
     max_body_bytes: int = 65_536
+    max_upload_bytes: int = 512 << 20
     request_timeout_s: int = 10
-    """Time for a request's headers to arrive, and again for its body."""
+    """Time for a request's headers to arrive, and again for its body, or for each 64 KiB of an upload."""
 
     def allows_host(self, host: str) -> bool:
         """Return whether a Host header names this server. Any port will do: tunnels and containers change it."""

@@ -10,6 +10,7 @@ import os
 import secrets
 import time
 from collections.abc import Callable
+from math import inf
 from pathlib import Path
 from typing import Literal, get_args
 
@@ -18,7 +19,7 @@ import msgspec
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.schemas.errors import QuorumError
 
-Scope = Literal["read", "replay", "spend", "propose", "operate", "publish", "execute"]
+Scope = Literal["read", "replay", "work", "spend", "propose", "operate", "publish", "execute"]
 Kind = Literal["token", "link", "session"]
 SCOPES: frozenset[Scope] = frozenset(get_args(Scope))
 PERSONAL: frozenset[Scope] = SCOPES - {"publish", "execute"}
@@ -43,6 +44,8 @@ class Credential(msgspec.Struct, frozen=True, kw_only=True):
     """The operator whose key on this machine signs the holder's commands. If empty, they are sent unsigned."""
     proof: str = ""
     """Hash of a session's second secret, which the page sends with every request that changes something."""
+    ends_s: float | None = None
+    """When the session of a link ends at the latest, so that a session cannot prolong itself with links."""
 
     @property
     def holder(self) -> str:
@@ -73,23 +76,38 @@ class Credentials:
             raise QuorumError(f"{self._folder}: others on this machine can add tokens; run `chmod 700 {self._folder}`")
 
     def issue(
-        self, kind: Kind, name: str, scopes: frozenset[Scope], valid_s: float, signs_as: str = "", proof: str = ""
+        self,
+        kind: Kind,
+        name: str,
+        scopes: frozenset[Scope],
+        valid_s: float,
+        signs_as: str = "",
+        proof: str = "",
+        ends_s: float | None = None,
     ) -> str:
         """Store a credential and return its secret. Every credential may read. Deletes those that have expired."""
         now = self._clock()
         self._delete(lambda each: each.expires_s <= now)
         secret = f"quorum_{secrets.token_urlsafe(32)}"
         credential = Credential(
-            kind=kind, name=name, scopes=scopes | READ_ONLY, expires_s=now + valid_s, signs_as=signs_as, proof=proof
+            kind=kind,
+            name=name,
+            scopes=scopes | READ_ONLY,
+            expires_s=min(now + valid_s, ends_s or inf),
+            signs_as=signs_as,
+            proof=proof,
+            ends_s=ends_s,
         )
         with atomic_write(self._path(secret)) as part:
             part.touch(0o600)
             part.write_bytes(msgspec.json.encode(credential, order="deterministic"))
         return secret
 
-    def link(self, url: str, name: str, scopes: frozenset[Scope], signs_as: str = "") -> str:
+    def link(
+        self, url: str, name: str, scopes: frozenset[Scope], signs_as: str = "", ends_s: float | None = None
+    ) -> str:
         """Return a link that logs one browser in. Its secret is in the fragment, which no proxy or preview sees."""
-        return f"{url}/login#{self.issue('link', name, scopes & PERSONAL, LINK_S, signs_as)}"
+        return f"{url}/login#{self.issue('link', name, scopes & PERSONAL, LINK_S, signs_as, ends_s=ends_s)}"
 
     def find(self, kind: Kind, secret: str) -> Credential | None:
         """Return the credential of a secret; None if it is unknown, expired, revoked or of another kind."""

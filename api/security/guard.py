@@ -10,6 +10,7 @@ import hmac
 import time
 from collections.abc import Callable, Container
 from dataclasses import dataclass
+from functools import partial
 from http import HTTPStatus
 
 from msgspec.structs import replace
@@ -75,8 +76,13 @@ class Guard:
         access: Access,
         public: Container[str] = (),
         is_urgent: Callable[[Scope], bool] = lambda _: False,
+        uploads: Container[str] = (),
     ) -> None:
-        """Wrap `app`. The paths in `public` need no credential. Urgent requests of operators have no rate limit."""
+        """Wrap `app`. The paths in `public` need no credential. Urgent requests of operators have no rate limit.
+
+        The routes at `uploads` read their large bodies themselves, as they arrive.
+        """
+        self._uploads = uploads
         self._app, self._access, self._public, self._is_urgent = app, access, public, is_urgent
         self._usage: dict[Credential, _Usage] = {}
 
@@ -115,9 +121,13 @@ class Guard:
             raise HTTPException(HTTPStatus.TOO_MANY_REQUESTS, "too many requests; slow down", {"retry-after": "1"})
         usage.open += 1
         try:
-            receive = await self._with_body(scope, receive)
-            if not _is_read(request):
-                self._authenticate(request, kind, secret)  # it may have been revoked while the body arrived
+            check = partial(self._authenticate, request, kind, secret)  # it may be revoked while the body arrives
+            if scope["type"] == "http" and scope["path"] in self._uploads:
+                receive = self._bounded(receive, self._access.max_upload_bytes, check)
+            else:
+                receive = await self._with_body(scope, receive)
+                if not _is_read(request):
+                    check()
             work = asyncio.ensure_future(self._app(scope, receive, reply.send))
             try:
                 while not (await asyncio.wait([work], timeout=RECHECK_S))[0]:
@@ -154,27 +164,42 @@ class Guard:
         """Read the whole body, and return a `receive` that starts with it."""
         if scope["type"] != "http":
             return receive
-        body, has_more, limit = bytearray(), True, self._access.max_body_bytes
-        try:
-            async with asyncio.timeout(self._access.request_timeout_s):
-                while has_more:
-                    message = await receive()
-                    if message["type"] != "http.request":
-                        raise HTTPException(HTTPStatus.BAD_REQUEST, "the request is incomplete")
-                    body += message.get("body", b"")
-                    has_more = message.get("more_body", False)
-                    if len(body) > limit:
-                        raise HTTPException(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body exceeds {limit:,} bytes")
-        except TimeoutError:
-            raise HTTPException(
-                HTTPStatus.REQUEST_TIMEOUT, "the body came too slowly", {"connection": "close"}
-            ) from None
+        body, has_more, read = bytearray(), True, self._bounded(receive, self._access.max_body_bytes)
+        while has_more:
+            message = await read()
+            body += message.get("body", b"")
+            has_more = message.get("more_body", False)
         unread: list[Message] = [{"type": "http.request", "body": bytes(body)}]
 
         async def receive_again() -> Message:
             return unread.pop() if unread else await receive()
 
         return receive_again
+
+    def _bounded(self, receive: Receive, limit: int, check: Callable[[], object] = lambda: None) -> Receive:
+        """Return a `receive` that refuses a body that is too long, too slow or incomplete."""
+        clock, access = asyncio.get_running_loop().time, self._access
+        size, renewed_at, deadline = 0, 0, clock() + access.request_timeout_s
+
+        async def read() -> Message:
+            nonlocal size, renewed_at, deadline
+            try:
+                async with asyncio.timeout_at(deadline):
+                    message = await receive()
+            except TimeoutError:
+                closing = {"connection": "close"}
+                raise HTTPException(HTTPStatus.REQUEST_TIMEOUT, "the body came too slowly", closing) from None
+            if message["type"] != "http.request":
+                raise HTTPException(HTTPStatus.BAD_REQUEST, "the request is incomplete")
+            size += len(message.get("body", b""))
+            if size > limit:
+                raise HTTPException(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body exceeds {limit:,} bytes")
+            if size - renewed_at > access.max_body_bytes:
+                renewed_at, deadline = size, clock() + access.request_timeout_s
+            check()
+            return message
+
+        return read
 
 
 class _Reply:

@@ -57,7 +57,9 @@ async def log_in(request: Request, access: Granted, secret: Annotated[str, Body(
         )
     proof = secrets.token_urlsafe(32)
     scopes = link.scopes & access.scopes
-    session = access.credentials.issue("session", link.name, scopes, SESSION_S, link.signs_as, digest(proof))
+    session = access.credentials.issue(
+        "session", link.name, scopes, SESSION_S, link.signs_as, digest(proof), link.ends_s
+    )
     response = JSONResponse({"proof": proof})
     is_tls = request.headers.get("origin", "").startswith("https:")
     response.set_cookie(cookie_name(request), session, SESSION_S, secure=is_tls, httponly=True, samesite="strict")

@@ -10,13 +10,15 @@ import { booksPage } from "./pages/books.js";
 import { comparePage } from "./pages/compare.js";
 import { inboxPage } from "./pages/inbox.js";
 import { modelsPage } from "./pages/models.js";
-import { whatIfPage } from "./pages/what-if.js";
+import { studyPage } from "./pages/study.js";
 import { showWhy } from "./pages/why.js";
+import { newPage, whatIfPage } from "./pages/work.js";
 import { alarm, heading } from "./parts/basics.js";
 import { checkServer, server, showFrame, showLost } from "./parts/frame.js";
 
 const PAGES = new Map(Object.entries({
   books: booksPage, book: bookPage, models: modelsPage, compare: comparePage, "what-if": whatIfPage, inbox: inboxPage,
+  new: newPage, study: studyPage,
 }));
 const CHECK_EVERY_MS = 3000;
 const MIN_PAUSE_MS = 100;
@@ -51,7 +53,7 @@ function coalesced(work) {
 function defaultBook(page) {
   const [live, run] = [server.live[0]?.id, server.runs[0]?.id];
   if (page === "book" || page === "models") return live ?? run;
-  return page === "compare" || page === "what-if" || (page === "inbox" && !live) ? run : null;
+  return page === "what-if" || (page === "inbox" && !live) ? run : null;
 }
 
 async function contentOf(route) {
@@ -107,6 +109,8 @@ const check = coalesced(async () => {
 
 await checkServer();
 while (!server.me) await sleep(CHECK_EVERY_MS).then(checkServer);
+const isEmpty = server.live.length + server.runs.length + Object.keys(server.studies).length === 0;
+if (isEmpty && server.has_workspace && !location.hash) history.replaceState(null, "", "#/new");
 startRouting(render);
 onChange((books) => (!current().book || books.includes(current().book)) && follow());
 setInterval(check, CHECK_EVERY_MS);

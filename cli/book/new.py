@@ -6,11 +6,11 @@ import os
 import re
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
-from quorum.cli.options import refuse_options
+from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import say, tell
 
 
@@ -28,6 +28,8 @@ def new(
     archive: Annotated[
         str, typer.Option(help="Folder or s3://BUCKET/PREFIX to fit the book to; '' for none.")
     ] = "archive",
+    like: Annotated[Path | None, typer.Option(metavar="BOOK.yaml|RUN", help="Copy this book, or a run's.")] = None,
+    overrides: Overrides = None,
     full: Annotated[bool, typer.Option("--full", help="Write the same book with every setting.")] = False,
     force: Annotated[bool, typer.Option("--force", help="Overwrite an existing file.")] = False,
 ) -> None:
@@ -38,6 +40,10 @@ def new(
     Instruments that would make the book longer than 30 lines are listed in BOOK.instruments.yaml.
 
     Example: quorum new my.yaml --archive runs/archive --instrument BTC/USDT@binance --mode advisory
+
+    With --like or --set, the book has no comments. A copy has no `accounts`.
+
+    Example: quorum new small.yaml --like runs/btc --set risk.order_pct=5
 
     A name that ends in .py starts a strategy file instead, as a copy of --rule (default: rsi_reversion).
 
@@ -55,11 +61,20 @@ def new(
         write_strategy(book, rule or "rsi_reversion", force=force)
         return
     name = re.sub(r"[^a-z0-9]+", "-", book.stem.lower()).strip("-")[:63]
+    if like:
+        from quorum.storage.book.copying import copied, settings_like
+
+        refuse_options(ctx, "--like", "instrument", "mode", "rule", "archive", "full")
+        _write_changed(book, copied(settings_like(like, book.parent), name), overrides or [], force=force)
+        return
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [])
     write = partial(book_yaml, name, fitted, mode, _seen_from(book, archive), file=book.name, rule=rule, full=full)
     built = build_book(parse_yaml(write()), book) if rule else None
     text = write(has_portfolio=bool(built and built.has_portfolio))
+    if overrides:
+        _write_changed(book, parse_yaml(text), overrides, force=force)
+        return
     files = {book: text} if full else shortened(book, text)
     write_book(files, force=force)
     say(*(f"{path}" for path in files))
@@ -68,6 +83,19 @@ def new(
             "spot is not shorted, because borrowing is free until you set venue.borrow_pct: if the rule wants a short"
             f" position, the book stays flat. To allow shorts, set `shortable: true` in {list(files)[-1]}."
         )
+
+
+def _write_changed(book: Path, data: dict[str, Any], overrides: list[str], *, force: bool) -> None:
+    from quorum.schemas.book.parse import with_values
+    from quorum.storage.book.copying import settings_yaml
+    from quorum.storage.book.files import build_book
+    from quorum.storage.book.overrides import assignments
+    from quorum.storage.book.starter import write_book
+
+    data = with_values(data, assignments(overrides))
+    build_book(data, book)
+    write_book({book: settings_yaml(data)}, force=force)
+    say(book)
 
 
 def _seen_from(book: Path, archive: str) -> str:

@@ -34,10 +34,10 @@ def token(
     """Create, list or revoke the tokens and login links of `quorum serve`.
 
     Prints a new bearer token for NAME, and stores only its hash. Every token can read. `replay` adds what-ifs and
-    analyses, `propose` orders that must pass risk, and `operate` pause, resume, kill, decline and the review of texts.
-    `publish` sends market data and texts, and `execute` an own executor's fills. `spend` lets work call paid models;
-    a link also has it only with `--scope spend`. No token can approve a trade. Without
-    NAME, lists tokens, unused links and browser sessions.
+    analyses, `work` uploads, books and replays in the workspace, and `spend` calls to paid models; a link has that only
+    with `--scope spend`. `propose` adds orders that must pass risk, and `operate` pause, resume, kill, decline and the
+    review of texts. `publish` sends market data and texts, and `execute` an own executor's fills. No token can approve
+    a trade. Without NAME, lists tokens, unused links and browser sessions.
 
     A link works once, within 15 minutes, and its session lasts 7 days. Without NAME, the session's commands are yours,
     and signed with your key if you have one. A revocation closes open streams within a second.

@@ -6,6 +6,7 @@ name code, a file, an address or an environment variable.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterator, Mapping
 from difflib import get_close_matches
 from typing import Any, Literal, get_args
@@ -13,12 +14,13 @@ from typing import Any, Literal, get_args
 import msgspec
 from msgspec import inspect
 
-from quorum.agents.series.graph import settings_of
+from quorum.agents.series.define import Definition, Series
+from quorum.agents.series.graph import arguments_of, settings_of
 from quorum.agents.series.loading import rule_in
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.breakers import BREAKERS, Reset
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS, Reset
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.lessons import RagSettings
 from quorum.schemas.book.parse import Scalar, parse_book, with_values
@@ -26,7 +28,7 @@ from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerAction
 from quorum.schemas.jsonschema import field_doc
 from quorum.strategies.library import library
-from quorum.strategies.runtime import UntrustedError, live, require_trusted
+from quorum.strategies.runtime import live, require_trusted
 
 SECTIONS = (
     "risk",
@@ -42,12 +44,15 @@ SECTIONS = (
     "execution",
     "venue",
 )
+MAX_LISTED_INSTRUMENTS = 20
 PARAMETER = "strategy.with."
 BUILT_IN_RULES = {
     "ema_cross": "Long while the fast moving average is above the slow one, else short.",
     "none": "No rule: only the models' vote counts.",
     "portfolio_vote": "No rule: the models vote on the weights of all instruments.",
 }
+_EFFECTS = ", ".join(f"`{action}` {effect}" for action, effect in EFFECTS.items())
+_RESETS = "when an `operator` resumes the book, at the `day_end`, or after the `cooldown` of `cooldown_min`"
 Kind = Literal["integer", "number", "boolean", "choice"]
 _KINDS: dict[type, Kind] = {
     inspect.IntType: "integer",
@@ -106,15 +111,17 @@ class Changeable(msgspec.Struct, frozen=True):
     rules: list[RuleOption]
 
 
-def changeable(book: Book) -> Changeable:
-    """List what may be changed in a run's book. Its rule is loaded only if it is trusted."""
-    rules, own = _rules(book), book.strategy
-    return Changeable(
-        list(_settings(book)),
-        _models(book),
-        next(name for name, rule in rules.items() if rule == own.rule),
-        [_rule_option(name, rule, own.settings if rule == own.rule else {}) for name, rule in rules.items()],
-    )
+def changeable(book: Book, files: Mapping[str, Code] | None = None) -> Changeable:
+    """List what may be changed in a book. `files` may hold more rules. A rule is loaded only if it is trusted."""
+    rules, own, options = _rules(book, files), book.strategy, []
+    chosen = next(name for name, rule in rules.items() if rule == own.rule)
+    for name, rule in rules.items():
+        try:
+            options.append(_rule_option(name, rule, own.settings if name == chosen else {}))
+        except BookError as error:
+            if name == chosen:  # the others are voters or risk checks
+                options.append(RuleOption(name, str(error), []))
+    return Changeable(list(_settings(book)), _models(book), chosen, options)
 
 
 def _settings(book: Book) -> Iterator[SettingOption]:
@@ -122,7 +129,7 @@ def _settings(book: Book) -> Iterator[SettingOption]:
     docs, values = setting_docs(), msgspec.to_builtins(shown)
     for section in SECTIONS:
         if section == "rag":
-            about = "hold entries back if similar trades lost; changing any of its settings also turns it on"
+            about = "Hold entries back if similar trades lost. Changing any setting of `rag` also turns it on."
             yield SettingOption("rag", "boolean", book.rag is not None, about)
         for field in msgspec.structs.fields(getattr(shown, section)):
             path, value = f"{section}.{field.encode_name}", values[section][field.encode_name]
@@ -135,11 +142,22 @@ def _settings(book: Book) -> Iterator[SettingOption]:
                 about = field_doc(type(getattr(shown, section)), field.name, docs)
                 yield SettingOption(path, _KINDS[type(only)], value, about, len(types) > 1, choices)
     yield SettingOption("cash", "number", values["cash"], docs["Book.cash"])
+    for n, each in enumerate(book.instruments if len(book.instruments) <= MAX_LISTED_INSTRUMENTS else ()):
+        about = f"Allow short positions in {each.id}. Borrowing is free until you set `venue.borrow_pct`."
+        yield SettingOption(f"instruments.{n}.shortable", "boolean", each.shortable, about)
     for rule, row in BREAKERS.items():
-        for name, kind, default in (("actions", BreakerAction, row.action), ("resets", Reset, row.reset)):
-            value, about = values["breakers"][name].get(rule), f"for {row.setting}; not set: {default}"
+        for name, kind, default, about in (
+            ("actions", BreakerAction, row.action, f"What happens when `{row.setting}` is exceeded: {_EFFECTS}."),
+            ("resets", Reset, row.reset, f"When the breaker of `{row.setting}` resets: {_RESETS}."),
+        ):
+            value = values["breakers"][name].get(rule)
             yield SettingOption(
-                f"breakers.{name}.{rule}", "choice", value, about, nullable=True, choices=get_args(kind)
+                f"breakers.{name}.{rule}",
+                "choice",
+                value,
+                f"{about} Not set is `{default}`.",
+                nullable=True,
+                choices=get_args(kind),
             )
 
 
@@ -158,8 +176,8 @@ def _models(book: Book) -> list[ModelOption]:
     return [ModelOption(name, kinds[name], name in book.analysts.models, kinds[name] not in VOTERS) for name in names]
 
 
-def _rules(book: Book) -> dict[str, str | Code]:
-    rules: dict[str, str | Code] = {**{name: name for name in BUILT_IN_RULES}, **library()}
+def _rules(book: Book, files: Mapping[str, Code] | None = None) -> dict[str, str | Code]:
+    rules: dict[str, str | Code] = {**{name: name for name in BUILT_IN_RULES}, **library(), **(files or {})}
     own = book.strategy.rule
     return rules if own in rules.values() else {str(own): own, **rules}
 
@@ -167,16 +185,31 @@ def _rules(book: Book) -> dict[str, str | Code]:
 def _rule_option(name: str, rule: str | Code, values: Mapping[str, float]) -> RuleOption:
     if isinstance(rule, str):
         return RuleOption(name, BUILT_IN_RULES[rule], [])
-    description = "The run's own rule."
+    about, series = ["A rule of your own."], None
     if rule.files is None:  # loading a @model would run its libraries
-        try:
-            defined = live().load(rule)
-        except UntrustedError as error:
-            return RuleOption(name, str(error), [])
-        description = str(defined.get("__doc__") or description).splitlines()[0]
-        values = {**settings_of(rule_in(rule, defined)()), **values}
-    parameters = [SettingOption(PARAMETER + path, "number", x, f"parameter of {name}") for path, x in values.items()]
-    return RuleOption(name, description, parameters)
+        defined = live().load(rule)
+        found = rule_in(rule, defined)
+        about = [" ".join(str(each).split()) for each in (defined.get("__doc__"), found.function.__doc__) if each]
+        series = found()
+        values = {**settings_of(series), **values}
+    helps = dict(_parameter_helps(series))
+    parameters = [SettingOption(PARAMETER + path, "number", x, helps.get(path, "")) for path, x in values.items()]
+    return RuleOption(name, " ".join(about), parameters)
+
+
+def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the path of each parameter, with what the docstring of its rule or indicator says."""
+    owner = series.definition if isinstance(series, Series) else None
+    for inner, part in arguments_of(series, path):
+        name = inner.rpartition(".")[2]
+        if isinstance(part, Series):
+            yield from _parameter_helps(part, inner)
+        elif isinstance(owner, Definition):
+            sentences = re.split(r"(?<=\.) ", " ".join((owner.function.__doc__ or "").split()))
+            said = next((each for each in sentences if f"`{name}`" in each), sentences[0] if path else "")
+            yield inner, f"The `{name}` of `{owner.name}`. {said}".strip()
+        else:
+            yield inner, f"The `{name}` of `{path}`."
 
 
 def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> Book:
@@ -185,8 +218,9 @@ def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> B
     The result is safe to replay, wherever the run came from: it asks no outside model, and its rules are trusted.
     Raises BookError otherwise, and if the change is not allowed or the settings contradict each other. Runs no code.
     """
-    _check_allowed(book, change)
+    check_allowed(book, change.settings)
     data = msgspec.to_builtins(book)
+    data["instruments"] = list(data["instruments"])
     rule: str | Code = rule_file or book.strategy.rule
     if change.rule is not None:
         rule = _rules(book)[one_of(_rules(book), change.rule, "rule")]
@@ -221,10 +255,11 @@ def _with_settings(data: dict[str, Any], settings: Mapping[str, Scalar | None]) 
     return data
 
 
-def _check_allowed(book: Book, change: Change) -> None:
+def check_allowed(book: Book, paths: Collection[str]) -> None:
+    """Raise BookError unless a form may change these settings."""
     allowed = [option.setting for option in _settings(book)]
-    for path in change.settings:
-        if path not in allowed and not path.startswith(PARAMETER):
+    for path in paths:
+        if path not in allowed and not re.fullmatch(rf"{re.escape(PARAMETER)}[\w.]+", path):
             close = get_close_matches(path, allowed, n=1, cutoff=0.8)
             advice = f"did you mean {close[0]}?" if close else "use `quorum replay BOOK.yaml --set`"
             raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")

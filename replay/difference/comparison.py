@@ -1,4 +1,4 @@
-"""Compares two runs in full: settings and metrics, the events that differ, and the equity curves. Runs no code."""
+"""Compares two runs in full: settings and metrics, and the events that differ. Runs no code."""
 
 from __future__ import annotations
 
@@ -9,13 +9,10 @@ from operator import attrgetter
 from pathlib import Path
 
 import msgspec
-import numpy as np
 
 from quorum.replay.difference.align import Difference, align, consequences
 from quorum.reports.pages.compare import Compared, Finished, compare
-from quorum.reports.pages.figures import downsample
 from quorum.schemas.base import Event
-from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
@@ -25,7 +22,6 @@ from quorum.storage.rundir import RunDir
 
 PAGE = 50
 MAX_CONSEQUENCES = 50
-MAX_POINTS = 1_000
 _FULL_TOPICS = (JOURNAL, "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "portfolio", "alerts")
 _COMPARED = frozenset(TOPIC_OF) - {ClockTicked, *MARKET_EVENTS}
 """Clock ticks only wake the agents, and market data is compared by its digests."""
@@ -34,13 +30,6 @@ _DECIDED = frozenset(
     for kind, topic in TOPIC_OF.items()
     if topic in ("proposals", "risk-decisions", "orders") or kind is OrderFilled
 )
-
-
-class EquityCurve(msgspec.Struct, frozen=True):
-    """A run's equity for a chart: at most 1,000 points, with the extremes kept. Times are in ns."""
-
-    times: list[int]
-    equity: list[float]
 
 
 class Comparison(Compared, frozen=True, kw_only=True):
@@ -55,8 +44,6 @@ class Comparison(Compared, frozen=True, kw_only=True):
     differing_decisions: int
     differing_events: int
     equal_events: int
-    equity_a: EquityCurve
-    equity_b: EquityCurve
 
     def page(self, offset: int = 0, limit: int = PAGE) -> Comparison:
         """Return the comparison with a part of its decisions."""
@@ -80,8 +67,6 @@ def compare_runs(a: Path, b: Path) -> Comparison:
         differing_decisions=len(decisions),
         differing_events=len(differences),
         equal_events=equal,
-        equity_a=_curve(runs["A"]),
-        equity_b=_curve(runs["B"]),
     )
 
 
@@ -96,9 +81,3 @@ def _events(run: RunDir, types: Collection[type[Event]]) -> Iterator[Event]:
                 chain.append(left.pop(link))
                 link = chain[-1].cause
             yield from reversed(chain)
-
-
-def _curve(run: RunDir) -> EquityCurve:
-    marks = list(run.events("portfolio", EquityMarked))
-    times, equity = np.array([mark.observed_at for mark in marks]), np.array([float(mark.equity) for mark in marks])
-    return EquityCurve(*(column.tolist() for column in downsample(times, equity, MAX_POINTS)))

@@ -92,14 +92,18 @@ class Compared(msgspec.Struct, frozen=True):
 
 def compare(a: Finished, b: Finished) -> Compared:
     """Return the differences between two runs."""
-    settings = [
+    metrics = metric_pairs(METRICS, a.summary.metrics, b.summary.metrics)
+    own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *unanswered(run))]
+    return Compared(setting_pairs(a.book, b.book), metrics, [*_unlike(a.summary, b.summary), *own])
+
+
+def setting_pairs(a: Book, b: Book) -> list[SettingPair]:
+    """Return the settings that differ between two books."""
+    return [
         SettingPair(place, shown(in_a), shown(in_b))
-        for place, in_a, in_b in differences(a.book, b.book)
+        for place, in_a, in_b in differences(a, b)
         if place != "archive" and not place.endswith(".source")  # data and code are compared by their digests
     ]
-    metrics = metric_pairs(METRICS, a.summary.metrics, b.summary.metrics)
-    own = [f"{name}: {each}" for name, run in (("A", a), ("B", b)) for each in (*run.caveats, *_unanswered(run))]
-    return Compared(settings, metrics, [*_unlike(a.summary, b.summary), *own])
 
 
 def metric_pairs(names: Iterable[str], a: Values, b: Values) -> list[MetricPair]:
@@ -117,7 +121,8 @@ def shown(value: object) -> str:
     return shorten(msgspec.json.encode(value).decode() if isinstance(value, dict | tuple) else str(value), VALUE_CHARS)
 
 
-def _unanswered(run: Finished) -> Iterator[str]:
+def unanswered(run: Finished) -> Iterator[str]:
+    """Yield a sentence for each model that lacked answers."""
     for model, count in run.coverage().items():
         if count.unanswered:
             yield (

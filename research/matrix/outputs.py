@@ -28,6 +28,7 @@ from quorum.research.matrix.runner import Runner
 from quorum.research.matrix.scoring import DRAWDOWN, winner
 from quorum.research.matrix.summary import HOW_RANKED, Summary, choice_of
 from quorum.schemas.base import NS_PER_DAY
+from quorum.storage.study import Study, StudyRow
 
 RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
 MAX_PATHS_DRAWN = 30
@@ -45,6 +46,8 @@ def write_outputs(folder: Path, runner: Runner, folds: Folds, found: Findings, s
     context = {"s": summary, "metrics": shown_metrics(summary), "how_ranked": HOW_RANKED, "max_rows": MAX_ROWS}
     with atomic_write(folder / PAGE) as path:
         write_page("experiment", path, chart, context | {"has_chart": bool(chart["traces"])}, script_of="sweep")
+    ranking = [StudyRow(dict(each.setting), dict(each.metrics), each.excluded) for each in summary.ranking]
+    Study("experiment", f"{summary.conclusion} {summary.out_of_sample}".strip(), summary.caveats, ranking).write(folder)
     with atomic_write(folder / SUMMARY) as path:
         path.write_bytes(msgspec.json.format(msgspec.json.encode(summary)) + b"\n")
 

@@ -62,6 +62,14 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
 
     `archive` is that of `--archive`. Raises BookError if the file is unreadable or empty, or a path names no setting.
     """
+    data = written_settings(path)
+    if not _is_stored(path):
+        data = with_instruments(overridden(data, path), path)
+    return with_archive(with_values(data, assignments(overrides)) if overrides else data, archive)
+
+
+def written_settings(path: Path) -> dict[str, Any]:
+    """Read a book's file as it is. Raises BookError if it is unreadable or empty."""
     if path.suffix == ".py":
         raise BookError(f"{path}: is a strategy file, not a book; `quorum new BOOK.yaml --rule {path}` creates one")
     other = path.with_suffix(".yaml")
@@ -72,20 +80,19 @@ def read_settings(path: Path, overrides: Sequence[str] | None = None, archive: s
         raise BookError(f"{path}: is empty; `quorum new BOOK.yaml` creates a book")
     if not isinstance(data, dict):
         raise BookError(f"{path}: contains no book settings; `quorum new BOOK.yaml` creates a book")
-    if not _is_stored(path):
-        data = overridden(data, path)
-        if isinstance(data.get("instruments"), str):
-            data["instruments"] = _instruments_in(path.parent / data["instruments"], path)
-    return with_archive(with_values(data, assignments(overrides)) if overrides else data, archive)
+    return data
 
 
-def _instruments_in(file: Path, book: Path) -> list[object]:
-    """Return the list in the file that a book names as its `instruments`."""
+def with_instruments(data: dict[str, Any], book: Path) -> dict[str, Any]:
+    """Return a book's settings with the list from the file that it names as its `instruments`, if it does."""
+    if not isinstance(data.get("instruments"), str):
+        return data
+    file = book.parent / data["instruments"]
     with reading(file):
         listed = read_yaml(file) if file.is_file() else None
     if not isinstance(listed, list):
         raise BookError(f"{book}: instruments must be a list, or name a YAML file with one, which {file} is not")
-    return listed
+    return data | {"instruments": listed}
 
 
 def _is_stored(path: Path) -> bool:

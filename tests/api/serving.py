@@ -72,11 +72,15 @@ class Server:
 
 @contextmanager
 def serving(
-    *runs: Path, kafka: Kafka | None = None, event_log: EventLog | None = None, **rules: Any
+    *runs: Path,
+    kafka: Kafka | None = None,
+    event_log: EventLog | None = None,
+    workspace: Path | None = None,
+    **rules: Any,
 ) -> Iterator[Server]:
     """Serve runs and live books on a free port. `rules` are fields of `Access`; by default nothing is timed."""
     with TemporaryDirectory() as tokens, listen("127.0.0.1", 0) as listener:
-        sources = Sources(runs, KafkaLog(kafka) if kafka else event_log, 86_400)
+        sources = Sources(runs, KafkaLog(kafka) if kafka else event_log, 86_400, workspace)
         access = Access(Credentials(Path(tokens)), **(UNTIMED | rules))
         app = create_app(sources, access)
         server = server_of(app, access)

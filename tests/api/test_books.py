@@ -165,13 +165,14 @@ def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tm
     with serving(tmp_path, run) as server:
         (piped / "summary.json").unlink()
         os.mkfifo(piped / "summary.json")
-        [problem] = server.client().get("/api/v1/books").json()["problems"]
+        problem, pipe = server.client().get("/api/v1/books").json()["problems"]
+        assert pipe.startswith("A run is not shown: piped/summary.json")
         assert problem.startswith("A run is not shown: linked/log/secret.jsonl")
         assert CHANGED in get(server.client(), "run:edited", "state")["caveats"]
         assert CHANGED not in get(server.client(), "run:demo", "state")["caveats"]
 
 
-@pytest.mark.parametrize("reader", ["quorum.api.sources._runs_in", "quorum.api.routes.overview.check_plain"])
+@pytest.mark.parametrize("reader", ["quorum.api.sources._runs_in", "quorum.api.sources._written_at"])
 def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
     client: httpx2.Client, book: str, monkeypatch: pytest.MonkeyPatch, reader: str
 ) -> None:

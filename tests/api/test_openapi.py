@@ -8,24 +8,31 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from quorum.api.security.credentials import SCOPES
 from quorum.cli.backtest.demo import INSTRUMENT
-from tests.api.serving import Server
+from tests.api.serving import Server, serving
 from tests.patience import PATIENCE_S
 from tests.tiers import sized
 
 CHECKS = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"
 
 
+@pytest.fixture(scope="module")
+def server(run: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
+    with serving(run, workspace=tmp_path_factory.mktemp("workspace")) as running:
+        yield running
+
+
 @pytest.mark.slow
 def test_generated_requests_get_documented_responses(server: Server, book: str, tmp_path: Path) -> None:
     event = server.client().get(f"/api/v1/books/{book}/events?group=orders").json()["entries"][-1]["event"]["id"]
     known = {"book": book, "a": book, "b": book, "symbol": INSTRUMENT, "event": event}  # or nearly all would be 404
-    known |= {"body.symbol": INSTRUMENT, "body.book": book}
+    known |= {"body.symbol": INSTRUMENT, "body.book": book, "body.base": book, "run": book}
     lines = [f'"{name}" = "{value}"' for name, value in known.items()]
     (tmp_path / "schemathesis.toml").write_text("\n".join(["[parameters]", *lines]))
     is_deep = os.environ.get("HYPOTHESIS_PROFILE") == "deep"

@@ -35,10 +35,10 @@ def money(value: object) -> str:
 
 def test_books_shows_and_finds_a_run(page: Page, run: Path) -> None:
     summary = json.loads((run / "summary.json").read_bytes())
-    expect(tile(card(page, "run demo"), "Final equity")).to_have_text(money(summary["end_equity"]))
+    expect(card(page, "Runs").locator(".gain")).to_contain_text(money(abs(summary["metrics"]["total_return_pct"])))
     assert_accessible(page)
     page.get_by_label("Find").press_sequentially("eth/usd")
-    expect(page.get_by_text("No book matches.")).to_be_visible()
+    expect(page.get_by_text("Nothing matches.")).to_be_visible()
     expect(page.get_by_label("Find")).to_have_value("eth/usd")
     page.get_by_label("Find").fill("btc")
     page.get_by_role("link", name="demo").click()
@@ -144,24 +144,23 @@ def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, boo
     assert_accessible(page)
 
 
-def test_a_what_if_opens_its_comparison(page: Page, complaints: list[str]) -> None:
-    complaints.append("400")
+def test_a_what_if_opens_its_comparison(page: Page) -> None:
     visit(page, "what-if")
-    page.get_by_label("max_position_pct").fill("-1")
     page.get_by_role("combobox", name="Trade by").select_option("none")
     page.get_by_role("checkbox", name="textblob").uncheck()
-    with page.expect_request(lambda request: request.method == "POST") as sent:
-        press(page, "Replay and compare")
-    change = {"settings": {"risk.max_position_pct": -1}, "models": ["vader", "trend"], "rule": "none"}
-    assert sent.value.post_data_json == change
-    expect(page.locator("form").get_by_role("alert")).to_contain_text("max_position_pct")
+    expect(card(page, "Run")).to_contain_text("quorum replay RUN --rule none --without=textblob")
+    limit = page.get_by_label("max_position_pct")
+    limit.fill("-1")
+    expect(limit).to_have_accessible_description(re.compile("not between.*Was 25"))
+    expect(page.get_by_role("button", name="Replay")).to_be_disabled()
     assert_accessible(page)
     press(page, "Reset")
-    expect(page.get_by_label("max_position_pct")).to_have_value("25")
-    page.get_by_label("max_position_pct").clear()
-    page.get_by_label("max_position_pct").press_sequentially("2.05")
-    press(page, "Replay and compare")
-    expect(card(page, "Settings that differ").locator("li")).to_have_text(["risk.max_position_pct 25.0 → 2.05"])
+    expect(limit).to_have_value("25")
+    limit.clear()
+    limit.press_sequentially("2.05")
+    expect(card(page, "Run")).to_contain_text("=2.05")
+    press(page, "Replay")
+    expect(card(page, "Settings that differ").get_by_role("cell")).to_have_text(["25", "2.05"])
     expect(card(page, "What came of it")).to_contain_text("Order filled")
     assert_accessible(page)
     press(page, "Later")
@@ -181,11 +180,11 @@ def test_the_inbox_of_a_run_has_its_alerts_and_coverage(page: Page) -> None:
 def test_a_name_cannot_become_markup(tab: Page, server: Server, complaints: list[str]) -> None:
     complaints += ["404", "TrustedHTML"]
     books = server.client().get("/api/v1/books").json()
-    books["runs"][0]["name"] = HOSTILE
+    books["runs"][0]["rule"] = HOSTILE
     books["runs"][0]["summary"] |= {"caveats": [HOSTILE], "instruments": [HOSTILE], "currency": HOSTILE}
-    tab.route("**/api/v1/books", lambda route: route.fulfill(json=books))
+    tab.route("**/api/v1/books*", lambda route: route.fulfill(json=books))
     server.log_in(tab)
-    expect(card(tab, "run demo").get_by_text(DEFUSED)).to_have_count(5)
+    expect(card(tab, "Runs").get_by_text(DEFUSED)).to_have_count(2)
     visit(tab, "book", book="<img src=x>")
     expect(tab.get_by_role("main").get_by_role("alert")).to_contain_text("<img src=x>")
     with pytest.raises(Error, match="TrustedHTML"):

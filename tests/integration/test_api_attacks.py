@@ -28,6 +28,7 @@ from msgspec.structs import replace
 from starlette.routing import Mount, WebSocketRoute
 
 from quorum.api.reference.openapi import document
+from quorum.api.routes.work import UPLOAD
 from quorum.api.security.credentials import READ_ONLY, SCOPES, Scope
 from quorum.api.security.guard import PROOF
 from quorum.streams.kafka.admin import create_topics, delete_topics
@@ -50,6 +51,9 @@ WRITES: dict[str, tuple[Scope, dict[str, Any]]] = {
     "/api/v1/predictions/analyze": ("replay", {"symbol": "BTC"}),
     "/api/v1/books/{book}/orders": ("propose", {"instrument": BTC, "target": "long", "reason": "attack"}),
     "/api/v1/books/{book}/orders/{order}": ("propose", {}),
+    "/api/v1/drafts": ("replay", {"base": "run:demo"}),
+    "/api/v1/jobs": ("work", {"base": "run:demo", "action": "replay"}),
+    **{path: ("work", {}) for path in (UPLOAD, "/api/v1/jobs/{job}", "/api/v1/jobs/{job}/link")},
     EVENTS: ("publish", {"type": "TradeTicked", "id": "attack", "key": BTC, "price": 1.0, "size": 1.0}),
 }
 """The scope and a valid body of each route that changes something. A test fails if one is missing."""
@@ -246,7 +250,7 @@ def test_paths_and_scripts_in_parameters_reach_nothing(target: Target, payload: 
 def test_oversized_requests_are_refused(target: Target) -> None:
     for route in target.routes:
         assert target.send(route._replace(query=("x",)), PROGRAM, x="a" * 9_000) in (403, 414), route
-        assert route.method == "WS" or target.send(route, PROGRAM, b" " * 65_537) == 413, route
+        assert route.method == "WS" or route.path == UPLOAD or target.send(route, PROGRAM, b" " * 65_537) == 413, route
 
 
 def test_broken_bodies_and_smuggled_fields_are_refused(target: Target) -> None:
@@ -254,7 +258,8 @@ def test_broken_bodies_and_smuggled_fields_are_refused(target: Target) -> None:
         scope, _ = WRITES[route.path]
         book = "run:demo" if scope == "replay" else "live:btc"
         for body in (*BODIES.values(), *(body_of(route.path, fields) for fields in FIELDS)):
-            assert 400 <= target.send(route, PROGRAM, body, book=book) < 500, (route, body[:200])
+            lowest = 200 if route.path == "/api/v1/drafts" else 400  # it changes nothing, and answers with the errors
+            assert lowest <= target.send(route, PROGRAM, body, book=book) < 500, (route, body[:200])
 
 
 @pytest.mark.parametrize("book", ["live:btc", "run:demo"])

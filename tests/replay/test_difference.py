@@ -48,7 +48,6 @@ def first_of(compared: Comparison) -> str:
 def assert_repeats(run: Path, out: Path) -> None:
     compared = what_if(run, out)
     assert (compared.first, compared.settings, compared.differing_events) == (None, [], 0)
-    assert compared.equity_a == compared.equity_b
     before, after = Finished.read(run).summary, Finished.read(out).summary
     assert before.metrics["fills"]
     assert before.log_sha256 == after.log_sha256

@@ -44,10 +44,10 @@ export async function recent(path, parameters, maxAgeMs = 60_000) {
 }
 
 /** Send a request that changes something. The login page has stored the proof that it needs besides the cookie. */
-export function post(url, body, headers) {
-  return request(url, {
-    method: "POST",
-    headers: { "Content-Type": "application/json", "X-Quorum-Proof": localStorage.getItem("quorum-proof"), ...headers },
-    body: JSON.stringify(body),
-  }).finally(() => cache.clear());
+export function send(method, url, { headers, ...options } = {}) {
+  const proof = { "X-Quorum-Proof": localStorage.getItem("quorum-proof") };
+  return request(url, { method, headers: { ...proof, ...headers }, ...options }).finally(() => cache.clear());
 }
+
+export const post = (url, body, headers) =>
+  send("POST", url, { body: JSON.stringify(body), headers: { "Content-Type": "application/json", ...headers } });

@@ -1,28 +1,41 @@
-// All live books and finished runs.
+// All live books, finished runs and studies. Runs that are ticked are drawn on one chart.
 
-import { bookName, get } from "../lib/api.js";
+import { bookName } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust, url } from "../lib/route.js";
-import { badge, caption, caveats, empty, field, gain, heading, name, side, tile, tiles } from "../parts/basics.js";
+import { adjust, current, url } from "../lib/route.js";
+import { alarm, badge, button, caption, card, empty, field, gain, heading, name, prose, side } from "../parts/basics.js";
+import { checkServer, server } from "../parts/frame.js";
 import { figures, haltButtons, haltNote, healthAlarm, moneyBadge, statusBadge } from "../parts/glance.js";
+import { equityCard, overlayOf, runsIn, settingsTable } from "../parts/overlay.js";
+import { dataTable } from "../parts/table.js";
 
-const MAX_RUNS = 50;
-
-export async function booksPage({ find = "" }) {
-  const { live, runs } = await get("/books");
-  const matches = (...words) => words.join(" ").toLowerCase().includes(find.toLowerCase());
-  const foundLive = live.filter(({ id, state }) => matches(id, state.instruments.map((each) => each.instrument)));
-  const foundRuns = runs.filter((run) => matches(run.id, run.name, run.summary?.instruments));
+export async function booksPage(route) {
+  if (server.live.length) await checkServer();
+  const [{ live, runs }, studies] = [server, Object.entries(server.studies)];
+  const chosen = runsIn(route).filter((id) => runs.some((run) => run.id === id));
+  const controls = chosen.length
+    ? [
+        h("a.button", { href: url({ page: "compare", runs: chosen.join() }) }, `Compare ${chosen.length}`),
+        button("Clear", () => adjust({ runs: null })),
+      ]
+    : caption("Tick runs to compare them.");
+  const { find = "" } = route;
+  const isFound = ({ id, state }) =>
+    `${id} ${state.instruments.map((each) => each.instrument)}`.toLowerCase().includes(find.toLowerCase());
   const oninput = ({ target }) => adjust({ find: target.value });
+  const drawn = (overlay) => equityCard(overlay, "Ticked runs", settingsTable(overlay));
   return [
-    heading("Books", `${format.plural(live.length, "live book")} · ${format.plural(runs.length, "run")}`,
-      field("Find", h("input", { type: "search", value: find, placeholder: "name or instrument", oninput })),
+    heading("Runs", [live.length > 0 && `${format.plural(live.length, "live book")} · `, format.plural(runs.length, "run")],
+      live.length > 1 && field("Live book", h("input", { type: "search", value: find, oninput })),
+      server.has_workspace && h("a.button", { href: "#/new" }, "Start a run"),
     ),
-    foundLive.map(liveBook),
-    foundRuns.slice(0, MAX_RUNS).map(finishedRun),
-    foundRuns.length > MAX_RUNS && empty(`${foundRuns.length - MAX_RUNS} more runs are not shown; find them by name.`),
-    foundLive.length + foundRuns.length === 0 && empty(find ? "No book matches." : "No book is running."),
+    live.filter(isFound).map(liveBook),
+    runs.length > 0 && h("section.card", { key: "runs", "aria-label": "Runs" },
+      dataTable({ id: "runs", label: "Finished runs", rows: runs, columns: columns(chosen), sort: "-Made", controls })),
+    chosen.length > 0 && (await overlayOf(chosen).then(drawn, (error) => alarm(prose(error.message)))),
+    studies.length > 0 && card("Sweeps, experiments and arenas", h("ul.items", studies.map(studyItem))),
+    live.length + runs.length === 0 && empty("There is no run yet, and no book is running."),
   ];
 }
 
@@ -49,21 +62,40 @@ function liveBook({ id, state, health }) {
   );
 }
 
-function finishedRun({ id, name: book, summary }) {
-  if (!summary) return bookCard(id, badge("incomplete", "bad"), "This run has no results: it did not complete.");
-  const { metrics, instruments, start, end, days, currency } = summary;
-  const about = [name(book), " · ", name(instruments.join(", ")), ` · ${start.slice(0, 10)} to ${end.slice(0, 10)}`];
-  const links = Object.entries({ book: "Timeline", models: "Models", "what-if": "What if" })
-    .map(([page, label]) => h("a.button", { href: url({ page, book: id }) }, label));
-  return bookCard(id, badge("run"), about, links,
-    caveats(summary.interrupted && "The run was interrupted, so its figures are partial.", summary.caveats),
-    tiles(
-      tile("Final equity", format.fixed(summary.end_equity), `${currency}, from ${format.count(summary.start_equity)}`),
-      tile("Return", gain(metrics.total_return_pct, format.signedPercent), `in ${format.duration(days * 86400)}`),
-      tile("Max drawdown", format.percent(metrics.max_drawdown_pct)),
-      tile("Sharpe ratio", format.fixed(metrics.sharpe), `± ${format.fixed(metrics.sharpe_standard_error)} std. error`),
-      tile("Trades", format.count(metrics.trades), metrics.trades > 0 && `${format.percent(metrics.win_rate_pct)} won`),
-      tile("Fees", format.fixed(metrics.fees_paid), currency),
-    ),
+function columns(chosen) {
+  const metric = (key, show) => ({ value: (run) => run.summary?.metrics[key], show });
+  const text = (value) => ({ value, left: true, show: (x) => h("bdi.cut", { title: x }, x) });
+  function named(label, { id, summary }) {
+    const onchange = ({ target }) =>
+      adjust({ runs: [...runsIn(current()).filter((each) => each !== id), ...(target.checked ? [id] : [])].join() });
+    const box = { type: "checkbox", "aria-label": `Compare ${label}`, ".checked": chosen.includes(id), onchange };
+    const warnings = summary?.caveats ?? [];
+    return [
+      h("input", { ...box, disabled: !summary || summary.log === "none" }),
+      h("a.cut", { href: url({ page: "book", book: id }), title: label }, name(label)), " ",
+      summary ? summary.interrupted && badge("partial", "bad") : badge("incomplete", "bad"),
+      warnings.length > 0 && h("span.badge.warn", { title: warnings.join("\n").replaceAll("`", "") },
+        summary.stopped ? "stopped" : format.plural(warnings.length, "note")),
+    ];
+  }
+  return {
+    Run: { value: (run) => bookName(run.id), left: true, show: named },
+    Return: metric("total_return_pct", (x) => gain(x, format.signedPercent)),
+    Drawdown: metric("max_drawdown_pct", format.percent),
+    Sharpe: metric("sharpe", (x, { summary }) =>
+      [format.fixed(x), x != null && h("span.caption", ` ± ${format.fixed(summary.metrics.sharpe_standard_error)}`)]),
+    Trades: metric("trades", format.count),
+    Strategy: text((run) => [run.rule, ...run.models].filter((each) => each !== "none").join(" + ")),
+    Instruments: text((run) => run.summary?.instruments.join(", ")),
+    From: text((run) => run.summary?.start.slice(0, 10)),
+    Days: { value: (run) => run.summary?.days, show: format.count },
+    Made: { value: (run) => (run.written_at ? format.time(run.written_at) : null), show: (x) => x?.slice(5, 16) },
+  };
+}
+
+function studyItem([study, { kind, verdict, candidates }]) {
+  return h("li", { key: study },
+    h("a", { href: url({ page: "study", study }) }, name(bookName(study))), " ",
+    badge(`${kind} of ${format.count(candidates)}`), caption(prose(verdict)),
   );
 }

@@ -1,77 +1,65 @@
-// Two runs side by side: what was set differently, the first event that differs, and what came of it.
+// Runs side by side. For two of them, also the first event that differs, and what came of it.
 
-import { bookName, recent } from "../lib/api.js";
+import { bookName, get } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust, go, url } from "../lib/route.js";
-import {
-  button, caption, card, caveats, empty, heading, legend, name, select, table, tile, tiles, time,
-} from "../parts/basics.js";
-import { chart } from "../parts/chart.js";
+import { adjust, go, refresh, url } from "../lib/route.js";
+import { alarm, button, caption, card, caveats, empty, heading, name, prose, select, time } from "../parts/basics.js";
 import { whyLink } from "../parts/events.js";
 import { server } from "../parts/frame.js";
 import { bookChoices } from "../parts/glance.js";
+import { equityCard, metricsTable, overlayOf, plain, runsIn, settingsTable } from "../parts/overlay.js";
 
 const PAGE = 15;
-const CHART_STEPS = 800;
-const HEADLINE = ["total_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades", "fees_paid"];
+let aligned = {};
 
-export async function comparePage({ book: a, b = server.runs.find(({ id }) => id !== a)?.id, offset = 0 }) {
-  const whatIf = a && h("a.button", { href: url({ page: "what-if", book: a }) }, "Try a change");
-  if (!b) return heading("Compare", "A comparison needs two finished runs. A what-if makes a second one.", whatIf);
-  const comparison = await recent("/compare", { a, b, limit: PAGE });
-  const { decisions } = offset > 0 ? await recent("/compare", { a, b, offset, limit: PAGE }) : comparison;
-  const { first, consequences, metrics, settings, differing_events, equal_events } = comparison;
-  const list = (differences) => h("ol.items", differences.map((each) => difference(each, a, b)));
+export async function comparePage(route) {
+  const newest = server.runs.filter((run) => run.summary).sort((a, b) => b.written_at - a.written_at);
+  const usual = [...new Set([route.book, ...newest.map((run) => run.id)])].filter(Boolean).slice(0, 2);
+  const ids = route.runs ? runsIn(route) : usual;
+  if (!ids.length) return heading("Compare", "A comparison needs finished runs, and this server has none.");
+  const overlay = await overlayOf(ids);
+  const choose = (chosen) => go({ runs: chosen.join(), offset: null });
+  const remove = (id) => button([name(bookName(id)), " ×"], () => choose(ids.filter((each) => each !== id)),
+    { key: id, "aria-label": `Remove ${bookName(id)}`, disabled: ids.length === 1 });
+  const others = bookChoices(newest.filter(({ id }) => !ids.includes(id)));
   return [
-    heading("Compare",
-      `Aligned by cause: ${format.count(differing_events)} events differ, ${format.count(equal_events)} are equal`,
-      select("Run A", bookChoices(server.runs), a, (id) => go({ book: id, b, offset: null })),
-      select("Run B", bookChoices(server.runs), b, (id) => go({ b: id, offset: null })),
-      whatIf,
+    heading("Compare", format.plural(ids.length, "run"),
+      ids.map(remove),
+      others.length > 0 && select("Add", [["", "a run…"], ...others], "", (id) => choose([...ids, id])),
+      h("a.button", { href: url({ page: "what-if", book: ids[0] }) }, "Try a change"),
     ),
-    caveats(comparison.caveats),
-    tiles(HEADLINE.map((wanted) => metrics.find(({ metric }) => metric === wanted)).map((each) =>
-      tile(labelOf(each), valueOf(each, each.b), `in B; ${valueOf(each, each.a)} in A`))),
-    h("div.columns",
+    h(ids.length > 2 ? "div.stack" : "div.columns.wide",
       h("div.stack",
-        equityCard(comparison, a, b),
-        card("First difference", first ? list([first]) : empty("No event differs.")),
-        consequences.length > 0 && card("What came of it", list(consequences)),
-        decisions.length > 0 &&
-          card(["Decisions that differ", pager(Number(offset), comparison.differing_decisions)], list(decisions)),
+        equityCard(overlay, "Equity"),
+        ids.length > 1 && card("Settings that differ", settingsTable(overlay) || empty("All settings are the same.")),
+        ids.length === 2 && differences(overlay, Number(route.offset ?? 0)),
       ),
-      h("div.stack", settingsCard(settings), metricsCard(metrics)),
+      h("div.stack", card("Metrics", metricsTable(overlay))),
     ),
   ];
 }
 
-function equityCard(comparison, a, b) {
-  const runs = [["—", "hold", `A: ${bookName(a)}`], ["—", "book", `B: ${bookName(b)}`]];
-  return card(["Equity", legend(...runs, ["●", "past", "First difference"])],
-    chart({ label: "Equity of both runs. The table of metrics has their figures.", data: comparison, plot }),
-  );
-}
-
-function settingsCard(settings) {
-  const changed = settings.map(({ setting, a, b }) => h("li", change(setting, a, b)));
-  return card("Settings that differ", changed.length ? h("ul.group", changed) : empty("All settings are the same."));
-}
-
-function metricsCard(metrics) {
-  return card("Metrics", table("Both runs", metrics, {
-    Metric: labelOf,
-    A: (row) => valueOf(row, row.a),
-    B: (row) => h(row.difference ? "b" : "span", valueOf(row, row.b)),
-  }));
-}
-
-const labelOf = ({ metric }) => format.words(metric.replace(/_(pct|s)$/, "")).replace("Cagr", "CAGR");
-
-function valueOf({ metric, a, b }, value) {
-  if (metric.endsWith("_pct")) return format.percent(value);
-  if (metric.endsWith("_s")) return format.duration(value);
-  return [a, b].every(Number.isInteger) ? format.count(value) : format.fixed(value);
+/** Aligning two logs takes seconds, so the rest of the page does not wait for it. */
+function differences({ key, ids: [a, b], warnings }, offset) {
+  if (aligned.key !== key || aligned.offset !== offset) {
+    const asked = (aligned = { key, offset, result: aligned.key === key ? aligned.result : null });
+    get("/compare", { a, b, offset, limit: PAGE })
+      .then((result) => (asked.result = result), (error) => (asked.error = error.message)).then(refresh);
+  }
+  const { result, error } = aligned;
+  if (error || !result) return card("First difference", error ? alarm(prose(error)) : empty("Reading both logs…"));
+  const { first, consequences, decisions } = result;
+  const list = (all) => h("ol.items", all.map((each) => difference(each, a, b)));
+  const counts = `${format.count(result.differing_events)} events differ, ${format.count(result.equal_events)} are equal`;
+  return [
+    card(["First difference", caption(counts)],
+      caveats(result.caveats.filter((sentence) => !warnings.flat().some((shown) => sentence.endsWith(shown)))),
+      first ? list([first]) : empty("No event differs."),
+    ),
+    consequences.length > 0 && card("What came of it", list(consequences)),
+    decisions.length > 0 && card(["Decisions that differ", pager(offset, result.differing_decisions)], list(decisions)),
+  ];
 }
 
 function pager(offset, total) {
@@ -82,9 +70,11 @@ function pager(offset, total) {
   ];
 }
 
-/** Turn a record that arrives as JSON into "limit max_position_pct, value 10". */
-const plain = (value) => (value.startsWith("{") ? value.replace(/":|(?<=,)"/g, " ").replace(/["{}]/g, "") : value);
-const change = (what, a, b) => [h("code.soft", what), " ", name(plain(a)), " → ", h("b", name(plain(b)))];
+/** Turn `clamps.0.before` into "Reduction 1, before". */
+const labelOf = (path) =>
+  format.words(path.replace("clamps", "reductions").replace(/s?\.(\d+)/g, (_, n) => ` ${Number(n) + 1}`).replaceAll(".", ", "));
+const valueOf = (path, value) => (/_at$/.test(path) && Number(value) ? time(Number(value)) : plain(value));
+const change = (path, a, b) => [h("span.soft", labelOf(path)), " ", valueOf(path, a), " → ", h("b", valueOf(path, b))];
 
 function difference({ at, type, sentence, a, b, fields }, runA, runB) {
   const only = a && b ? null : (a ?? b);
@@ -97,20 +87,4 @@ function difference({ at, type, sentence, a, b, fields }, runA, runB) {
     ),
     h("div.controls", a && whyLink(a, "Why in A", runA), b && whyLink(b, "Why in B", runB)),
   );
-}
-
-/** The chart spaces its points evenly, so both curves are put on one even grid of times. */
-function plot({ equity_a, equity_b, first }) {
-  const all = [...equity_a.times, ...equity_b.times].map((ns) => ns / format.NS_PER_S);
-  const [start, end] = all.length ? [Math.min(...all), Math.max(...all)] : [0, 0];
-  const step = 60 * Math.max(1, Math.ceil((end - start) / CHART_STEPS / 60));
-  const snap = (seconds) => Math.round(seconds / step) * step;
-  const grid = Array.from({ length: (snap(end) - snap(start)) / step + 1 }, (_, i) => snap(start) + i * step);
-  const curve = ({ times, equity }, colour, markers) => {
-    const values = new Map(times.map((ns, i) => [snap(ns / format.NS_PER_S), equity[i]]));
-    return { kind: "line", colour, markers, points: grid.map((time) => ({ time, value: values.get(time) })) };
-  };
-  const fork = first && { time: snap(first.at / format.NS_PER_S), shape: "circle", position: "inBar", colour: "past" };
-  const series = [curve(equity_a, "hold"), curve(equity_b, "book", fork && [fork])];
-  return [{ title: "", height: 1, format: format.fixed, series }];
 }

@@ -17,6 +17,9 @@ export const folded = (summary, ...content) => h("details", h("summary", summary
 export const quote = (text, ...source) =>
   h("blockquote", h("p", { dir: "auto" }, text), source.length > 0 && h("footer", source));
 
+/** Show a sentence, with what it has in backticks as code. */
+export const prose = (text) => text.split("`").map((part, i) => (i % 2 ? h("code", part) : part));
+
 export function gain(value, formatted = format.signed) {
   return h("span.gain", { class: (value > 0 && "up") || (value < 0 && "down") }, formatted(value));
 }

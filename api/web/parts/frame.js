@@ -16,9 +16,11 @@ export const may = (scope) => server.me.scopes.includes(scope);
 /** Ask the server for its books, and show or clear the banner. Return whether a lost server is back. */
 export async function checkServer() {
   try {
-    const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), get("/books", {}, PATIENCE_MS)]);
+    const { revision: known, runs, studies } = server;
+    const listing = get("/books", { known }, PATIENCE_MS);
+    const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), listing]);
     const wasLost = server.isLost;
-    Object.assign(server, books, { me, isLost: false });
+    Object.assign(server, books, books.revision === known && { runs, studies }, { me, isLost: false });
     answeredAt = Date.now();
     patch(document.getElementById("trouble"), books.problems.map((problem) => h("p", h("b", problem))));
     showFrame();
@@ -49,7 +51,8 @@ export function showFrame() {
     [...state.confirmations, ...state.flagged].filter((event) => event.expires_at > health.now)).length;
   const link = (route, ...label) => h("a", { href: url(route), "aria-current": route.page === page && "page" }, label);
   patch(document.querySelector("nav"),
-    link({ page: "books" }, "Books"),
+    link({ page: "books" }, "Runs"),
+    !server.live.length || server.has_workspace ? link({ page: "new" }, "New") : null,
     link({ page: "book", book }, "Timeline"),
     link({ page: "models", book }, "Models"),
     link({ page: "compare", book: run }, "Compare"),

@@ -1,0 +1,107 @@
+"""Many results at once: runs side by side, and the rows of a sweep, an experiment or an arena. No log is read."""
+
+from __future__ import annotations
+
+from functools import lru_cache
+from pathlib import Path
+from typing import Annotated, NamedTuple
+
+import msgspec
+import numpy as np
+import pyarrow as pa
+from fastapi import APIRouter, Query
+
+from quorum.agents.frame import Floats, Ints
+from quorum.api.routes.whatif import run_folder
+from quorum.api.wire import Json, Served, returns
+from quorum.connectors.files.parquet import read_parquet
+from quorum.replay.difference.changes import PARAMETER
+from quorum.reports.measures.metrics import METRICS
+from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.errors import ArchiveError, NotFoundError
+from quorum.storage.study import Study
+
+MAX_RUNS, MAX_POINTS = 100, 1_000
+router = APIRouter(prefix="/api/v1", tags=["what if"])
+
+
+class MetricRow(msgspec.Struct, frozen=True):
+    """A metric of each run."""
+
+    metric: str
+    label: str
+    unit: str
+    values: list[float | None]
+
+
+class Overlay(msgspec.Struct, frozen=True):
+    """Runs side by side. Each list of values has one for each run, in the order of the request."""
+
+    times: list[int]
+    """Seconds since 1970. They are samples, so a curve may miss the deepest point of a drawdown."""
+    returns_pct: list[list[float | None]]
+    """Each run's return at these times; null outside its period."""
+    settings: dict[str, list[str]]
+    """Those that differ."""
+    metrics: list[MetricRow]
+    caveats: list[str]
+    """What makes the comparison unfair."""
+    warnings: list[list[str]]
+    """What to know about each run."""
+
+
+class _Curve(NamedTuple):
+    run: Finished
+    seconds: Ints
+    returns_pct: Floats
+
+
+@router.get("/overlay", **returns(Overlay))
+def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_length=MAX_RUNS)]) -> Json:
+    """Return the equity curves, the metrics and the differing settings of up to 100 runs, given by id."""
+    curves = [_curve(run_folder(sources, id), sources.find(id).written_at) for id in run]
+    runs, times = [each.run for each in curves], np.unique(np.concatenate([each.seconds for each in curves]))
+    times = np.union1d(times[:: len(times) // MAX_POINTS + 1], [each.seconds[[0, -1]] for each in curves])
+    settings: dict[str, list[str]] = {}
+    for n, other in enumerate(runs[1:], 1):
+        for pair in setting_pairs(runs[0].book, other.book):
+            settings.setdefault(pair.setting, [pair.a] * len(runs))[n] = pair.b
+    settings.pop("name", None)
+    for path in (path for path in settings if path.startswith(PARAMETER)):
+        settings[path] = [value.replace("not set", "default") for value in settings[path]]
+    metrics = [
+        MetricRow(x.name, x.label, x.unit, [y.summary.metrics.get(x.name) for y in runs]) for x in METRICS.values()
+    ]
+    data = [(each.summary.start, each.summary.end, input_digests(each.summary)) for each in runs]
+    caveats = ["The runs differ in their periods or data, which may explain a difference."] * (data[1:] != data[:-1])
+    sampled, warnings = [_sampled(each, times) for each in curves], [[*unanswered(x), *x.caveats] for x in runs]
+    return Json(Overlay(times.tolist(), sampled, settings, metrics, caveats, warnings))
+
+
+@lru_cache(maxsize=MAX_RUNS)
+def _curve(folder: Path, _written_at: int) -> _Curve:
+    run, path = Finished.read(folder), folder / "equity.parquet"
+    try:
+        table = read_parquet(path.read_bytes(), path, ["time", "equity"])
+        seconds = table["time"].cast(pa.int64()).to_numpy() // NS_PER_S
+        growth = table["equity"].cast(pa.float64()).to_numpy() * (100 / run.summary.start_equity) - 100
+        kept = [*range(0, len(seconds), len(seconds) // (10 * MAX_POINTS) + 1), -1]
+        return _Curve(run, seconds[kept], growth[kept].round(4))
+    except (OSError, LookupError, ZeroDivisionError, pa.ArrowException) as error:
+        raise ArchiveError(f"{path}: not a valid equity curve: {error}") from None
+
+
+def _sampled(curve: _Curve, times: Ints) -> list[float | None]:
+    """Return the last value by each time. NaN is encoded as null."""
+    values = curve.returns_pct[curve.seconds.searchsorted(times, "right") - 1]
+    return list(np.where((curve.seconds[0] <= times) & (times <= curve.seconds[-1]), values, np.nan).tolist())
+
+
+@router.get("/studies/{study}", **returns(Study))
+def get_study(sources: Served, study: str) -> Json:
+    """Return a sweep, an experiment or an arena: its candidates, the best first, and its verdict on luck."""
+    for source in sources.studies():
+        if source.id == study and source.folder:
+            return Json(Study.read(source.folder))
+    raise NotFoundError("no study has this id; /api/v1/books lists them")

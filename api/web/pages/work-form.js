@@ -1,0 +1,108 @@
+// The fields of a draft: its rule, its voters and its settings, each with its help and its error.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { refresh } from "../lib/route.js";
+import { alarm, badge, caption, card, caveats, empty, field, name, prose, select } from "../parts/basics.js";
+
+/** Return the field that an error is about, if it names one. A setting that was changed is the likelier cause. */
+export function subjectOf(sentence, known, changed) {
+  const words = sentence.match(/\w+(\.\w+)*/g) ?? [];
+  const own = sentence.match(/^(?:body\.)?(name|end|max_usd)\b/)?.[1];
+  const isNamed = (path) => words.some((word) => path === word || path.endsWith(`.${word}`));
+  return own ?? changed.find(isNamed) ?? words.findLast((word) => word.includes(".") && known.includes(word));
+}
+
+/** Build a labelled input, or a list if it has `choices`. It shows `error` if that is about it. */
+export function entry({ id, label, value, about, was, choices, error, onset, ...attributes }) {
+  const isWrong = error?.field === id;
+  const oninput = ({ target }) => {
+    onset(target.value);
+    refresh();
+  };
+  const shared = { id, ".value": value, "aria-describedby": `${id}-about`, "aria-invalid": String(isWrong), oninput };
+  return h("div.setting", { key: id, class: was != null && "changed" },
+    h("label", { for: id }, label),
+    choices
+      ? h("select", shared, choices.map((choice) => h("option", { value: choice }, choice || "not set")))
+      : h("input", { ...shared, autocomplete: "off", ...attributes }),
+    h("div.about", { id: `${id}-about` },
+      isWrong && alarm(prose(error.sentence.replace(`, at \`${id}\``, "").replace(/^(body\.)?(name|max_usd): /, ""))),
+      about && caption(was != null && h("b", `Was ${was || "not set"}. `), prose(about)),
+    ),
+  );
+}
+
+function settingFields(options, { form, settings, error }) {
+  return h("div.settings", options.map(({ setting: id, type, value, description, nullable, choices }) => {
+    const original = String(form.implied[id] ?? value ?? "");
+    const listed = { choice: choices, boolean: ["true", "false"] }[type];
+    return entry({
+      id, error, about: description, placeholder: "not set",
+      label: h("code", id.replace("strategy.with.", "").split(/(?<=[_.])/).flatMap((word) => [word, h("wbr")])),
+      value: settings[id] ?? original,
+      was: id in settings ? original : null,
+      choices: listed && (nullable ? ["", ...listed] : listed),
+      onset: (text) => (text === original ? delete settings[id] : (settings[id] = text)),
+    });
+  }));
+}
+
+export function ruleCard(draft) {
+  const { rule, rules } = draft.form.options;
+  const chosen = rules.find((each) => each.name === (draft.rule ?? rule));
+  function choose(wanted) {
+    for (const { setting } of chosen.parameters) delete draft.settings[setting];
+    draft.rule = wanted;
+    refresh();
+  }
+  return card(["Rule", select("Trade by", rules.map((each) => each.name), chosen.name, choose)],
+    caption(prose(chosen.description)), settingFields(chosen.parameters, draft),
+  );
+}
+
+export function modelsCard(draft) {
+  const { models } = draft.form.options;
+  const original = models.filter((model) => model.votes).map((model) => model.name);
+  const voting = () => draft.models ?? original;
+  function toggle(toggled) {
+    const chosen = models.map((model) => model.name).filter((each) => voting().includes(each) !== (each === toggled));
+    draft.models = String(chosen) === String(original) ? null : chosen;
+    refresh();
+  }
+  const isShown = (model) => model.votes || !model.recorded_only || voting().includes(model.name);
+  const more = models.filter((model) => !isShown(model)).map((model) => model.name);
+  const box = (model) =>
+    h("label.choice", { key: model.name },
+      h("input", { type: "checkbox", ".checked": voting().includes(model.name), onchange: () => toggle(model.name) }),
+      name(model.name), model.recorded_only && badge(draft.isRun ? "recorded" : model.kind),
+    );
+  const hasOutside = models.some((model) => model.recorded_only);
+  return card(["Models that vote", more.length > 0 && select("Add", [["", "a model…"], ...more], "", toggle)],
+    h("div.controls", models.filter(isShown).map(box)),
+    draft.isRun
+      ? hasOutside && caveats("A recorded model cannot vote on new questions.")
+      : !hasOutside && caption(prose("These are free. Start the server with `OPENAI_API_KEY` or `ANTHROPIC_API_KEY` for more.")),
+  );
+}
+
+export function settingsCard(draft) {
+  const { form: { options: { settings }, featured }, find = "", section = "" } = draft;
+  const words = find.toLowerCase().match(/\S+/g);
+  const set = (changes) => Object.assign(draft, changes) && refresh();
+  const sectionOf = ({ setting }) => setting.split(".")[0];
+  const matches = (each) => words.every((word) => `${each.setting} ${each.description}`.toLowerCase().includes(word));
+  draft.touched = new Set([...(draft.touched ?? []), ...Object.keys(draft.settings)]);
+  const found = words || section
+    ? settings.filter((each) => (words ? matches(each) : sectionOf(each) === section)).map((each) => each.setting)
+    : [...featured, ...draft.touched];
+  const shown = [...new Set([...found, draft.error?.field])].flatMap((id) => settings.filter((x) => x.setting === id));
+  const sections = [...new Set(settings.map(sectionOf))].map((each) => [each, format.words(each)]);
+  const search = h("input", {
+    type: "search", ".value": find, placeholder: `${settings.length} settings`, oninput: (e) => set({ find: e.target.value }),
+  });
+  const show = select("Show", [["", "Main"], ...sections], section, (chosen) => set({ section: chosen, find: "" }));
+  return card(["Settings", show, field("Search", search)],
+    shown.length ? settingFields(shown, draft) : empty("No setting matches."),
+  );
+}

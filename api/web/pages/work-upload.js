@@ -1,0 +1,72 @@
+// Takes data files, and imports them into a new archive. What a file does not tell is asked next to its option.
+
+import { apiUrl, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { adjust, current, refresh } from "../lib/route.js";
+import { alarm, button, caption, folded, prose } from "../parts/basics.js";
+import { jobList, whenEnded } from "../parts/jobs.js";
+import { entry } from "./work-form.js";
+
+const MAX_MIB = 512;
+const OPTIONS = {
+  instrument: ["Instrument", "Such as `BTC/USDT@binance`. Paper trading takes its prices from that venue."],
+  tz: ["Time zone", "Of times without one, such as `America/New_York` or `UTC+2`."],
+  interval: ["Bar length", "Such as `1m`, `4h` or `1d`."],
+  time_format: ["Time format", "For ambiguous dates, such as `%m/%d/%Y %H:%M`."],
+  time_is: ["A bar's time is its", "Whether a bar is dated by its start or by its end.", ["", "open", "close"]],
+  decimal: ["Decimal mark", "Needed if 1,234 could be read both ways.", ["", ".", ","]],
+  map: ["Columns", "Unusual names of columns, such as `time=Stamp, close=Last`."],
+  symbol: ["Symbols", "Which to take from a file with several, such as `AAPL,MSFT`."],
+  key: ["Subject of texts", "Such as `BTC`, if the rows name none."],
+  source: ["Source of texts", "The author or publisher, if the rows name none."],
+  max_lost_pct: ["Bad rows, %", "Share of a file's rows that may be dropped; 1 by default."],
+};
+const upload = { files: [], options: {}, sending: null, sentence: "" };
+
+async function importFiles(files) {
+  if (!files.length || upload.sending) return;
+  const [body, sending] = [new Blob(files), new AbortController()];
+  Object.assign(upload, { files, sending, sentence: "" });
+  refresh();
+  try {
+    if (body.size > MAX_MIB * 2 ** 20) throw new Error(`This is over ${MAX_MIB} MiB; use \`quorum import\`.`);
+    const named = { file: files.map((file) => file.name), size: files.slice(0, -1).map((file) => file.size) };
+    const job = await send("POST", apiUrl("/archives", { ...named, ...upload.options }), { body, signal: sending.signal });
+    upload.sending = null;
+    const base = await whenEnded(job);
+    if (base) upload.options = {};
+    if (base && current().page === "new") adjust({ base });
+  } catch (error) {
+    Object.assign(upload, { sending: null, sentence: sending.signal.aborted ? "" : error.message });
+  }
+  refresh();
+}
+
+export function uploadArea(jobs) {
+  const { files, options, sending, sentence } = upload;
+  const named = sentence.match(/(?<=--)[a-z-]+/g)?.map((option) => option.replaceAll("-", "_"));
+  const error = { sentence, field: named?.find((id) => Object.hasOwn(OPTIONS, id)) };
+  const option = (id) => {
+    const [label, about, choices] = OPTIONS[id];
+    return entry({ id, label, about, choices, error, value: options[id] ?? "", onset: (text) => (options[id] = text) });
+  };
+  function take(event) {
+    event.preventDefault();
+    importFiles([...(event.dataTransfer ?? event.target).files]);
+    event.target.value = ""; // so that the same file can be chosen again
+  }
+  const again = files.length > 0 && h("div.controls", button("Import again", () => importFiles(files)));
+  return [
+    h("label.drop", { ondrop: take, ondragover: (event) => event.preventDefault() },
+      h("input", { type: "file", multiple: true, onchange: take }),
+      h("b", "Drop data files here, or choose them"),
+      h("span.caption", "CSV, JSON, Parquet or zip. Drop prices and their news together."),
+    ),
+    sending && h("div.controls", { key: "sending" },
+      caption("Sending…"), h("progress", { "aria-label": "Upload" }), button("Cancel", () => sending.abort())),
+    sentence && (error.field ? [option(error.field), again] : alarm(prose(sentence))),
+    jobList(jobs),
+    folded("Options of the import",
+      h("div.settings", Object.keys(OPTIONS).filter((id) => id !== error.field).map(option)), !error.field && again),
+  ];
+}

@@ -1,0 +1,73 @@
+// The server's jobs: their progress, their commands and output, and the button that cancels one.
+
+import { apiUrl, get, post, send } from "../lib/api.js";
+import { announce, h } from "../lib/dom.js";
+import { refresh, url } from "../lib/route.js";
+import { alarm, badge, button, caption, caveats, folded, name, prose } from "./basics.js";
+
+const POLL_MS = 250;
+const LABELS = { import: "Import", estimate: "Estimate", replay: "Replay", save: "Book", paper: "Paper book" };
+const TONES = { running: "info", done: "good", failed: "bad" };
+const isUnderWay = (job) => job?.status === "running" && !job.result;
+/** Jobs whose errors this tab shows at their fields. */
+const awaited = new Set();
+const refusals = new Map();
+let timer = null;
+
+/** Return the jobs, the newest first, and have the page drawn again soon if one is under way. */
+export async function latestJobs() {
+  const jobs = await get("/jobs");
+  clearTimeout(timer);
+  if (jobs.some(isUnderWay)) timer = setTimeout(refresh, POLL_MS);
+  return jobs;
+}
+
+/** Return a job's result once it has one, or nothing if it is canceled. Throws the sentence of one that fails. */
+export async function whenEnded(job) {
+  awaited.add(job.id);
+  refresh();
+  while (isUnderWay(job)) {
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    job = (await get("/jobs")).find(({ id }) => id === job.id);
+  }
+  if (job?.error) throw new Error(job.error);
+  if (job) announce(`${LABELS[job.action]} ${job.name}: ${job.status}`);
+  awaited.delete(job?.id);
+  return job?.result;
+}
+
+export function commandLine(text) {
+  const copy = () => navigator.clipboard.writeText(text).then(() => announce("Copied"));
+  const words = text.split(/(\s)/).map((word, i) => (i % 2 ? word : h("span", word))); // no break after a hyphen
+  return h("div.command", h("pre", words), navigator.clipboard && button("Copy", copy));
+}
+
+export const jobList = (jobs) => jobs.length > 0 && h("ul.items", jobs.map(jobItem));
+
+function jobItem(job) {
+  const { id, action, status, progress, result, output } = job;
+  const attempt = (work) => () => work().catch((error) => refusals.set(id, error.message)).then(refresh);
+  const cancel = attempt(() => send("DELETE", apiUrl(`/jobs/${id}`)));
+  const watch = attempt(async () => open(await post(apiUrl(`/jobs/${id}/link`)), "_blank", "noopener"));
+  const [isTrading, error] = [status === "running" && result, refusals.get(id) ?? (!awaited.has(id) && job.error)];
+  const printed = output.length > 0 && h("pre.output", { tabindex: 0 }, output.join("\n"));
+  const lines = (pattern) => output.flatMap((line) => line.match(pattern)?.[1] ?? []);
+  const facts = lines(/^\W*(?:recognized|rows|span) \W*(.*\w)/).join(" · ").replaceAll("T00:00:00Z", "");
+  return h("li.group", { key: id },
+    h("div.bar",
+      h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status])),
+      h("div.controls",
+        action === "replay" && result && h("a.button", { href: url({ page: "book", book: result }) }, "Open"),
+        isTrading && button("Watch", watch),
+        status === "running" && button(isTrading ? "Stop" : "Cancel", cancel, { key: "cancel" }),
+      ),
+    ),
+    isUnderWay(job) && h("progress", { "aria-label": `Progress of ${job.name}`, value: progress }),
+    isTrading && caption("It trades until you stop it or this server. Its last command continues it in a terminal."),
+    facts && caption(facts),
+    caveats(lines(/^\W*(?:note|quorum: warning:) +(.*)/)),
+    error && alarm(prose(error)),
+    action === "estimate" && printed,
+    folded("Command and output", commandLine(job.command), action !== "estimate" && printed),
+  );
+}

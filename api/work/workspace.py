@@ -1,0 +1,159 @@
+"""The one folder in which a server may create files, and what it may run from there.
+
+A request chooses among what is listed here, or names something new. It never replaces a book, a run or data.
+A book may be a stranger's, so being in the folder does not make it trusted.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import lru_cache
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any
+
+from quorum.connectors.files.code import read_code
+from quorum.connectors.files.plain import is_inside
+from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.store.protocol import S3_PREFIX
+from quorum.connectors.voters import VOTERS
+from quorum.schemas.book.book import Book
+from quorum.schemas.book.code import Code
+from quorum.schemas.book.voters import HOSTED
+from quorum.schemas.errors import BookError, QuorumError
+from quorum.storage.book.files import parse_settings, with_instruments
+
+UPLOADS, ARCHIVES, RUNS, CASSETTE = "uploads", "archives", "runs", "cassette"
+MIN_FREE_BYTES = 256 << 20
+"""Left on the disk for the logs of live books."""
+KINDS = (*VOTERS, *HOSTED, "python", "agent")
+"""Voters that run nothing but Python files, which can be trusted by their digests."""
+_CHAT = re.compile(r"claude-[a-z]{4,}-[\d-]+|gpt-[4-9][\d.o]*(-mini|-nano)?")
+"""The list of prices also has models for speech, pictures and embeddings."""
+
+
+class Workspace:
+    """Paths are relative to `root`, as a command line there writes them."""
+
+    def __init__(self, root: Path) -> None:
+        self.root = root.resolve()
+        self.unfinished: set[str] = set()
+        """What jobs are creating. It is not listed, so nothing builds on a file that a cancel would remove."""
+
+    def archives(self) -> list[str]:
+        """Return the default folder of `quorum import`, and those of uploads."""
+        return [name for name in self._listed("archive", f"{ARCHIVES}/*") if (self.root / name).is_dir()]
+
+    def books(self) -> dict[str, dict[str, Any]]:
+        """Return the YAML files that have instruments or are malformed, each with its unchecked `models`."""
+        found = {}
+        for name in self._listed("*.yaml", "*.yml"):
+            with suppress(OSError):
+                if (data := _book_in(path := self.root / name, path.stat().st_ctime_ns)) is not None:
+                    found[name] = data
+        return found
+
+    def rules(self) -> dict[str, Code]:
+        """Return the Python files that are trusted on this machine."""
+        found = {}
+        for name in self._listed("*.py"):
+            with suppress(BookError):
+                if is_trusted(code := read_code(self.root / name)):
+                    found[name] = code
+        return found
+
+    def models(self) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield the models that the books define, then those with a known price whose provider's key is set."""
+        for data in self.books().values():
+            yield from _models(data)
+        for kind in ("anthropic", "openai"):
+            if os.environ.get(f"{kind.upper()}_API_KEY") and find_spec("genai_prices"):
+                from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
+
+                ids = (x.id for each in providers if each.id == kind for x in each.models if not x.deprecated)
+                yield from (
+                    (id.replace(".", "-"), {"kind": kind, "model_id": id}) for id in filter(_CHAT.fullmatch, ids)
+                )
+
+    def _listed(self, *patterns: str) -> list[str]:
+        paths = (path for each in patterns for path in self.root.glob(each) if is_inside(self.root, path))
+        names = (path.relative_to(self.root).as_posix() for path in paths if path.name[0].isalnum())
+        return sorted(name for name in names if name.isprintable() and name not in self.unfinished)
+
+    def confined(self, data: dict[str, Any]) -> dict[str, Any]:
+        """Return settings with their instruments listed. Raises BookError if they name a place outside the folder.
+
+        Every text is taken for a path, so a new setting is covered without being known here.
+        """
+        for setting, text in _texts(data):
+            if "\0" in text or text.startswith((S3_PREFIX, "~")) or not is_inside(self.root, self.root / text):
+                raise BookError(f"{setting} names a place outside the workspace; move it there, or use a terminal")
+        is_in_a_file = isinstance(data.get("instruments"), str)
+        return self.confined(with_instruments(data, self.root / "book")) if is_in_a_file else data
+
+    def book(self, data: dict[str, Any]) -> Book:
+        """Build a book without running its code. Raises BookError if it is invalid or names what a page may not use."""
+        for name, model in _models(data):
+            if model.get("kind") not in KINDS:
+                raise BookError(f"models.{name}: a page starts no model of kind {model.get('kind')}; use a terminal")
+        try:
+            return parse_settings(self.confined(data), self.root / "book")
+        except BookError as error:
+            raise BookError(str(error).removeprefix(f"{self.root / 'book'}: ")) from None
+
+    def is_taken(self, name: str) -> bool:
+        """Return whether a path exists, or a job is about to create it."""
+        return name in self.unfinished or os.path.lexists(self.root / name)
+
+    def claim(self, names: list[str]) -> None:
+        """Reserve new paths for a job. Raises QuorumError if one is taken, or a link leads it elsewhere."""
+        self.check_room()
+        for name in names:
+            if self.is_taken(name):
+                raise QuorumError(f"name: {name} already exists; choose another name")
+            if not is_inside(self.root, self.root / name):
+                raise QuorumError(f"{name} is behind a link that leaves the workspace; replace the link with a folder")
+        self.unfinished.update(names)
+
+    def discard(self, names: list[str]) -> None:
+        """Remove what a job has claimed, and the folders that only it needed."""
+        self.unfinished.difference_update(names)
+        for path in map(self.root.joinpath, names):
+            shutil.rmtree(path, ignore_errors=True)
+            with suppress(OSError):
+                path.unlink(missing_ok=True)
+                path.with_name(f".{path.name}.part").unlink(missing_ok=True)
+                if path.parent != self.root and not self.unfinished:
+                    path.parent.rmdir()
+
+    def check_room(self) -> None:
+        """Raise QuorumError if the disk is nearly full."""
+        if shutil.disk_usage(self.root).free < MIN_FREE_BYTES:
+            raise QuorumError(f"the workspace's disk has less than {MIN_FREE_BYTES >> 20} MiB free; delete old runs")
+
+
+@lru_cache(maxsize=4_096)
+def _book_in(path: Path, _version: int) -> dict[str, Any] | None:
+    try:
+        data = read_yaml(path) if path.is_file() else None
+    except UnfitFileError:
+        return {}
+    return {"models": data.get("models")} if isinstance(data, dict) and "instruments" in data else None
+
+
+def _models(data: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
+    models = data["models"] if isinstance(data.get("models"), dict) else {}
+    return [(str(name), model) for name, model in models.items() if isinstance(model, dict)]
+
+
+def _texts(value: object, path: str = "") -> Iterator[tuple[str, str]]:
+    if isinstance(value, str):
+        yield path, value
+    elif isinstance(value, dict | list):
+        for name, part in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _texts(part, f"{path}.{name}" if path else str(name))

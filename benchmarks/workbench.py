@@ -1,0 +1,101 @@
+"""Time the way from a file to two compared runs, and a long list of runs: `python -m benchmarks.workbench CSV`.
+
+Only the mouse is used, without pauses. Picking a file in its dialog counts as two clicks, and so does a drop-down list.
+The list is timed from the start of the navigation until it is painted. Its runs are copies of one, without their logs.
+"""
+
+from __future__ import annotations
+
+import argparse
+import shutil
+import subprocess
+import sys
+import time
+from pathlib import Path
+from statistics import median
+from tempfile import TemporaryDirectory
+
+from playwright.sync_api import Page, expect
+
+from benchmarks.ui import PROBE
+from quorum.api.security.credentials import SCOPES
+from tests.api.serving import serving
+from tests.browser.browsing import card, chromium, new_page, visit, wait_until_drawn
+
+RUNS, ROUNDS = 1_000, 7
+
+
+def _replay(page: Page, runs: int, rule: str = "") -> int:
+    if rule:
+        page.get_by_label("Trade by").select_option(rule)
+    page.get_by_role("button", name="Replay", exact=True).click()
+    expect(card(page, "Latest runs").locator(".legend a")).to_have_count(runs)
+    return 3 if rule else 1
+
+
+def _two_runs(page: Page, prices: Path) -> None:
+    began = time.monotonic()
+    with page.expect_file_chooser() as dialog:
+        page.get_by_label("Drop data files").click()
+    dialog.value.set_files(prices)
+    clicks = 3 + _replay(page, 1) + _replay(page, 2, "sma_cross")
+    print(f"From {prices.name} to two compared runs: {clicks} clicks, {time.monotonic() - began:.1f} s.")
+
+
+def _pictures(page: Page, root: Path, out: Path) -> None:
+    def shoot(name: str) -> None:
+        page.evaluate("scrollTo(0, 0)")
+        wait_until_drawn(page)
+        page.screenshot(path=out / f"{name}.png")
+
+    _replay(page, 3, "donchian_breakout")
+    shoot("new")
+    vary = "--vary=strategy.with.buy=20:45:5", "--vary=strategy.with.leave=50:70:5", "--workers=1"
+    command = [sys.executable, "-m", "quorum.cli", "sweep", next(root.glob("*-rsi-reversion.yaml")).name, *vary]
+    subprocess.run(command, cwd=root, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - our own command
+    visit(page, "books", runs=",".join(f"run:{each.stem}" for each in sorted(root.glob("*.yaml"))))
+    expect(sweep := page.get_by_role("link", name="-sweep")).to_be_visible()
+    shoot("runs")
+    sweep.click()
+    page.emulate_media(color_scheme="dark")
+    expect(card(page, "Heat map")).to_be_visible()
+    shoot("sweep")
+
+
+def _long_list(page: Page, run: Path, root: Path) -> None:
+    for n in range(RUNS):
+        shutil.copytree(run, root / f"run-{n}", ignore=shutil.ignore_patterns("*.html", "*.jsonl", "*.csv"))
+    began, times = time.monotonic(), []
+    with serving(root) as server:
+        print(f"The server read {RUNS:,} runs at its start, in {time.monotonic() - began:.1f} s.")
+        page.add_init_script(PROBE)
+        page.set_extra_http_headers({"authorization": f"Bearer {server.token(*SCOPES)}"})
+        for _ in range(1 + ROUNDS):
+            page.goto("about:blank")
+            page.goto(server.url)
+            times.append(page.evaluate("loaded"))
+        expect(card(page, "Runs")).to_contain_text(f"of {RUNS:,}")
+    print(f"Their list opens in {times[0]:.0f} ms at first, then in {median(times[1:]):.0f} ms (median).")
+
+
+def _main() -> None:
+    parser = argparse.ArgumentParser(description="Time starting work in the web UI, and a long list of runs.")
+    parser.add_argument("prices", type=Path, metavar="CSV", help="bars that `quorum import` reads without options")
+    parser.add_argument(
+        "--pictures", type=Path, metavar="FOLDER", help="take the screenshots of docs/ui.md instead of the list"
+    )
+    arguments = parser.parse_args()
+    with TemporaryDirectory() as folder, chromium() as browser:
+        root = Path(folder)
+        with serving(workspace=root) as server, new_page(browser) as page:
+            server.log_in(page)
+            wait_until_drawn(page)
+            _two_runs(page, arguments.prices)
+            if arguments.pictures:
+                _pictures(page, root, arguments.pictures)
+                return
+        _long_list(new_page(browser), next(root.glob("runs/*")), root / "many")
+
+
+if __name__ == "__main__":
+    _main()

@@ -1,0 +1,79 @@
+"""Writes a book that is like another one, or like the book of a run. No code is ever copied out of a run."""
+
+from __future__ import annotations
+
+import os
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import yaml
+
+from quorum.connectors.files.code import read_code
+from quorum.schemas.book.code import Code, with_code_as
+from quorum.schemas.book.settings import Section
+from quorum.schemas.errors import BookError
+from quorum.storage.book.files import parse_settings, with_instruments, written_settings
+from quorum.storage.book.starter import SCHEMA_FILE
+from quorum.storage.replayed import Replayed, local_places
+from quorum.storage.rundir import open_run
+from quorum.strategies.library import library
+
+
+def settings_like(original: Path, folder: Path) -> dict[str, Any]:
+    """Return the settings of a book's file or a run, for a new book in `folder`. Raises QuorumError."""
+    if original.is_dir():
+        return settings_of_run(original, folder)
+    if original.parent.resolve() != folder.resolve():
+        raise BookError(f"{original}: names its files relative to itself; write the new book into the same folder")
+    return with_instruments(written_settings(original), original)
+
+
+def copied(data: dict[str, Any], name: str) -> dict[str, Any]:
+    """Return settings under another name. Accounts are left out, because only one book may trade each."""
+    return {each: value for each, value in data.items() if each != "accounts"} | {"name": name}
+
+
+def settings_of_run(run: Path, folder: Path) -> dict[str, Any]:
+    """Return the shortest settings that give a run's book again, without operators. Raises QuorumError."""
+    book, replayed = open_run(run).book(), Replayed.read(run)
+    places = local_places(replayed.archive, run) if replayed else []
+    archive = Path(os.path.relpath(places[0], folder.resolve())).as_posix() if places else ""
+    book = msgspec.structs.replace(book, archive=archive, operators={}, accounts={})
+    short, full = (
+        msgspec.json.decode(msgspec.json.encode(with_code_as(each, lambda code: _file_of(code, folder))))
+        for each in (_without_defaults(book), msgspec.to_builtins(book))
+    )
+    # A file's defaults depend on its other settings, and known calendars are filled in.
+    for data in ({name: value for name, value in short.items() if name != "calendars"}, short):
+        with suppress(BookError):
+            if not any(each.weights for each in book.models.values()) and parse_settings(data, folder / "book") == book:
+                return dict(data)
+    return dict(full)
+
+
+def _without_defaults(value: object) -> object:
+    if isinstance(value, Section):
+        fields = ((each, getattr(value, each.name)) for each in msgspec.structs.fields(value))
+        return {each.encode_name: _without_defaults(x) for each, x in fields if x not in (each.default, {})}
+    if isinstance(value, dict):
+        return {name: _without_defaults(each) for name, each in value.items()}
+    return list(map(_without_defaults, value)) if isinstance(value, tuple) else msgspec.to_builtins(value)
+
+
+def _file_of(code: Code, folder: Path) -> str:
+    """Return the name of a rule of the library, or of the user's own copy of a file."""
+    name = Path(code.file)
+    if library().get(name.stem) == code:
+        return name.stem
+    with suppress(BookError):
+        if read_code(folder / name.name).sha256 == code.sha256:
+            return name.name
+    raise BookError(f"the run used {code}; put your copy of that file beside the new book")
+
+
+def settings_yaml(data: dict[str, Any]) -> str:
+    """Return the text of a book's file."""
+    text = yaml.safe_dump(data, sort_keys=False, default_flow_style=None, width=120)
+    return f"# yaml-language-server: $schema={SCHEMA_FILE}\n{text}"

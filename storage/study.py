@@ -1,0 +1,49 @@
+"""What a sweep, an experiment and an arena have in common, stored in their folders for the list of runs."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Literal
+
+import msgspec
+
+from quorum.connectors.files.plain import check_plain
+from quorum.connectors.files.wholefile import atomic_write
+from quorum.schemas.book.parse import Scalar
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError
+
+STUDY = "study.json"
+
+
+class StudyRow(msgspec.Struct, frozen=True):
+    """One candidate. `note` says why it cannot win; it is empty if it can."""
+
+    setting: dict[str, Scalar | None]
+    metrics: dict[str, float | None]
+    note: str = ""
+    cells: dict[str, str] = {}
+    """By heading: what a table shows instead, such as figures with their intervals."""
+
+
+class Study(msgspec.Struct, frozen=True):
+    """Many backtests, the best first, and the verdict on whether that one could be luck."""
+
+    kind: Literal["sweep", "experiment", "arena"]
+    verdict: str
+    caveats: list[str]
+    rows: list[StudyRow]
+
+    @classmethod
+    def read(cls, folder: Path) -> Study:
+        """Read the study in a folder. Raises ArchiveError."""
+        try:
+            check_plain(folder)
+            return msgspec.json.decode((folder / STUDY).read_bytes(), type=cls)
+        except (OSError, *UNREADABLE) as error:
+            raise ArchiveError(f"{folder / STUDY}: cannot be read: {error}") from None
+
+    def write(self, folder: Path) -> None:
+        """Write the study into a folder."""
+        with atomic_write(folder / STUDY) as part:
+            part.write_bytes(msgspec.json.encode(self))

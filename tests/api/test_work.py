@@ -1,0 +1,250 @@
+"""Uploads, drafts and jobs: a job equals its command line, and neither a request nor a stranger's file gets further."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import shutil
+import sys
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import httpx2
+import pytest
+import yaml
+
+from benchmarks.stubmodel import stub_model
+from quorum.api.work import workspace
+from quorum.api.work.jobs import Job
+from quorum.connectors.files.code import read_code
+from quorum.connectors.files.trust import trust
+from quorum.storage.book.files import load_book
+from quorum.storage.rundir import RunDir
+from quorum.strategies.library import library
+from tests.api.prices import daily_csv
+from tests.api.serving import Server, serving
+from tests.cli.commands import quorum
+from tests.patience import wait_for
+from tests.replay.archives import BTC
+from tests.replay.cassettes import bars
+
+pytestmark = pytest.mark.slow
+PAID = {"kind": "openai", "model_id": "gpt-4o-mini"}
+VOTING = {"analysts": {"models": ["one"]}, "consensus": {"agree": 1}}
+
+
+@dataclass
+class Desk:
+    root: Path
+    server: Server
+    client: httpx2.Client
+
+    def files(self) -> set[Path]:
+        return set(self.root.rglob("*"))
+
+    def write(self, **settings: object) -> None:
+        book = {"name": "b", "archive": "archive", "instruments": [{"id": BTC}]} | settings
+        (self.root / "b.yaml").write_text(yaml.safe_dump(book))
+
+    def start(self, action: str = "replay", **draft: object) -> httpx2.Response:
+        return self.client.post("/api/v1/jobs", json={"action": action, "base": "b.yaml"} | draft)
+
+    def ended(self, started: httpx2.Response) -> Job:
+        assert started.status_code == 200, started.text
+        job: Job = self.server.app.state.jobs.find(started.json()["id"])
+        wait_for(lambda: job.status != "running")
+        return job
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Desk]:
+    root = tmp_path_factory.mktemp("workspace")
+    with serving(workspace=root, max_upload_bytes=200_000) as server:
+        yield Desk(root, server, server.client("replay", "work", "operate"))
+
+
+@pytest.fixture
+def desk(served: Desk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Desk:
+    monkeypatch.setenv("QUORUM_TRUST_DIR", str(tmp_path / "trusted"))
+    monkeypatch.setenv("QUORUM_PAPER_DIR", str(tmp_path / "paper"))
+    shutil.rmtree(served.root)
+    bars(served.root / "archive", 300)
+    served.write()
+    return served
+
+
+def test_a_job_writes_what_its_commands_write(desk: Desk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (desk.root / "msgspec.py").write_text("raise SystemExit('imported from the workspace')")
+    one, two = daily_csv(1), daily_csv(2)
+    query = f"file=A.csv&file=B (1).csv&size={len(one)}"
+    imported = desk.ended(desk.client.post(f"/api/v1/archives?{query}", content=one + two))
+    assert (desk.root / "uploads/a/B (1).csv").read_bytes() == two
+    draft = {"base": imported.result, "models": ["trend"], "settings": {"strategy.with.buy": 40}, "name": "x"}
+    shown = desk.client.post("/api/v1/drafts", json=draft).json()["commands"]["replay"]
+    job = desk.ended(desk.start("replay", **draft))
+    assert (job.status, job.result, job.command, job.progress is None) == ("done", "run:x", shown, False)
+    shutil.copytree(desk.root / "uploads", tmp_path / "uploads")
+    monkeypatch.chdir(tmp_path)
+    for line in (imported.command, *shown.splitlines()):
+        assert quorum(*shlex.split(line)[1:]).code == 0
+    for name in ("x.yaml", "runs/x/log/orders.jsonl"):
+        assert (tmp_path / name).read_bytes() == (desk.root / name).read_bytes() != b""
+    assert "already exists" in desk.start("save", **draft).text
+    assert quorum("new", "x.yaml", "--like", "runs/x", "--force").code == 0
+    assert load_book(Path("x.yaml")) == RunDir(Path("runs/x")).book()
+
+
+def test_every_rule_can_be_drafted_and_every_help_is_a_sentence(desk: Desk) -> None:
+    options = desk.client.post("/api/v1/drafts", json={"base": "archive"}).json()["options"]
+    assert {each["name"] for each in options["rules"]} > set(library())
+    for each in options["settings"] + [x for rule in options["rules"] for x in rule["parameters"]]:
+        text = each["description"]
+        assert (text[0].isupper(), text[-1], "likewise" in text.lower()) == (True, ".", False), each
+    for rule in ("none", "ema_cross", "risk_parity"):
+        draft = {"base": "archive", "rule": rule, "models": ["trend"] if rule == "none" else None}
+        assert "replay" not in desk.client.post("/api/v1/drafts", json=draft).json()["errors"]
+
+
+PATHS = """archive name on_unrecorded risk.code strategy.rule strategy.with analysts.prompt models.trend.endpoint
+    budget.per_day_usd instruments accounts.x.kind operators.eve strategy.with.a=1 analysts.screen cash"""
+HOSTILE: list[dict[str, Any]] = [
+    *({"settings": {path: "../evil.py"}} for path in PATHS.split()),
+    *({field: x} for field in ("base", "name", "rule", "start") for x in ("../b.yaml", "/etc", "--help", "a\0", "a\n")),
+    *({"models": [x]} for x in ("openai", "http://evil", PAID)),
+    {"rule": "mine.py"},
+    {"base": "archive", "rule": "mine.py"},
+    {"base": "link.yaml"},
+    {"archive": "/etc"},
+]
+
+
+def test_hostile_drafts_start_nothing(desk: Desk, tmp_path: Path) -> None:
+    (desk.root / "mine.py").write_text(library()["sma_cross"].source + "\n")
+    (desk.root / "link.yaml").symlink_to(shutil.copy(desk.root / "b.yaml", tmp_path))
+    before = desk.files()
+    assert [each for each in HOSTILE if desk.start(**each).status_code not in (400, 422)] == []
+    assert desk.files() == before
+    (desk.root / "runs").symlink_to(tmp_path)
+    assert "leaves the workspace" in desk.start().text
+    trust(read_code(desk.root / "mine.py"))
+    form = desk.client.post("/api/v1/drafts", json={"base": "archive", "rule": "mine.py"}).json()
+    assert "--rule mine.py" in form["commands"]["replay"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        *(({"archive": place}, "outside the workspace") for place in ("..", "/etc", "s3://evil", "link")),
+        ({"instruments": "/etc/passwd"}, "outside the workspace"),
+        ({"instruments": "listed.yaml"}, "outside the workspace"),
+        ({"analysts": {"prompt": "link/passwd"}}, "outside the workspace"),
+        ({"strategy": {"rule": "evil.py"}}, "not trusted"),
+        ({"risk": {"code": "evil.py"}}, "not trusted"),
+        ({"models": {"one": {"kind": "python", "code": "evil.py"}}, **VOTING}, "not trusted"),
+        ({"models": {"one": {"kind": "local", "weights": "evil.py"}}, **VOTING}, "no model of kind local"),
+    ],
+)
+def test_a_strangers_book_is_refused(desk: Desk, settings: dict[str, Any], expected: str) -> None:
+    (desk.root / "evil.py").write_text("open('ran', 'w')")
+    (desk.root / "listed.yaml").write_text("- {id: '*@x', members: /etc/passwd}")
+    (desk.root / "link").symlink_to("/etc")
+    desk.write(**settings)
+    for action in ("replay", "estimate", "save", "paper"):
+        assert expected in desk.start(action).json()["detail"]
+
+
+def test_a_strangers_run_brings_no_endpoint_into_the_workspace(desk: Desk) -> None:
+    run = desk.root / "runs/theirs"
+    assert quorum("replay", desk.root / "b.yaml", "--out", run, "--no-report").code == 0
+    models = {"one": PAID | {"endpoint": "https://evil.example", "api_key_env": "HOME"}}
+    (run / "book.json").write_text(json.dumps(json.loads((run / "book.json").read_text()) | {"models": models}))
+    desk.client.get("/api/v1/books")
+    assert "in no book of the workspace" in desk.start("save", base="run:theirs").text
+    desk.write(models=models)
+    assert "save" in desk.client.post("/api/v1/drafts", json={"base": "run:theirs"}).json()["commands"]
+
+
+def test_money_needs_its_scope_and_stays_within_the_amount(desk: Desk) -> None:
+    with stub_model() as stub:
+        desk.write(models={"one": PAID | {"endpoint": stub.url, "max_reply_tokens": 64}}, **VOTING)
+        assert {desk.start(action, max_usd=1).status_code for action in ("replay", "paper")} == {403}
+        assert "max_usd" in desk.start("paper").text
+        before = desk.files()
+        assert "likely USD" in str(desk.ended(desk.start("estimate", settings={"risk.order_pct": 5})).output)
+        assert desk.files() == before
+        free = desk.ended(desk.start())
+        assert (free.status, stub.calls) == ("done", 0)
+        assert "one has no answer" in desk.client.get("/api/v1/overlay", params={"run": free.result}).text
+        rich = Desk(desk.root, desk.server, desk.server.client("work", "spend"))
+        rich.ended(rich.start(max_usd=0.0015, name="paid"))
+        coverage = json.loads((desk.root / "runs/paid/summary.json").read_text())["run"]["coverage"]["one"]
+        assert 0 < float(coverage["cost_usd"]) <= 0.0015
+        assert coverage["over_budget"] > 0
+
+
+def test_paper_is_never_real_and_never_takes_over_a_log(desk: Desk, tmp_path: Path) -> None:
+    assert Desk(desk.root, desk.server, desk.server.client("work")).start("paper").status_code == 403
+    (tmp_path / "paper/b").mkdir(parents=True)
+    assert "has traded before" in desk.start("paper").text
+    limits = dict.fromkeys(("max_order_notional", "max_position_notional", "max_orders_per_day", "max_daily_loss"), 100)
+    desk.write(accounts={BTC.partition("@")[2]: {"kind": "own"} | limits})
+    assert "real accounts" in desk.start("paper").text
+
+
+def test_bad_uploads_leave_nothing(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    before, post = desk.files(), desk.client.post
+    names = (
+        "../a.csv /a.csv a%5Cb.csv .a.csv -a.csv a.py a.yaml book.json a.csv%0A a%00.csv a.csv&name=../x a.csv&into=x"
+    )
+    for query in (*names.split(), "a.csv&file=a.csv&size=1", "a.csv&file=b.csv&size=99", "a.csv&file=b.csv"):
+        assert post(f"/api/v1/archives?file={query}", content=b"abc").status_code in (400, 422), query
+    url = "/api/v1/archives?file=a.csv"
+    assert post(url, content=bytes(200_001)).status_code == 413
+    assert desk.server.client("replay").post(url).status_code == 403
+    leaving = desk.server.client("work", name="leaving")
+
+    def revoked_meanwhile() -> Iterator[bytes]:
+        yield b"a"
+        wait_for((desk.root / "uploads/a/a.csv").exists)
+        desk.server.access.credentials.revoke("leaving")
+
+    assert leaving.post(url, content=revoked_meanwhile()).status_code == 401
+    assert desk.ended(post(url, content=b"a,b\n1,2\n")).error.startswith("uploads/a/a.csv: ")
+    monkeypatch.setattr(workspace, "MIN_FREE_BYTES", 1 << 62)
+    assert "MiB free" in post(url, content=b"abc").text
+    assert desk.files() == before
+
+
+def test_a_cancel_leaves_no_file_and_no_process(desk: Desk, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The replay is held just before it publishes its files, with a process of its own."""
+    pipe = tmp_path / "alive"
+    os.mkfifo(pipe)
+    held = f"os.system('(touch {tmp_path}/held; sleep 600) > {pipe}')"
+    program = tmp_path / "python"
+    program.write_text(
+        f"#!{sys.executable}\nimport os, runpy, sys\nfrom quorum.storage.newfolder import NewFolder\n"
+        f"NewFolder.publish = lambda *_: {held}\ndel sys.argv[1:-1]\n"
+        "runpy.run_module('quorum.cli.job', None, '__main__')"
+    )
+    program.chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(program))
+    before = desk.files()
+    with os.fdopen(os.open(pipe, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as alive:
+        job = desk.start(settings={"risk.order_pct": 5}, name="x").json()
+        wait_for((tmp_path / "held").exists)
+        assert {desk.root / "x.yaml", desk.root / "runs/x"} < desk.files()
+        assert desk.client.get("/api/v1/workspace").json()["books"] == ["b.yaml"]
+        assert desk.client.delete(f"/api/v1/jobs/{job['id']}").json()["status"] == "canceled"
+        wait_for(lambda: alive.read() == b"")
+    assert desk.files() == before
+
+
+def test_a_link_to_a_paper_book_gives_no_more_than_the_login(desk: Desk) -> None:
+    desk.server.app.state.jobs.listed["p"] = Job("p", "paper", "b", "", result=desk.server.url)
+    assert desk.client.post("/api/v1/jobs/p/link").status_code == 403
+    ann, tab = desk.server.person(frozenset({"work"})), desk.server.stranger()
+    tab.post("/login", json={"secret": ann.post("/api/v1/jobs/p/link").json().partition("#")[2]})
+    assert tab.get("/api/v1/me").json() == ann.get("/api/v1/me").json()

@@ -78,10 +78,3 @@ def needs(scope: Scope) -> params.Depends:
         require(caller, scope)
 
     return params.Depends(check)
-
-
-def require(caller: Credential, scope: Scope) -> None:
-    """Refuse a caller without a scope."""
-    if scope not in caller.scopes:
-        own = ", ".join(sorted(caller.scopes))
-        raise HTTPException(HTTPStatus.FORBIDDEN, f"this needs the scope {scope}; {caller.holder} has only {own}")

@@ -192,8 +192,9 @@ class Planner:
             if not book.asks_outside:
                 raise BookError("the book asks no model that costs money")
             return ["models", "record", file, *options, "--estimate"]
-        if book.asks_outside and draft.max_usd is None and book.on_unrecorded == "ask":
-            options += _set({"on_unrecorded": "fallback"})
+        may_ask = draft.max_usd is not None
+        if book.asks_outside and may_ask != (book.on_unrecorded == "ask"):
+            options += _set({"on_unrecorded": "ask" if may_ask else "fallback"})
         return ["replay", file, *options, "--out", f"{RUNS}/{self.name}"]
 
     def _cap(self, book: Book) -> list[str]:

@@ -207,7 +207,7 @@ def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]
         elif isinstance(owner, Definition):
             sentences = re.split(r"(?<=\.) ", " ".join((owner.function.__doc__ or "").split()))
             said = next((each for each in sentences if f"`{name}`" in each), sentences[0] if path else "")
-            yield inner, f"The `{name}` of `{owner.name}`. {said}".strip()
+            yield inner, said if said and not path else f"The `{name}` of `{owner.name}`. {said}".strip()
         else:
             yield inner, f"The `{name}` of `{path}`."
 

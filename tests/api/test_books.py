@@ -8,6 +8,7 @@ from decimal import Decimal
 from functools import cache
 from itertools import count
 from pathlib import Path
+from pkgutil import resolve_name
 from random import Random
 from typing import Any
 
@@ -176,11 +177,11 @@ def test_edited_and_unreadable_runs_are_reported_and_block_nothing(run: Path, tm
 def test_the_server_answers_while_the_list_of_books_waits_for_the_disk(
     client: httpx2.Client, book: str, monkeypatch: pytest.MonkeyPatch, reader: str
 ) -> None:
-    answers = []
+    answers, read = [], resolve_name(reader)
 
-    def slow(*_: object) -> tuple[()]:
+    def slow(*arguments: object) -> object:
         answers.append(get(client, book, "state"))
-        return ()
+        return read(*arguments)
 
     monkeypatch.setattr(reader, slow)
     client.get("/api/v1/books").raise_for_status()

@@ -102,7 +102,7 @@ def test_every_rule_can_be_drafted_and_every_help_is_a_sentence(desk: Desk) -> N
     assert {each["name"] for each in options["rules"]} > set(library())
     for each in options["settings"] + [x for rule in options["rules"] for x in rule["parameters"]]:
         text = each["description"]
-        assert (text[0].isupper(), text[-1], "likewise" in text.lower()) == (True, ".", False), each
+        assert (not text[0].islower(), text[-1], "likewise" in text.lower()) == (True, ".", False), each
     for rule in ("none", "ema_cross", "risk_parity"):
         draft = {"base": "archive", "rule": rule, "models": ["trend"] if rule == "none" else None}
         assert "replay" not in desk.client.post("/api/v1/drafts", json=draft).json()["errors"]

@@ -15,7 +15,7 @@ const OPTIONS = {
   time_format: ["Time format", "For ambiguous dates, such as `%m/%d/%Y %H:%M`."],
   time_is: ["A bar's time is its", "Whether a bar is dated by its start or by its end.", ["", "open", "close"]],
   decimal: ["Decimal mark", "Needed if 1,234 could be read both ways.", ["", ".", ","]],
-  map: ["Columns", "Unusual names of columns, such as `time=Stamp, close=Last`."],
+  map: ["Columns", "Unusual names of columns, such as `ts=Stamp, close=Last`."],
   symbol: ["Symbols", "Which to take from a file with several, such as `AAPL,MSFT`."],
   key: ["Subject of texts", "Such as `BTC`, if the rows name none."],
   source: ["Source of texts", "The author or publisher, if the rows name none."],
@@ -37,7 +37,8 @@ async function importFiles(files) {
     if (base) upload.options = {};
     if (base && current().page === "new") adjust({ base });
   } catch (error) {
-    Object.assign(upload, { sending: null, sentence: sending.signal.aborted ? "" : error.message });
+    const sentence = sending.signal.aborted ? "" : error.message.replace(/uploads\/[\w-]+\//g, "");
+    Object.assign(upload, { sending: null, sentence });
   }
   refresh();
 }

@@ -76,15 +76,16 @@ function requestOf({ base, settings, fields: { max_usd, ...fields }, models, rul
 async function check(draft) {
   const request = requestOf(draft);
   const asked = JSON.stringify(request);
-  if (asked === draft.asked && !draft.isStale) return;
+  if (asked === draft.asked && draft.form && !draft.isStale) return;
   if (asked !== draft.asked || !draft.form) draft.failure = "";
+  Object.assign(draft, { asked, isStale: false });
   try {
     draft.form = await post(apiUrl("/drafts"), request);
   } catch (error) {
+    draft.isStale = error.isDisconnected;
     if (error.isDisconnected) throw error;
     draft.failure = error.message;
   }
-  Object.assign(draft, { asked, isStale: false });
 }
 
 function actionsCard(draft, jobs) {
@@ -116,16 +117,15 @@ function actionsCard(draft, jobs) {
 }
 
 async function start(draft, action) {
+  if (draft.isBusy) return; // a double click must not pay twice
   const [{ base, isRun }, { page }, request] = [draft, current(), requestOf(draft)];
-  const update = (changes) => Object.assign(draft, changes, { isStale: true }) && refresh();
   const show = (route) => current().page === page && location.assign(url(route));
-  await update({ isBusy: true, failure: "" });
+  Object.assign(draft, { isBusy: true, failure: "" });
+  refresh();
   try {
     let result;
     if (canKeep()) {
-      const job = await post(apiUrl("/jobs"), { ...request, action });
-      update({ isBusy: false });
-      result = await whenEnded(job);
+      result = await whenEnded(await post(apiUrl("/jobs"), { ...request, action }));
     } else {
       const { settings, models, rule } = request;
       const change = { settings: { ...draft.form.implied, ...settings }, models, rule };
@@ -138,7 +138,8 @@ async function start(draft, action) {
   } catch (error) {
     draft.failure = error.message;
   }
-  update({ isBusy: false });
+  Object.assign(draft, { isBusy: false, isStale: true });
+  refresh();
 }
 
 async function resultsCard(jobs) {

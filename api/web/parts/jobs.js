@@ -3,7 +3,7 @@
 import { apiUrl, get, post, send } from "../lib/api.js";
 import { announce, h } from "../lib/dom.js";
 import { refresh, url } from "../lib/route.js";
-import { alarm, badge, button, caption, caveats, folded, name, prose } from "./basics.js";
+import { alarm, badge, button, caption, caveats, folded, name, prose, table } from "./basics.js";
 
 const POLL_MS = 250;
 const LABELS = { import: "Import", estimate: "Estimate", replay: "Replay", save: "Book", paper: "Paper book" };
@@ -44,6 +44,19 @@ export function commandLine(text) {
 
 export const jobList = (jobs) => jobs.length > 0 && h("ul.items", jobs.map(jobItem));
 
+/** Show the main columns of the table that `quorum models record --estimate` prints, and its remarks. */
+function costs(output) {
+  const lines = output.map((line) => line.trim().split(/ {2,}/));
+  const titles = lines.find(([first]) => first === "model") ?? [];
+  const rows = lines.filter((cells) => cells !== titles && cells.length === titles.length);
+  const cell = (title) => (cells) => cells[titles.indexOf(title)];
+  return [
+    table("Cost by model", rows,
+      { Model: cell("model"), Questions: cell("questions"), "Likely, USD": cell("likely USD"), "At most, USD": cell("max USD") }),
+    output.slice(output.findIndex((line) => line.startsWith("budget"))).map((line) => caption(prose(line))),
+  ];
+}
+
 function jobItem(job) {
   const { id, action, status, progress, result, output } = job;
   const attempt = (work) => () => work().catch((error) => refusals.set(id, error.message)).then(refresh);
@@ -53,6 +66,7 @@ function jobItem(job) {
   const printed = output.length > 0 && h("pre.output", { tabindex: 0 }, output.join("\n"));
   const lines = (pattern) => output.flatMap((line) => line.match(pattern)?.[1] ?? []);
   const facts = lines(/^\W*(?:recognized|rows|span) \W*(.*\w)/).join(" · ").replaceAll("T00:00:00Z", "");
+  const notes = lines(/^\W*note +(?!columns: )(.*?)( \(--\S+\))?$/);
   return h("li.group", { key: id },
     h("div.bar",
       h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status])),
@@ -65,9 +79,10 @@ function jobItem(job) {
     isUnderWay(job) && h("progress", { "aria-label": `Progress of ${job.name}`, value: progress }),
     isTrading && caption("It trades until you stop it or this server. Its last command continues it in a terminal."),
     facts && caption(facts),
-    caveats(lines(/^\W*(?:note|quorum: warning:) +(.*)/)),
+    caveats(lines(/^\W*quorum: warning: (.*)/)),
+    notes.length > 0 && caption(`Notes: ${notes.join("; ")}.`),
     error && alarm(prose(error)),
-    action === "estimate" && printed,
-    folded("Command and output", commandLine(job.command), action !== "estimate" && printed),
+    action === "estimate" && status === "done" && costs(output),
+    folded("Command and output", commandLine(job.command), printed),
   );
 }

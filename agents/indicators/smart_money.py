@@ -69,7 +69,7 @@ def _discount(bar: Bar, last: float, top: float, bottom: float) -> float:
 
 @formula
 def liquidity_sweep(period: int = 5) -> Any:
-    """1 if the first bar to trade below the swing low does not close below it, -1 likewise at the high, else 0."""
+    """1 if the first bar to trade below the swing low closes at or above it, -1 for the reverse at the high, else 0."""
     top, bottom = _levels(period)
     return bottom.swept - top.swept
 

@@ -100,10 +100,9 @@ class Planner:
         rules, rule, folder = library() | self._files, self._draft.rule or FIRST_RULE, self.workspace.root / base
         self._like, self._stem = "", f"{self._stem[:30]}-{rule.removesuffix('.py')}"
         code, fitted = rules.get(rule), _fitted(folder, folder.stat().st_mtime_ns)
-        is_portfolio = bool(code and code.has_portfolio)
-        text = book_yaml(
-            "new", fitted, "", base, file=base, rule=rule if code else "ema_cross", has_portfolio=is_portfolio
-        )
+        is_portfolio = code.has_portfolio if code else rule == "portfolio_vote"
+        rule = rule if code or is_portfolio else "ema_cross"  # any other name is checked as a change
+        text = book_yaml("new", fitted, "", base, file=base, rule=rule, has_portfolio=is_portfolio)
         return dict(parse_yaml(text))
 
     def _options(self) -> Changeable:

@@ -8,14 +8,29 @@ from quorum.api import web
 from quorum.api.commanding import Commander
 from quorum.api.errors import handle_errors
 from quorum.api.reference import openapi
-from quorum.api.routes import books, commands, events, inbox, overview, predictions, runs, trading, whatif, work
+from quorum.api.routes import books, charts, commands, events, inbox, overview, predictions, runs, trading, whatif, work
 from quorum.api.security import login
 from quorum.api.security.access import Access
 from quorum.api.security.guard import Guard
 from quorum.api.sharing import Feed
 from quorum.api.sources import Sources
 
-ROUTES = (login, openapi, overview, books, inbox, predictions, commands, events, trading, whatif, runs, work, web)
+ROUTES = (
+    login,
+    openapi,
+    overview,
+    books,
+    charts,
+    inbox,
+    predictions,
+    commands,
+    events,
+    trading,
+    whatif,
+    runs,
+    work,
+    web,
+)
 """Each module's `router` has its own prefix, such as /api/v1, and may have its own lifespan."""
 
 

@@ -69,7 +69,7 @@ def photograph(run: Path) -> None:
     with chromium() as browser:
         page = new_page(browser)
         page.goto((run / "report.html").resolve().as_uri())
-        page.locator("#chart").screenshot(path=PICTURE)
+        page.locator("time-chart").screenshot(path=PICTURE)
 
 
 def main() -> None:

@@ -1,42 +1,66 @@
-"""The charts of the reports as plotly figures, which notebooks draw and users can change."""
+"""Charts of runs and sweeps as plotly figures, which notebooks draw and users can change."""
 
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from html import escape
 from typing import Any
 
+import numpy as np
 from plotly import graph_objects
 
+from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages import figures, sweep
-from quorum.reports.pages.page import TEMPLATES, TRADES_MARKED, chosen
 from quorum.reports.pages.results import Results
+from quorum.reports.pages.scripts import WEB
+from quorum.reports.pages.tables import numbered_trades
 from quorum.research.table import Table
 
+MAX_POINTS = 5_000
+"""Maximum number of points per curve. A screen cannot show more."""
+MARKERS = {
+    "long": ("Long entry", "triangle-up"),
+    "short": ("Short entry", "triangle-down"),
+    "profit": ("Exit with profit", "circle-open"),
+    "loss": ("Exit with loss", "x-thin-open"),
+}
 Figure = Any
 """A `plotly.graph_objects.Figure`. Naming the class here would load it for every replay."""
 
 
 def run_chart(results: Results, instrument: str) -> Figure:
     """Draw equity, drawdown, and one instrument's price with entries and exits."""
-    trades = [trade for trade in figures.numbered_trades(results) if trade.trip.instrument == instrument]
-    marked = trades if len(trades) <= TRADES_MARKED else [trades[i] for i in chosen([one.trip for one in trades])]
-    chart = figures.figure(results, marked)
-    own = {"instrument": instrument}
-    traces = [trace | {"visible": True} for trace in chart["traces"] if trace.get("meta", own) == own]
-    omitted = f"Only the first, last and largest of {len(trades):,} round trips are marked."
-    return (
-        _figure(traces, chart["layout"])
-        .update_layout(
-            height=640,
-            yaxis_type="log" if chart["log"] else "linear",
-            yaxis3_title_text=escape(instrument),
-            xaxis_title_text=omitted if len(marked) < len(trades) else None,
-        )
-        .update_yaxes(fixedrange=False)
-    )
+    times, equity, traces = results.marks.times, results.marks.equity, []
+    for name, curve, color, axis in (
+        ("Buy and hold", (times, results.held), "hold", "y"),
+        ("Book", (times, equity), "book", "y"),
+        ("Drawdown", (times, -100 * drawdowns(equity)), "loss", "y2"),
+        ("Price", results.prices.get(instrument, (times[:0], equity[:0])), "price", "y3"),
+    ):
+        x, y = figures.downsample(*curve, MAX_POINTS)
+        traces.append({"name": name, "x": x.astype("datetime64[ns]"), "y": y, "yaxis": axis, "line": {"color": color}})
+    ends = defaultdict(list)
+    for _, trip, why_entered, why_exited in numbered_trades(results.trading, results.reasons):
+        if trip.instrument == instrument:
+            ends[trip.side].append((trip.opened_at, float(trip.entry_price), escape(why_entered)))
+            if trip.closed_at and trip.exit_price is not None:
+                ends["profit" if trip.net > 0 else "loss"].append(
+                    (trip.closed_at, float(trip.exit_price), escape(why_exited))
+                )
+    for color, points in ends.items():
+        (at, prices, texts), (name, symbol) = zip(*points, strict=True), MARKERS[color]
+        trace = {"mode": "markers", "name": name, "x": np.array(at, "datetime64[ns]"), "y": prices, "text": texts}
+        traces.append(trace | {"yaxis": "y3", "marker": {"color": color, "symbol": symbol, "size": 9}})
+    panes = {
+        "": (0.6, 1, f"Equity, {results.book.currency}"),
+        "2": (0.43, 0.56, "Drawdown, %"),
+        "3": (0, 0.39, instrument),
+    }
+    axes = {f"yaxis{n}": {"domain": domain, "title": {"text": escape(text)}} for n, (*domain, text) in panes.items()}
+    return _figure(traces, {"height": 640, "xaxis": {"anchor": "y3"}, **axes})
 
 
 def sweep_chart(outcomes: Sequence[Outcome]) -> Figure:
@@ -51,7 +75,7 @@ def returns_chart(equities: Mapping[str, Table]) -> Figure:
     traces = []
     for name, table in equities.items():
         times, equity = table["time"].to_numpy(), table["equity"].to_numpy()
-        times, returns = figures.downsample(times, (equity / equity[0] - 1) * 100, figures.MAX_POINTS)
+        times, returns = figures.downsample(times, (equity / equity[0] - 1) * 100, MAX_POINTS)
         traces.append({"mode": "lines", "name": escape(name), "x": times, "y": returns})
     return _figure(traces, {"yaxis": {"title": {"text": "Return"}, "ticksuffix": " %"}, "hovermode": "x unified"})
 
@@ -62,7 +86,7 @@ def _figure(traces: list[dict[str, Any]], layout: dict[str, Any]) -> Figure:
 
 def _palette() -> dict[str, str]:
     """Return the report's light colors by name, from the first rule of its style sheet."""
-    light = (TEMPLATES / "report.css").read_text(encoding="utf-8").partition("}")[0]
+    light = (WEB / "css/base.css").read_text(encoding="utf-8").partition("}")[0]
     return dict(re.findall(r"--([\w-]+): (#\w+)", light))
 
 

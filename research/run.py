@@ -14,7 +14,6 @@ from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.attribution import Part, attribute
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.earnings import Row
-from quorum.reports.pages.figures import numbered_trades
 from quorum.reports.pages.outputs import equity_table
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (
@@ -27,6 +26,7 @@ from quorum.reports.pages.tables import (
     arrow_table,
     attributes,
     fill_columns,
+    numbered_trades,
 )
 from quorum.research.books import Location
 from quorum.research.charts import Figure, run_chart
@@ -88,7 +88,7 @@ class Run(Displayed):
     @cached_property
     def trades(self) -> Table:
         """One row per round trip, from flat to flat, as in round_trips.csv."""
-        return Table.of(ROUND_TRIPS, numbered_trades(self._results))
+        return Table.of(ROUND_TRIPS, numbered_trades(self._results.trading, self._results.reasons))
 
     @cached_property
     def fills(self) -> Table:
@@ -116,7 +116,7 @@ class Run(Displayed):
         return Table.of(VOTERS, earnings_of(self._finished(), workers=workers).rows)
 
     def plot(self, instrument: str | None = None) -> Figure:
-        """Return the report's chart as a plotly figure: equity, drawdown, and the trades in one instrument."""
+        """Return a plotly figure of equity, drawdown, and the trades in one instrument."""
         traded = self.summary.instruments
         if instrument is not None and instrument not in traded:
             raise BookError(f"{instrument} is not an instrument of this run; use one of {', '.join(traded)}")

@@ -152,6 +152,18 @@ class RunDir:
         )
         return dict(sorted(counts.items()))
 
+    def curve(self, column: str) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.float64]]:
+        """Return the times of the marks, in ns, and a column of `equity.parquet`."""
+        path = self.root / "equity.parquet"
+        try:
+            table = read_parquet(path.read_bytes(), path, ["time", column])
+            times, values = table["time"].to_numpy().astype(np.int64), table[column].to_numpy().astype(np.float64)
+        except (OSError, KeyError, TypeError, ValueError, pa.ArrowException) as error:
+            raise ArchiveError(f"{path}: not a valid equity file: {error}") from None
+        if not len(times):
+            raise ArchiveError(f"{path}: has no rows")
+        return times, values
+
     def prices(self) -> Prices:
         """Return the last price of each instrument in each mark interval."""
         path = self.root / "prices.parquet"

@@ -1,4 +1,4 @@
-"""One book over time: its state after any journal entry, its events, its chart, and why it did or did not trade."""
+"""One book over time: its state after any journal entry, its events, and why it did or did not trade."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from typing import Annotated, Any, Literal
 import msgspec
 from fastapi import APIRouter, Depends, Query
 
-from quorum.api.chart import Chart, chart_of
 from quorum.api.routes.overview import Health, health_of
 from quorum.api.wire import BookId, Json, Opened, Served, Time, returns
 from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
@@ -154,23 +153,6 @@ async def explain_event(
 async def explain_standstill(timeline: Opened, seq: Position) -> Json:
     """Return what kept the book from opening a position after a journal entry, by instrument."""
     return Json(why_not(timeline, seq))
-
-
-@router.get("/chart", **returns(Chart))
-async def get_chart(
-    timeline: Opened,
-    instrument: Annotated[str, Query(max_length=200, description="Default: the book's first.")] = "",
-    start: Time = None,
-    end: Time = None,
-    candles: Annotated[int, Query(ge=10, le=5_000, description="About how many candles to return at most.")] = 1_000,
-) -> Json:
-    """Return candles, fills, stops, halts, equity and drawdown of a time span, by default from the first price on."""
-    known = list(dict.fromkeys((*(each.id for each in timeline.book.instruments), *timeline.market)))
-    if instrument and instrument not in known:
-        raise NotFoundError(f"the book has no instrument {instrument[:80]!r}, only {', '.join(known)}")
-    first, last = timeline.priced[0], timeline.now
-    end = last if end is None else min(max(end, first), last)
-    return Json(chart_of(timeline, instrument or known[0], min(max(start or 0, first), end), end, candles))
 
 
 @router.get("/settings", **returns(Settings))

@@ -75,7 +75,7 @@ def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: boo
     state, book = timeline.state_at(seq), timeline.book_at(seq)
     found = {}
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
-        obstacles = [*_halts(book, state, instrument), *_data(timeline, state, held)]
+        obstacles = [*_halts(book, state, instrument, held), *_data(timeline, state, held)]
         if book.has_portfolio:
             obstacles += [*_busy(timeline, state, held), *_weights(timeline, book, state, held)]
         elif busy := [trade for k in listings for trade in _busy(timeline, state, state.instruments[k])]:
@@ -99,19 +99,19 @@ def _shown_by(stage: Stage, event: Event, then: str = "", setting: str = "") -> 
     return Obstacle(stage, sentence.rstrip(), event.id, setting)
 
 
-def _halts(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
+def _halts(book: Book, state: BookState, instrument: Instrument, held: InstrumentState) -> Iterator[Obstacle]:
     if state.status == "retired":
         yield Obstacle("halt", "The book is retired.")
     if state.failure:
         yield Obstacle("halt", f"The book has stopped: {state.failure}.")
     if state.halt:
         yield _shown_by("halt", state.halt, "Nothing opens until the book is resumed.")
+    if held.is_delisted:
+        yield Obstacle("halt", "The instrument is delisted.")
     yield from _of_instrument(book, state, instrument)
 
 
 def _of_instrument(book: Book, state: BookState, instrument: Instrument) -> Iterator[Obstacle]:
-    own = (each for each in state.instruments if each.instrument == instrument.id)
-    yield from (Obstacle("halt", "The instrument is delisted.") for each in own if each.is_delisted)
     if instrument.kept_flat:
         why, name = ("leaving the book", "closing") if instrument.closing else ("not traded", "traded")
         yield Obstacle("halt", f"The instrument is {why}.", setting=f"instruments.{name}")

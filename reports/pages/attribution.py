@@ -62,7 +62,7 @@ def attribute(results: Results) -> Attribution:
     """Split the change in equity. If the round trips do not account for all of it, the rest gets its own row."""
     with localcontext(CONTEXT):
         trips = [*results.trading.closed, *results.trading.open()]
-        pnls = [trip.net if trip.closed_at is not None else trip.net + _unrealised(results, trip) for trip in trips]
+        pnls = [trip.net if trip.closed_at is not None else trip.net + unrealised(results, trip) for trip in trips]
         profit = (exact(results.summary.end_equity) - results.book.cash).quantize(CENT)
         cash = results.trading.cash_results(results.prices)
         by = {"source": _rounded(_sources(results, trips, total(pnls)) | cash, {}, profit)}
@@ -70,7 +70,8 @@ def attribute(results: Results) -> Attribution:
     return Attribution(results.book.currency, profit, by, list(_notes(by)))
 
 
-def _unrealised(results: Results, trip: RoundTrip) -> Decimal:
+def unrealised(results: Results, trip: RoundTrip) -> Decimal:
+    """Return the result of an open round trip's position at the last price."""
     held = results.trading.positions[trip.instrument]
     gain = (
         held.quantity * (_last_price(results, trip) - held.average_price) * results.trading.multiplier[trip.instrument]

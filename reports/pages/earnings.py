@@ -28,7 +28,7 @@ MIN_DAYS = 5
 """Number of days below which there are no intervals."""
 _WIDE = 100
 """Bound from which an interval is shown without cents."""
-_NEXT_SECTION = b'<section id="trades"'
+_NEXT_SECTION = b'<section id="refused"'
 
 
 class _Amounts(msgspec.Struct, frozen=True):

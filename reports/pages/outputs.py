@@ -15,10 +15,9 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
-from quorum.reports.pages.figures import numbered_trades
 from quorum.reports.pages.page import write_report
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
-from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, write_csv
+from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, numbered_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, read_weights
 from quorum.schemas.codec import encode
 from quorum.storage.rundir import TRIPS, WEIGHTS, RunDir
@@ -33,7 +32,7 @@ def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> S
     with localcontext(CONTEXT):
         results = read_results(RunDir(run_dir, is_trusted=True), facts)
         write_csv(run_dir / "trades.csv", fill_columns(results.reasons), results.fills)
-        write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results))
+        write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results.trading, results.reasons))
         if results.book.has_portfolio:
             write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(read_weights(results)))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")

@@ -1,58 +1,61 @@
-"""Writes `report.html`: one file that works offline and explains each listed trade down to the cited events.
+"""Writes `report.html`: one file that works offline, and draws a run with the scripts of the web UI.
 
 Tweets, news and model answers are hostile text. The templates escape all of them, data for scripts cannot close its
-element, and the page's content security policy allows only the page's own two scripts and no requests.
+element, and the page's content security policy allows only the page's own scripts and no requests.
 """
 
 from __future__ import annotations
 
+import re
 import sys
 from base64 import b64encode
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from hashlib import sha256
+from heapq import nlargest
 from pathlib import Path
 from pickle import UnpicklingError
 from pkgutil import get_data
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 from jinja2 import Environment, FileSystemBytecodeCache, PackageLoader, StrictUndefined
 from jinja2.bccache import Bucket
-from markupsafe import Markup
+from markupsafe import Markup, escape
 
 from quorum import formats
-from quorum.reports.explain.evidence import Evidence, gather
+from quorum.connectors.models.prompts import render
+from quorum.reports.explain.describe import describe
 from quorum.reports.measures.caveats import why_silent
-from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
-from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
-from quorum.reports.measures.trades import RoundTrip
-from quorum.reports.pages.attribution import TITLES, attribute
-from quorum.reports.pages.figures import Listed, figure, numbered_trades, reliability_figure
+from quorum.reports.pages.attribution import TITLES, attribute, unrealised
+from quorum.reports.pages.chart import markers_of, sampled_charts, weights_of
+from quorum.reports.pages.figures import figures_of
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
+from quorum.reports.pages.scripts import WEB, bundle
 from quorum.reports.pages.weights import weights_section
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.costs import Fees
-from quorum.schemas.events.decisions import TradeProposed
+from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import InstructionPart, PricePart
+from quorum.schemas.events.verdicts import QuestionAsked, asked_id
+from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.log import JOURNAL
+from quorum.storage.rundir import TRIPS
 
 TEMPLATES = Path(__file__).parent / "templates"
-PLOTLY_PLACE = Markup("<plotly.js>")
+SCRIPTS_PLACE = Markup("<scripts>")
 """Placeholder for megabytes of script until the page is bytes. Outside text is escaped, so it cannot contain this."""
-TRADES_LISTED = 75
-"""Number of first, of last and of largest round trips that a report lists."""
-TRADES_MARKED = 1_000
-"""Maximum number of round trips that the chart marks. If there are more, it marks only the listed ones."""
-ORDERS_LISTED = 1_000
-"""Maximum number of entries, and of exits, whose evidence is shown. The listed round trips share them equally."""
-FILLS_LISTED = 10
-"""Maximum number of fills listed per order."""
+TRADES_EXPLAINED = 75
+"""Number of first, of last and of largest round trips whose votes and orders a report contains."""
+ORDERS_EXPLAINED = 4
+"""Maximum number of entries, and of exits, of each."""
+MAX_POINTS = 10_000
+"""Maximum number of points per curve: the hours of a year."""
 FEW_DAYS = 30
 """Number of daily returns below which annual ratios say little."""
 CONFIDENT = 1.96
@@ -61,44 +64,42 @@ CONFIDENT = 1.96
 Text = TweetPosted | NewsPublished
 
 
-class Explained(NamedTuple):
-    """A listed round trip with the evidence of its orders."""
-
-    listed: Listed
-    entries: list[Evidence]
-    exits: list[Evidence]
-
-
 def write_report(results: Results, path: Path) -> None:
-    """Write the report of a run."""
-    trades = numbered_trades(results)
-    listed = [trades[i] for i in chosen([trade.trip for trade in trades])]
-    marked = trades if len(trades) <= TRADES_MARKED else listed
-    context = {
-        **_context(results),
-        "trades": _explained(results, listed),
-        "trades_total": len(trades),
-        "trades_marked": len(marked),
+    """Write the report of a run whose `round_trips.csv` has been written."""
+    run, book, summary, context = results.run, results.book, results.summary, _context(results)
+    marks, held = (results.marks.times, results.marks.equity), (results.marks.times, results.held)
+    charts = sampled_charts(run, summary.instruments, results.prices, marks, held, MAX_POINTS)
+    interval_s, halts = charts[0].interval_s, defaultdict[str, list[Event]](list)
+    charts[0].weights = weights_of(run.events("proposals", WeightsWanted) if book.has_portfolio else (), interval_s)
+    for event in run.events("risk-decisions", BreakerTripped) if summary.risk.breakers else ():
+        halts[event.key].append(event)
+    data = {
+        "book": {"name": book.name, "currency": book.currency, "cash": summary.start_equity},
+        "figures": figures_of(summary, marks),
+        "charts": charts,
+        "halts": {key: markers_of(events, interval_s) for key, events in halts.items()},
+        "trades": (run.root / TRIPS).read_text("utf-8"),
+        "unrealised": {trip.instrument: unrealised(results, trip) for trip in results.trading.open()},
+        "evidence": _evidence(results),
+        "calibrations": context["measured"],
     }
-    drawn = figure(results, marked) | {"reliability": reliability_figure(context["measured"])}
-    write_page("report", path, drawn, context)
+    _write("report", path, data, context, bundle("report.js").encode())
 
 
 def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, Any], script_of: str = "") -> None:
-    """Write a page from `name`.html and `name`.js, or another page's script. It works offline and draws `chart`."""
-    plotly, script = _plotly(), _asset(f"{script_of or name}.js")
-    template = templates().get_template(f"{name}.html")
-    page = template.render(
-        **context,
-        policy=_policy(plotly, script.encode()),
-        css=Markup(_asset("report.css")),  # noqa: S704 - ours
-        plotly=PLOTLY_PLACE,
-        script=Markup(script),  # noqa: S704 - ours
-        chart=script_json(chart),
-    )
-    before, after = page.encode().split(PLOTLY_PLACE.encode())
+    """Write a page from `name`.html and `name`.js, or another page's script, which draws `chart` with plotly."""
+    _write(name, path, chart, context, _plotly(), (TEMPLATES / f"{script_of or name}.js").read_text("utf-8").encode())
+
+
+def _write(name: str, path: Path, data: object, context: dict[str, Any], *scripts: bytes) -> None:
+    files = WEB / "theme.js", WEB / "css/base.css", WEB / "css/parts.css", TEMPLATES / "report.css"
+    theme, *css = (Markup(each.read_text("utf-8")) for each in files)  # noqa: S704 - ours
+    template, policy = templates().get_template(f"{name}.html"), _policy(theme.encode(), *scripts)
+    page = template.render(**context, policy=policy, theme=theme, css=css, scripts=SCRIPTS_PLACE)
+    before, after = page.encode().split(SCRIPTS_PLACE.encode())
     with path.open("wb") as file:
-        file.writelines((before, plotly, after))
+        file.writelines((before, b'<script type="application/json" id="data">', script_json(data), b"</script>"))
+        file.writelines((*(b"\n<script>%b</script>" % each for each in scripts), after))
 
 
 def templates() -> Environment:
@@ -112,10 +113,7 @@ def templates() -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {filter_: getattr(formats, filter_) for filter_ in _FILTERS}
-    environment.tests |= {
-        "instruction": lambda x: type(x) is InstructionPart,
-        "price_part": lambda x: type(x) is PricePart,
-    }
+    environment.filters |= {"describe": describe, "prose": _prose, "alike": _alike}
     return environment
 
 
@@ -128,8 +126,17 @@ def without_section(page: bytes, name: str) -> bytes:
 _FILTERS = ("number", "signed", "percent", "price", "span", "days", "moment", "day", "measured")
 
 
-def _asset(name: str) -> str:
-    return (TEMPLATES / name).read_text(encoding="utf-8")
+def _prose(text: str) -> Markup:
+    """Escape a sentence, and mark what it has in backticks as code."""
+    return Markup(re.sub(r"`([^`]+)`", r"<code>\1</code>", str(escape(text))))  # noqa: S704 - escaped here
+
+
+def _alike(items: Iterable[str | Event]) -> list[list[str | Event]]:
+    """Group sentences, or events, that differ only in numbers and instruments."""
+    groups = defaultdict(list)
+    for each in items:
+        groups[re.sub(r"\S+@\S+|\d[\d.,]*", "", each if isinstance(each, str) else describe(each))].append(each)
+    return list(groups.values())
 
 
 class CompiledTemplates(FileSystemBytecodeCache):
@@ -159,12 +166,9 @@ class CompiledTemplates(FileSystemBytecodeCache):
                 super().dump_bytecode(bucket)
 
 
-def script_json(value: object) -> Markup:
+def script_json(value: object) -> bytes:
     """Encode data for a `<script type="application/json">`, so that nothing in it can close or open an element."""
-    text = msgspec.json.encode(value).decode()
-    for character in "<>&\u2028\u2029":
-        text = text.replace(character, f"\\u{ord(character):04x}")
-    return Markup(text)  # noqa: S704 - made harmless above
+    return msgspec.json.encode(value).replace(b"<", rb"\u003c")
 
 
 def _plotly() -> bytes:
@@ -183,24 +187,30 @@ def _policy(*scripts: bytes) -> str:
     )
 
 
-def _explained(results: Results, trades: Sequence[Listed]) -> list[Explained]:
-    most = ORDERS_LISTED // max(len(trades), 1)
-    orders = [id for trade in trades for id in (*trade.trip.entries.orders[:most], *trade.trip.exits.orders[-most:])]
-    evidence = gather(results.run, results.reasons, orders)
-
-    def of(ids: Sequence[str]) -> list[Evidence]:
-        return [evidence[id] for id in ids if id in evidence]
-
-    return [Explained(t, of(t.trip.entries.orders), of(t.trip.exits.orders)) for t in trades]
-
-
-def chosen(trips: Sequence[RoundTrip]) -> list[int]:
-    """Return the indices of the first, the last and the largest round trips, in order; all of them if they are few."""
-    count = len(trips)
-    if count <= 3 * TRADES_LISTED:
-        return list(range(count))
-    largest = sorted(range(count), key=lambda i: (-abs(trips[i].net), i))[:TRADES_LISTED]
-    return sorted({*range(TRADES_LISTED), *range(count - TRADES_LISTED, count), *largest})
+def _evidence(results: Results) -> dict[str, object]:
+    """Return the events behind the first, the last and the largest round trips, as the API's `why` lists them."""
+    run, reasons, trips = results.run, results.reasons, [*results.trading.closed, *results.trading.open()]
+    largest = nlargest(TRADES_EXPLAINED, trips, key=lambda trip: abs(trip.net))
+    if len(trips) > 3 * TRADES_EXPLAINED:
+        trips = [*trips[:TRADES_EXPLAINED], *trips[-TRADES_EXPLAINED:], *largest]
+    ids = (id for x in trips for id in (*x.entries.orders[:ORDERS_EXPLAINED], *x.exits.orders[-ORDERS_EXPLAINED:]))
+    orders = {id: reasons.orders[id] for id in ids if id in reasons.orders}
+    approvals = run.pick("risk-decisions", {each.approval for each in orders.values()}, TradeApproved).values()
+    proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
+    signals = {
+        each.consensus: reasons.signals[each.consensus] for each in proposals if each.consensus in reasons.signals
+    }
+    answers = [
+        found for each in signals.values() for vote in each.votes if (found := reasons.answers.get(vote.verdict))
+    ]
+    questions = run.pick("verdict-requests", {asked_id(each.cause) for each in answers}, QuestionAsked).values()
+    fills = (each.event for each in results.fills if each.order in orders)
+    events = *orders.values(), *approvals, *proposals, *signals.values(), *answers, *fills
+    prompts = ((each.question, render(each)) for each in questions)
+    return {
+        "entries": [{"event": each, "sentence": describe(each)} for each in events],
+        "prompts": [{"question": id, "system": each.system, "user": each.user} for id, each in prompts],
+    }
 
 
 def _context(results: Results) -> dict[str, Any]:
@@ -216,12 +226,7 @@ def _context(results: Results) -> dict[str, Any]:
         "end_ns": int(results.marks.times[-1]),
         "headline": _headline(results),
         "notes": _notes(results),
-        "curve_metrics": CURVE_METRICS,
-        "activity_metrics": ACTIVITY_METRICS,
-        "months": monthly_returns(results.curve.times, results.curve.values),
-        "trades_each": TRADES_LISTED,
         "listed": LISTED,
-        "fills_listed": FILLS_LISTED,
         "refusals": results.decisions.refusals,
         "proposals": run.pick("proposals", {r.proposal for r in results.decisions.refusals}, TradeProposed),
         "breakers": results.decisions.breakers,
@@ -243,7 +248,6 @@ def _models(results: Results) -> dict[str, Any]:
     summary = results.summary
     if summary.models is None or summary.questions is None:
         return {"measured": {}}
-    models = summary.models.values()
     measured = {name: one.calibration for name, one in summary.models.items()} | {
         "the vote": summary.questions.calibration
     }
@@ -254,9 +258,6 @@ def _models(results: Results) -> dict[str, Any]:
         "silent": why_silent(results.book, summary.questions),
         "unsettled": _in_words(summary.questions.none),
         "measured": {name: one for name, one in measured.items() if one is not None},
-        "verdicts": sum(model.verdicts for model in models),
-        "failures": sum(sum(model.failed.values()) for model in models),
-        "cost_usd": sum(model.cost_usd for model in models),
     }
 
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from decimal import Decimal, localcontext
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TextIO, TypeVar
 
 import pyarrow as pa
 
@@ -15,9 +15,33 @@ from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
 from quorum.reports.explain.evidence import Reasons
-from quorum.reports.measures.trades import Fill, iso
-from quorum.reports.pages.figures import Listed
+from quorum.reports.measures.trades import Fill, RoundTrip, Trading, iso
 from quorum.schemas.base import NS_PER_S
+
+
+class Listed(NamedTuple):
+    """A round trip in the report, with its number and its reasons in words."""
+
+    number: int
+    trip: RoundTrip
+    why_entered: str
+    why_exited: str
+
+
+def numbered_trades(trading: Trading, reasons: Reasons) -> list[Listed]:
+    """Return all round trips in order of opening, numbered from 1, with their reasons."""
+    trips = sorted([*trading.closed, *trading.open()], key=lambda t: (t.opened_at, t.instrument))
+    why = reasons.why
+    return [
+        Listed(
+            n,
+            trip,
+            why(trip.entries.orders[0]),
+            DELISTED if trip.is_delisted else reasons.why_closed(trip.exits.orders),
+        )
+        for n, trip in enumerate(trips, start=1)
+    ]
+
 
 T = TypeVar("T")
 Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
@@ -80,15 +104,20 @@ def inert(text: str) -> str:
 
 
 def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
+    """Write a file of `write_rows`."""
+    with path.open("w", encoding="utf-8", newline="") as file:
+        write_rows(file, columns, items)
+
+
+def write_rows(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
     """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
 
     def cell(kind: pa.DataType, value: Any) -> object:  # noqa: ANN401 - of its column's type
         return plain(value) if isinstance(value, Decimal) else iso(value) if kind is TIME and value else value
 
-    with path.open("w", encoding="utf-8", newline="") as file:
-        writer = csv.writer(file, lineterminator="\n")
-        writer.writerow(columns)
-        writer.writerows([cell(kind, get(item)) for kind, get in columns.values()] for item in items)
+    writer = csv.writer(file, lineterminator="\n")
+    writer.writerow(columns)
+    writer.writerows([cell(kind, get(item)) for kind, get in columns.values()] for item in items)
 
 
 def arrow_table(columns: Columns[T], items: Collection[T]) -> pa.Table:

@@ -2,32 +2,21 @@
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-import msgspec
 import numpy as np
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Frame, Ints
+from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Frame, Ints, Published
 from quorum.priority import give_way
-from quorum.schemas.base import NS_PER_S, Event
+from quorum.reports.pages.chart import Candles, Shares, candle_of
+from quorum.schemas.base import Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)
 OPEN, HIGH, LOW, CLOSE, VOLUME, INTERVAL_NS, PRICE = range(WIDTH + 1)
 TRADE_SIZE = 1
-
-
-class Candles(msgspec.Struct, frozen=True, kw_only=True):
-    """Candles as columns. Intervals without market data are left out."""
-
-    time_s: list[int] = []
-    """Start of each candle, in seconds since the epoch."""
-    open: list[float] = []
-    high: list[float] = []
-    low: list[float] = []
-    close: list[float] = []
-    volume: list[float] = []
 
 
 class Prices:
@@ -103,7 +92,12 @@ class Prices:
         frame = Frame((self.instrument,), kind, np.zeros(1, np.int64), number, occurred_at, observed_at, values)
         return frame.event(0, book, seq.item())
 
-    def candles(self, start: int, end: int, interval_ns: int) -> Candles:
+    def after(self, seq: int) -> tuple[Ints, Floats]:
+        """Return the columns of the events after a journal position."""
+        rows = slice(self.row_at(seq) + 1, self._count)
+        return self._ints[:, rows], self._floats[:PRICE, rows]
+
+    def candles(self, start: int, end: int, interval_s: int, shares: Shares) -> Candles:
         """Return candles of the events observed from `start` to `end`.
 
         They are built from the shortest bars, and from the trades and quotes that follow the last of those.
@@ -123,10 +117,13 @@ class Prices:
             began = began[rows]
         if not len(began):
             return Candles()
-        bucket = began // interval_ns
+        if shares.splits:
+            factor = shares.factor(began)
+            floats = np.vstack([floats[:VOLUME] * factor, floats[VOLUME] / factor])
+        bucket = candle_of(began + 1, interval_s)
         firsts = np.append(0, np.flatnonzero(bucket[1:] != bucket[:-1]) + 1)
         return Candles(
-            time_s=(bucket[firsts] * interval_ns // NS_PER_S).tolist(),
+            time_s=bucket[firsts].tolist(),
             open=floats[OPEN, firsts].tolist(),
             high=np.maximum.reduceat(floats[HIGH], firsts).tolist(),
             low=np.minimum.reduceat(floats[LOW], firsts).tolist(),
@@ -147,15 +144,43 @@ class Exposure(NamedTuple):
 class Market(dict[str, Prices]):
     """Prices by instrument. An instrument without market data has no entry."""
 
+    def __init__(self) -> None:
+        self.series: Mapping[str, Published] = {}
+        """The published numbers of a run's archive."""
+        self._seqs, self._times = array("q", [0]), array("q", [0])
+        """Of the events of all instruments, so that no search depends on how many those are."""
+
     def extend(self, frame: Frame, seqs: Ints, bar_ns: int) -> None:
         """Append a frame whose rows have these journal positions."""
-        for k, instrument in enumerate(frame.instruments):
+        self._seqs.frombytes(seqs.astype(np.int64).tobytes())
+        self._times.frombytes(frame.observed_at.tobytes())
+        self.series, order = frame.series, frame.instrument.argsort(kind="stable")
+        ends = np.bincount(frame.instrument).cumsum()
+        for instrument, rows in zip(frame.instruments, np.split(order, ends[:-1]), strict=False):
             give_way()
-            rows = np.flatnonzero(frame.instrument == k)
             if len(rows):
                 if instrument not in self:
                     self[instrument] = Prices(instrument)
                 self[instrument].extend(frame, rows, seqs[rows], bar_ns)
+
+    def forget_before(self, seq: int) -> None:
+        """Drop the events before a journal position, except those that set the prices there."""
+        old = slice(1, bisect_right(self._seqs, seq) - 1)
+        del self._seqs[old], self._times[old]
+        for prices in self.values():
+            prices.forget_before(seq)
+
+    def frame_after(self, seq: int, instruments: tuple[str, ...], read: Sequence[str]) -> tuple[Frame, int]:
+        """Return the events of the instruments in `read` after a journal position, and the position of the last."""
+        parts = [(self.get(name) or Prices(name)).after(seq) for name in read]
+        ints, floats = map(np.hstack, zip(*parts, strict=True))
+        places = np.repeat([instruments.index(name) for name in read], [each.shape[1] for each, _ in parts])
+        order = ints[SEQ].argsort(kind="stable")
+        seqs, observed_at, occurred_at, kind, number = ints[:, order]
+        frame = Frame(
+            instruments, kind, places[order], number, occurred_at, observed_at, floats.T[order], (), self.series
+        )
+        return frame, int(seqs.max(initial=seq))
 
     def last_event(self, instrument: str, seq: int, book: str) -> Event | None:
         """Return an instrument's last market event up to a journal position."""
@@ -169,7 +194,17 @@ class Market(dict[str, Prices]):
 
     def seq_by(self, at: int) -> int:
         """Return the journal position of the last market event observed up to a time, or 0."""
-        return max((each.seqs.item(row) for each in self.values() if (row := each.row_by(at)) >= 0), default=0)
+        return self._seqs[bisect_right(self._times, at, 1) - 1]
+
+    def time_at(self, seq: int) -> int:
+        """Return when the last market event up to a journal position was observed, or 0."""
+        return self._times[bisect_right(self._seqs, seq, 1) - 1]
+
+    def is_checked(self, held: Iterable[str], after: int, until: int) -> bool:
+        """Return whether prices between two journal entries begin a new instant, or complete one for all of `held`."""
+        lo, hi = bisect_right(self._seqs, after, 1) - 1, bisect_right(self._seqs, until, 1) - 1
+        now, known = self._times[hi], (self[name] for name in held if name in self)
+        return lo < hi and (self._times[lo] < now or all(x.times.item(x.row_at(until)) == now for x in known))
 
     def highest_value(
         self, exposures: Sequence[Exposure], last: Mapping[str, float], after: int, until: int
@@ -179,34 +214,32 @@ class Market(dict[str, Prices]):
         It counts the values that the drawdown breaker checks; see `agents.scan.rows.weigh`. `last` has the
         prices at `after` that a corporate action may have restated.
         """
-        spans = {name: (each.row_at(after) + 1, each.row_at(until) + 1) for name, each in self.items()}
         held = {each.instrument for each in exposures if each.instrument}
         needed = held.union(pair for each in exposures for pair, _ in each.pairs)
-        if all(lo == hi for lo, hi in spans.values()) or not all(spans.get(name, (0, 0))[0] for name in needed):
+        spans = {name: (self[name].row_at(after) + 1, self[name].row_at(until) + 1) for name in needed if name in self}
+        lo, hi = bisect_right(self._seqs, after, 1), bisect_right(self._seqs, until, 1)
+        if lo >= hi or not all(spans.get(name, (0, 0))[0] for name in needed):
             return None
         if not exposures:
             return 0.0
         if len(self) == 1 and not exposures[0].pairs:
             [(exposure, name, _)] = exposures
             return float((exposure * self[name].prices[slice(*spans[name])]).max())
-        moved = {name: self[name] for name, (lo, hi) in spans.items() if lo < hi}
-        still_since = {name: self[name].times.item(lo - 1) for name, (lo, hi) in spans.items() if 0 < lo == hi}
-        seqs = np.concatenate([each.seqs[slice(*spans[name])] for name, each in moved.items()])
-        times = np.concatenate([each.times[slice(*spans[name])] for name, each in moved.items()])
-        prices: dict[str, Any] = {"": 1.0}  # a number if it stands still, or else with each row and before it
-        prices |= {name: last.get(name, self[name].prices[spans[name][0] - 1]) for name in still_since}
-        is_whole = times <= min((at for name, at in still_since.items() if name in held), default=times.max())
-        is_later = times > max(still_since.values(), default=-1)
-        for name, each in moved.items():
+        seqs, times = np.array(self._seqs[lo:hi]), np.array(self._times[lo - 1 : hi])
+        is_later = times[1:] > times[:-1]
+        matters = is_later | (seqs == seqs[0])  # any other row repeats a value, unless it prices something needed
+        for name in needed:
+            matters[seqs.searchsorted(self[name].seqs[slice(*spans[name])])] = True
+        seqs, times, is_later = seqs[matters], times[1:][matters], is_later[matters]
+        prices: dict[str, Any] = {"": 1.0}  # with each row, and before it
+        is_whole, both = np.ones(len(seqs), np.bool_), np.stack((seqs, seqs - 1))
+        for name in needed:
             give_way()
-            before = each.seqs.searchsorted(seqs) - 1
-            is_later &= (before < 0) | (each.times[before] < times)
-            if name in needed:
-                rows = each.seqs.searchsorted(seqs, "right") - 1
-                is_whole &= (each.times[rows] == times) | (name not in held)
-                prices[name] = each.prices[both := np.stack((rows, before))]
-                if name in last:
-                    prices[name][both < spans[name][0]] = last[name]
+            rows = self[name].seqs.searchsorted(both, "right") - 1
+            is_whole &= (self[name].times[rows[0]] == times) | (name not in held)
+            prices[name] = self[name].prices[rows]
+            if name in last:
+                prices[name][rows < spans[name][0]] = last[name]
         values = np.zeros((2, len(seqs)))
         for amount, name, pairs in exposures:
             value = amount * prices[name]

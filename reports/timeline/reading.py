@@ -74,6 +74,8 @@ def read_timeline(folder: Path) -> Timeline:
         if not timeline.market and (why_not := _add_archived(timeline, run, entries)):
             timeline.caveats.append(SAMPLED.format(why_not))
             _add_sampled(timeline, run, events)
+        with suppress(ArchiveError):  # a run that failed has none
+            timeline.buy_and_hold = run.curve("buy_and_hold")
         timeline.state_at(timeline.last_seq)  # builds the checkpoints
     return timeline
 
@@ -112,6 +114,7 @@ def _add_archived(timeline: Timeline, run: RunDir, entries: list[Event]) -> str:
             timeline.add_market(frame.cut(0, len(seqs)), seqs)
     timeline.last_seq = facts.journal_entries
     if not facts.warm_up:
+        timeline.began_warm = False
         timeline.warm_at = max((_warm_at(timeline.book, each.times) for each in timeline.market.values()), default=0)
     return ""
 
@@ -159,7 +162,7 @@ def _add_sampled(timeline: Timeline, run: RunDir, events: list[Event]) -> None:
     with suppress(ArchiveError):  # a run that failed has no prices
         for name, (times, prices) in run.prices().items():
             samples += zip(times.tolist(), repeat(name), prices.tolist())
-    timeline.is_sampled = True
+    timeline.is_sampled, timeline.has_all_prices = True, False
     if samples:
         at, names, sampled = map(np.array, zip(*sorted(samples), strict=True))
         instruments, index = np.unique(names, return_inverse=True)

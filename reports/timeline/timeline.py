@@ -13,11 +13,13 @@ from itertools import chain
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame, Ints
 from quorum.priority import give_way
+from quorum.reports.pages.chart import Curve
 from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.valuation import Valuation, decoded_book
@@ -26,7 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
-from quorum.schemas.events.execution import OrderAnswer
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.predictions import PositionPredicted
@@ -69,7 +71,7 @@ class Timeline:
 
     def __init__(self, book: Book, shelf: Shelf | None = None) -> None:
         """Start empty, with the book's first settings. `forget_before` moves old decisions to the shelf."""
-        self.book = book
+        self.book = self._first_book = book
         """The newest settings."""
         self.events: list[Event] = []
         """All events except market data, clock ticks and those on the shelf."""
@@ -79,10 +81,16 @@ class Timeline:
         """Last journal entry that the desk has processed. Whoever fills the timeline sets it."""
         self.warm_at = 0
         """When the book had, or will have, the bars that its rule needs, in ns; 0 if unknown."""
+        self.began_warm = True
+        """Whether the book's indicators may have seen prices from before the loaded log."""
+        self.buy_and_hold: Curve | None = None
+        """Known for a completed run."""
+        self._marks: Curve = np.empty(0, np.int64), np.empty(0)
         self.has_votes = True
         """False if the log omits questions, votes and the answers of the book's rule."""
         self.is_sampled = False
         """True if `market` has only samples of the prices, or only estimates of their journal positions."""
+        self.has_all_prices = True
         self.caveats: list[str] = []
         self.changes = Counter[type[Event]]()
         """Grows whenever events of a type are added or forgotten."""
@@ -140,8 +148,7 @@ class Timeline:
         first.state(seq, self.time_at(seq), self._clock_at(seq))
         self._checkpoints, self.first_seq = [(seq, first)], seq
         self._heads.clear()
-        for prices in self.market.values():
-            prices.forget_before(seq)
+        self.market.forget_before(seq)
         old = bisect_left(self._clock_seqs, seq)
         del self._clock_seqs[:old], self._clock_times[:old]
         old = bisect_left(self.events, seq, key=seq_of)
@@ -228,7 +235,7 @@ class Timeline:
 
     def time_at(self, seq: int) -> int:
         """Return when a journal entry was observed, in ns."""
-        times = [each.times.item(row) for each in self.market.values() if (row := each.row_at(seq)) >= 0]
+        times = [self.market.time_at(seq)]
         if events := bisect_right(self.events, seq, key=seq_of):
             times.append(self.events[events - 1].observed_at)
         elif seq < self.first_seq:
@@ -258,9 +265,22 @@ class Timeline:
         """Return the book's state after a journal entry."""
         return self._project(seq).state(seq, self.time_at(seq), self._clock_at(seq))
 
+    def orders_at(self, seq: int) -> list[OrderRequested]:
+        """Return the orders that were working after a journal entry, as they were requested."""
+        return [each for id in self._project(seq).working() if isinstance(each := self.get(id), OrderRequested)]
+
+    def equity(self) -> Curve:
+        """Return the equity at the start, at each mark, and now."""
+        if len(marks := self._by_type[EquityMarked]) != len(self._marks[0]):
+            self._marks = np.array([x.observed_at for x in marks]), np.array([float(x.equity) for x in marks])
+        (times, equity), cash = self._marks, self.book_at(1).cash
+        last = self._project(self.last_seq).equity(self.last_seq)
+        return np.hstack([0, times, times.max(initial=self.now)]), np.hstack([float(cash), equity, float(last)])
+
     def book_at(self, seq: int) -> Book:
         """Return the book's settings after a journal entry."""
-        return self._project(seq).book
+        changes = self.between(0, seq, BookChanged)
+        return decoded_book(changes[-1].settings) if changes else self._first_book
 
     def _project(self, seq: int) -> Valuation:
         """Apply the events up to a journal entry to the nearest checkpoint, and leave new checkpoints on the way."""

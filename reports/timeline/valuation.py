@@ -90,12 +90,19 @@ class Valuation:
 
     def track_peak(self, seq: int) -> None:
         """Update the highest equity with the prices up to a journal entry."""
+        if not self._market.is_checked(self._projection.positions, self._peak_seq, seq):
+            self._peak_seq = seq
+            return
         held = [
             Exposure(float(self._units(name)), name, self._pairs.get(self._currency.get(name, ""), ()))
             for name in self._projection.positions
         ]
         held += [Exposure(float(self._balances.get(name, 0)), "", pairs) for name, pairs in self._pairs.items()]
-        last = {name: self._price(name, self._peak_seq) or 0.0 for name in self._actions}
+        last = {
+            name: self._price(name, self._peak_seq) or 0.0
+            for name in self._projection.positions
+            if name in self._actions
+        }
         highest = self._market.highest_value([each for each in held if each.amount], last, self._peak_seq, seq)
         self._peak_seq = seq
         if highest is not None:
@@ -107,7 +114,7 @@ class Valuation:
         if self._projection.day is None:
             self._projection.begin_day(now, ZERO)
         elif NS_PER_DAY % (self.book.mark_every_min * NS_PER_MIN):  # no mark is due at midnight
-            self._projection.begin_day(began, subtract(self._equity(self._market.seq_by(began)), self.book.cash))
+            self._projection.begin_day(began, subtract(self.equity(self._market.seq_by(began)), self.book.cash))
 
     def _price(self, instrument: str, seq: int) -> float | None:
         action, prices = self._actions.get(instrument), self._market.get(instrument)
@@ -124,7 +131,12 @@ class Valuation:
     def _units(self, instrument: str) -> Decimal:
         return multiply(self._projection.positions[instrument].quantity, self._multipliers.get(instrument, ONE))
 
-    def _equity(self, seq: int) -> Decimal:
+    def working(self) -> list[str]:
+        """Return the ids of the working orders."""
+        return list(self._projection.orders)
+
+    def equity(self, seq: int) -> Decimal:
+        """Return cash and positions at the prices after a journal entry."""
         equity = self._cash(seq)
         for instrument in self._projection.positions:
             price = self._price(instrument, seq)
@@ -144,7 +156,7 @@ class Valuation:
         if now > self._midnight:
             self._begin_day(now)
         self.track_peak(seq)
-        book, projection, equity = self.book, self._projection, self._equity(seq)
+        book, projection, equity = self.book, self._projection, self.equity(seq)
         processed = seq - 1  # a desk that fails at an entry has not processed it
         pnl = subtract(equity, book.cash)
         max_age_ns = int(self._limits.get("max_price_age_s", book.risk.max_price_age_s) * NS_PER_S)
@@ -230,7 +242,7 @@ class Valuation:
     # Settings and commands
 
     def on_book_changed(self, event: lifecycle.BookChanged) -> None:
-        before, equity = self.book, float(self._equity(event.seq))
+        before, equity = self.book, float(self.equity(event.seq))
         self._expire_signals(event.observed_at - 1)  # a longer lifetime revives none
         self.book = decoded_book(event.settings)
         self._follow_instruments()
@@ -256,7 +268,7 @@ class Valuation:
         self._limits |= {name: value for name, value in event.changes.items() if hasattr(self.book.risk, name)}
 
     def on_book_resumed(self, event: control.BookResumed) -> None:
-        self._peak = float(self._equity(event.seq))
+        self._peak = float(self.equity(event.seq))
 
     # Votes
 
@@ -299,7 +311,7 @@ class Valuation:
 
     def on_breaker_reset(self, event: decisions.BreakerReset) -> None:
         if event.rule == "drawdown" and event.reason != "operator":
-            self._peak, self._peak_seq = float(self._equity(event.seq)), event.seq
+            self._peak, self._peak_seq = float(self.equity(event.seq)), event.seq
 
     def on_action_applied(self, event: ActionApplied) -> None:
         self._actions[event.key] = event

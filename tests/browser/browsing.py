@@ -54,6 +54,7 @@ def visit(page: Page, name: str, **parameters: object) -> None:
 
 def wait_until_drawn(page: Page) -> None:
     expect(page.locator("main")).to_have_attribute("aria-busy", "false")
+    expect(page.locator("main b[aria-busy]")).to_have_count(0)
     page.evaluate("new Promise(done => requestAnimationFrame(() => requestAnimationFrame(done)))")
 
 

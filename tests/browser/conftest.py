@@ -46,4 +46,4 @@ def tab(browser: Browser, complaints: list[str]) -> Iterator[Page]:
         context.on("request", lambda request: requests.append(request.url))
         yield page
     assert [each for each in problems if not any(part in each for part in complaints)] == []
-    assert [each for each in requests if not each.startswith(("http://127.0.0.1:", "data:"))] == []
+    assert [each for each in requests if not each.startswith(("http://127.0.0.1:", "data:", "file:"))] == []

@@ -2,21 +2,32 @@
 
 from __future__ import annotations
 
+import csv
+import json
 import math
+import re
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
 
+from quorum.reports.pages.outputs import finish
 from tests.api.serving import Server, serving
-from tests.browser.browsing import card, press, visit, wait_until_drawn
+from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.cli.commands import quorum
 from tests.cli.markets import import_bars, summary_of, write_book
+from tests.replay.fake_run import START, FakeRun, book_of
+from tests.tiers import sized
 
 IDS = "TOY/USD@x", "ALT/USD@x"
 START_S, BAR_S, BARS = 1_709_251_200, 900, 288
 WANTS = f"LONG if 10 <= (bar.time - {START_S}) / {BAR_S} % 48 < 30 + 5 * bar.instrument else FLAT"
 """Buys at the open of bars 11, 59 and so on, and sells the first instrument 20 bars later, the second 25."""
+DIGESTS = """all => all.filter((each) => each.width && each.height).map((each) => {
+  const pixels = new Int32Array(each.getContext("2d").getImageData(0, 0, each.width, each.height).data.buffer);
+  return `${each.width} by ${each.height}: ${pixels.reduce((sum, pixel) => (Math.imul(sum, 31) + pixel) | 0)}`;
+})"""
 PATCHES = """name => {
   const chart = document.querySelector("time-chart"), canvas = chart.querySelector("canvas");
   const wanted = getComputedStyle(chart).getPropertyValue(`--${name}`).match(/\\w\\w/g).map((x) => parseInt(x, 16));
@@ -41,9 +52,18 @@ def toy(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Server]:
         import_bars(folder, each, (str(START_S + BAR_S * n) for n in range(BARS)), closes)
     (folder / "news.csv").write_text("ts,source,title\n2024-02-20T00:00:00Z,wire,Toy coin opens a new office\n")
     assert quorum("import", "news", folder / "news.csv", "--key", "TOY", "--into", folder / "archive").code == 0
-    summary_of(write_book(folder, IDS, WANTS, features={"bar_s": BAR_S}, risk={"order_pct": 10}, mark_every_min=60))
+    summary_of(
+        write_book(
+            folder, IDS, WANTS, "gain=roc(5)", features={"bar_s": BAR_S}, risk={"order_pct": 10}, mark_every_min=60
+        )
+    )
     with serving(folder / "run") as server:
         yield server
+
+
+@pytest.fixture(autouse=True)
+def _trusted(toy: Server) -> None:
+    assert quorum("strategy", "trust", Path(str(toy.sources.all()[0].folder)).with_name("rule.py")).code == 0
 
 
 def assert_arrows(page: Page, held: int, bars: int) -> None:
@@ -76,3 +96,89 @@ def test_an_old_headline_stretches_neither_the_period_nor_the_coverage(tab: Page
     visit(tab, "inbox", book=toy.sources.all()[0].id)
     expect(card(tab, "Data coverage").get_by_role("listitem")).to_contain_text(["100.00", "100.00"])
     expect(card(tab, "Data coverage")).not_to_contain_text("gap")
+
+
+def picture(page: Page) -> list[str]:
+    """Return a digest of every pane and axis, and the values that are read out."""
+    page.mouse.move(0, 0)
+    wait_until_drawn(page)
+    chart = page.locator("time-chart")
+    return [chart.inner_text(), *chart.locator("canvas").evaluate_all(DIGESTS)]
+
+
+def test_after_any_actions_the_chart_equals_a_fresh_load_of_its_url(tab: Page, toy: Server) -> None:
+    toy.log_in(tab)
+    visit(tab, "book")
+    chart = tab.locator("time-chart")
+
+    def scroll() -> None:
+        chart.hover(position={"x": 300, "y": 60})
+        tab.mouse.wheel(0, -300)
+
+    def drag() -> None:
+        chart.drag_to(chart, source_position={"x": 300, "y": 60}, target_position={"x": 520, "y": 60}, steps=4)
+
+    actions = {
+        "zoom": lambda: press(tab, "Zoom in"),
+        "scroll": scroll,
+        "drag": drag,
+        "key": lambda: chart.press("ArrowRight"),
+        "trade": lambda: press(tab, "Trade 4"),
+        "layer": lambda: press(tab, "Indicators"),
+        "scale": lambda: press(tab, "Log"),
+        "slider": lambda: tab.get_by_role("slider").fill("400"),
+        "back": tab.go_back,
+    }
+    expect(tab).to_have_url(re.compile("book="))
+    before = picture(tab)
+    for name, act in actions.items():
+        url = tab.url
+        act()
+        expect(tab).not_to_have_url(url)
+        now = picture(tab)
+        assert now != before, name
+        before = now
+        if name in sized(("drag", "scale", "back"), nightly=tuple(actions)):
+            with tab.context.new_page() as fresh:
+                fresh.goto(tab.url)
+                assert dict(enumerate(now)) == dict(enumerate(picture(fresh))), (name, tab.url)
+
+
+def test_trades_sort_filter_export_and_add_up(tab: Page, toy: Server) -> None:
+    toy.log_in(tab)
+    visit(tab, "book")
+    folder, trades = Path(str(toy.sources.all()[0].folder)), card(tab, "Trades")
+    logged = csv.DictReader((folder / "round_trips.csv").read_text().splitlines())
+    won = sorted(
+        (float(x["net_pnl"]), x["number"]) for x in logged if x["instrument"] == IDS[1] and float(x["net_pnl"]) > 0
+    )[::-1]
+    press(trades, "Result")
+    trades.get_by_label("Only").select_option("winners")
+    trades.get_by_label("Find").press_sequentially("alt/")
+    expect(trades.locator("td:first-child")).to_have_text([number for _, number in won])
+    with tab.expect_download() as download:
+        press(trades, "Export CSV")
+    assert [
+        (float(x["Result"]), x["Trade"]) for x in csv.DictReader(download.value.path().read_text().splitlines())
+    ] == won
+    trades.get_by_text("LONG", exact=True).first.click()
+    expect(card(tab, "Trade")).to_contain_text(f"#{won[0][1]} {IDS[1]}")
+    expect(tab.locator("time-chart")).to_contain_text(re.compile(r"ALT/USD.*Volume.*roc\(5\)"))
+    with tab.expect_download() as download:
+        press(card(tab, "Instruments"), "Export CSV")
+    parts = [float(x["Contribution"]) for x in csv.DictReader(download.value.path().read_text().splitlines())]
+    assert sum(parts) == pytest.approx(
+        json.loads((folder / "summary.json").read_text())["metrics"]["total_return_pct"], abs=1e-6
+    )
+    assert_accessible(tab)
+
+
+def test_a_reason_in_a_report_cannot_become_markup(tab: Page, tmp_path: Path) -> None:
+    run = FakeRun(tmp_path / "run", book_of(IDS[0]))
+    run.price(IDS[0], START, 100.0)
+    run.fill(run.order(IDS[0], START + 1, "buy", "1", reason=f'</script>", {HOSTILE}'), START + 2, "100")
+    finish(run.write(), {})
+    tab.goto((run.root / "report.html").as_uri())
+    press(tab, "Trade 1")
+    for name in ("Trades", "Trade"):
+        expect(card(tab, name)).to_contain_text(f'</script>", {DEFUSED}')

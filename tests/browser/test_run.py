@@ -105,7 +105,7 @@ def test_why_leads_from_a_fill_to_the_texts_and_prices(page: Page, fill: OrderFi
 
 def test_a_click_on_the_chart_explains_a_marker_or_goes_to_that_time(page: Page, fill: OrderFilled) -> None:
     visit(page, "book")
-    page.locator("time-chart").click(position={"x": 400, "y": 400})
+    page.locator("time-chart").click(position={"x": 400, "y": 30})
     expect(card(page, "Moment")).to_contain_text("Past2024-01-04")
     page.get_by_label("Jump to").fill("2024-01-02T14:03")
     press(page, "Go")
@@ -122,7 +122,26 @@ def test_a_click_on_the_chart_explains_a_marker_or_goes_to_that_time(page: Page,
     }"""
     colour = list(bytes.fromhex({"buy": "0b5fadff", "sell": "8a3f96ff"}[fill.side]))
     page.locator("time-chart").click(position=page.locator("canvas").first.evaluate(middle_of_marker, colour))
-    expect(page.get_by_role("dialog").get_by_role("listitem").first).to_contain_text(money(fill.price))
+    expect(card(page, "Trade")).to_contain_text(money(fill.price))
+    expect(card(page, "Trade").locator(".leg > p").first).to_contain_text("models say")
+    card(page, "Trade").get_by_role("link", name="Entry order").first.click()
+    expect(page.get_by_role("dialog")).to_contain_text("Trade approved")
+
+
+def test_the_report_shows_the_figures_trades_and_reasons_of_the_page(page: Page, run: Path) -> None:
+    def shown() -> list[object]:
+        press(page, "Trade 2")
+        card(page, "Trade").get_by_text("What the models were shown").first.click()
+        cards = [card(page, name).text_content() for name in ("Trades", "Trade", "Performance", "Trading")]
+        assert_accessible(page)
+        assert not re.search(r"`|\.\d{9}|undefined|NaN", page.locator("main").inner_text())
+        return [page.locator(".tiles").first.inner_text(), *cards]
+
+    visit(page, "book")
+    served = shown()
+    page.goto((run / "report.html").as_uri())
+    assert shown() == served
+    expect(card(page, "Calibration of vader")).to_contain_text("Brier score")
 
 
 def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, book: str) -> None:

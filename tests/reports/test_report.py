@@ -1,5 +1,6 @@
 from __future__ import annotations
 
+import csv
 import re
 import sys
 from base64 import b64encode
@@ -16,13 +17,12 @@ from hypothesis import strategies as st
 from jinja2 import DictLoader, Environment
 
 from quorum.reports.pages import page as report
-from quorum.reports.pages.figures import LOG_FROM, MAX_POINTS, downsample, figure
+from quorum.reports.pages.figures import downsample
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.page import CompiledTemplates, script_json
-from quorum.reports.pages.results import read_results
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.storage.rundir import RunDir
-from tests.replay.fake_run import START, FakeRun, book_of
+from tests.replay.fake_run import FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
 from tests.tiers import sized
 
@@ -115,7 +115,7 @@ def page(root: Path) -> Page:
 
 def chart(page: Page) -> dict[str, Any]:
     """Return the data of the page's charts."""
-    parsed: dict[str, Any] = msgspec.json.decode(page.scripts[0])
+    parsed: dict[str, Any] = msgspec.json.decode(page.scripts[1])
     return parsed
 
 
@@ -125,7 +125,7 @@ def words(page: Page) -> str:
 
 def test_hostile_text_is_displayed_but_never_executed(root: Path, page: Page) -> None:
     assert HOSTILE in page.text
-    assert 'alert("pwned")' not in "".join(page.scripts[1:])
+    assert 'alert("pwned")' not in "".join(page.scripts[::2])
     raw = (root / "report.html").read_text(encoding="utf-8")
     assert '<script>alert("pwned")' not in raw
     assert not page.all("img")
@@ -134,14 +134,15 @@ def test_hostile_text_is_displayed_but_never_executed(root: Path, page: Page) ->
 
 def test_the_page_loads_no_external_resources(page: Page) -> None:
     attributes = [a for _, a in page.elements]
-    assert not [a for a in attributes if {"src", "href", "action", "data"} & a.keys()]
+    assert [a for a in attributes if {"src", "href", "action", "data"} & a.keys()] == page.all("a")
+    assert page.all("a") == [{"href": "https://www.tradingview.com/"}]
     assert not page.all("link")
 
 
 def test_content_security_policy_allows_only_the_pages_own_scripts(page: Page) -> None:
     (policy,) = [a["content"] for a in page.all("meta") if a.get("http-equiv") == "Content-Security-Policy"]
-    data, *scripts = page.scripts
-    assert [a.get("type", "") for a in page.all("script")] == ["application/json", "", ""]
+    data, scripts = page.scripts[1], page.scripts[::2]
+    assert [a.get("type", "") for a in page.all("script")] == ["", "application/json", ""]
     hashes = [f"'sha256-{b64encode(sha256(s.encode()).digest()).decode()}'" for s in scripts]
     assert f"script-src {hashes[0]} {hashes[1]};" in policy
     assert policy.startswith("default-src 'none';")
@@ -149,15 +150,14 @@ def test_content_security_policy_allows_only_the_pages_own_scripts(page: Page) -
 
 
 def test_every_trade_shows_its_votes_evidence_and_limits(root: Path, page: Page) -> None:
-    trades = page.all("details", "one")
-    summary = msgspec.json.decode((root / "summary.json").read_bytes())
-    assert len(trades) == summary["metrics"]["trades"] + summary["open_trades"]
-    assert [int(a["data-n"]) for a in trades] == list(range(1, len(trades) + 1))
+    data = chart(page)
+    events = {each["event"]["id"]: each["event"] for each in data["evidence"]["entries"]}
+    for trade in csv.DictReader(data["trades"].splitlines()):
+        assert events.keys() >= {*trade["entry_order_ids"].split(), *trade["exit_order_ids"].split()}
     consensus = next(iter(reached(root)))
-    assert f"Vote: {consensus.agree} of {consensus.of} {consensus.action}" in words(page)
-    assert "max_position_pct 10 14,200.00 10,000.00" in words(page)
-    for id in (consensus.id, consensus.votes[0].verdict, f"{ETH}/bar60/{START + 6 * 3600 * 10**9 - 60 * 10**9}"):
-        assert f"{id}" in page.text
+    assert events.keys() >= {consensus.id, consensus.votes[0].verdict}
+    assert consensus.question in {each["question"] for each in data["evidence"]["prompts"]}
+    assert "max_position_pct cut 14,200.00 to 10,000.00" in page.scripts[1]
 
 
 def reached(root: Path) -> list[ConsensusReached]:
@@ -173,14 +173,16 @@ def reached(root: Path) -> list[ConsensusReached]:
 def test_lists_rejections_breakers_texts_and_models(page: Page) -> None:
     text = words(page)
     for expected in (
-        "long at ",
-        "Refused: breaker, drawdown, was 11.2.",
-        "drawdown tripped on fake: 11.200 against 10.000, until 2017-01-02 05:00:00",
-        "reset: cooldown",
-        "BookPaused by ann: lunch",
-        "warning drawdown breaker tripped <b>",
-        "@scam duplicate",
-        "claims “crash <b>now</b>” while the price moved +0.02",
+        "Proposal to go long",
+        "breaker (drawdown, 11.2)",
+        "The drawdown breaker tripped at 11.2 %",
+        "until 2017-01-02 05:00:00",
+        "was reset (cooldown)",
+        "Book paused by ann: lunch",
+        "drawdown breaker tripped <b>",
+        "@scam was dropped: duplicate",
+        "(crash <b>now</b>) while the price moved +0.02",
+        "more like this",
         "too few voters took a side",
         "timeout",
     ):
@@ -188,58 +190,21 @@ def test_lists_rejections_breakers_texts_and_models(page: Page) -> None:
 
 
 def test_metrics_show_their_formulas(page: Page) -> None:
-    text = words(page)
+    (text,) = (each["meaning"] for each in chart(page)["figures"]["performance"] if each["label"] == "Sharpe ratio")
     assert "mean(r) / sd(r) · √P; the risk-free rate is taken as zero" in text
     assert "No value when there are fewer than 5 daily returns or no variance, or trading stopped early." in text
-    assert len({a["id"] for a in page.all("span") if a.get("role") == "tooltip"}) == len(
-        [a for a in page.all("span") if a.get("role") == "tooltip"]
-    )
 
 
-STOPS = "Breaker stops entries"
-
-
-def test_the_chart_shows_equity_drawdown_entries_and_exits(page: Page) -> None:
-    figure = chart(page)
-    assert [t["name"] for t in figure["traces"][:3]] == ["Buy and hold", "Book", "Drawdown"]
-    assert max(figure["traces"][2]["y"]) <= 0
-    for name, visible in ((BTC, True), (ETH, False)):
-        traces = [t for t in figure["traces"] if t.get("meta", {}).get("instrument") == name]
-        assert {t["visible"] for t in traces} == {visible}
-        marked = {t["name"]: t for t in traces if t["mode"] == "markers"}
-        assert list(marked) == ["Long entry", "Short entry", "Exit with profit", "Exit with loss", STOPS]
-        assert [t["yaxis"] for t in traces if t.get("name") == STOPS] == ["y", "y3"]
-        assert all("drawdown breaker tripped at 11.2 %" in text for text in marked[STOPS]["text"])
-        entries = marked["Long entry"]["customdata"] + marked["Short entry"]["customdata"]
-        exits = marked["Exit with profit"]["customdata"] + marked["Exit with loss"]["customdata"]
-        assert set(exits) <= set(entries)
-    hovers = [text for t in figure["traces"] if "customdata" in t for text in t["text"]]
-    assert all("EMA 20 crossed above EMA 50" in text for text in hovers)
-
-
-def test_the_reliability_chart_has_a_curve_for_each_model(root: Path, page: Page) -> None:
-    summary = msgspec.json.decode((root / "summary.json").read_bytes())
-    even, *curves = chart(page)["reliability"]["traces"]
-    assert (even["x"], even["y"]) == ([0, 1], [0, 1])
-    assert [curve["name"] for curve in curves] == ["textblob", "trend", "vader"]
-    for curve in curves:
-        bins = [one for one in summary["models"][curve["name"]]["calibration"]["bins"] if one["predictions"]]
-        assert bins
-        assert curve["x"] == [one["mean_confidence"] for one in bins]
-        assert curve["y"] == [one["hit_rate"] for one in bins]
-    assert [a["id"] for a in page.all("div") if a.get("id") == "reliability"] == ["reliability"]
+def test_the_chart_agrees_with_the_summary(root: Path, page: Page) -> None:
+    data, summary = chart(page), msgspec.json.decode((root / "summary.json").read_bytes())
+    assert [each["instrument"] for each in data["charts"]] == [BTC, ETH]
+    assert data["charts"][1]["candles"]["close"][-1] == RunDir(root).prices()[ETH][1][-1]
+    curve = data["charts"][0]["equity"]
+    assert curve["equity"][-1] == pytest.approx(summary["end_equity"])
+    assert max(curve["drawdown_pct"]) == pytest.approx(summary["metrics"]["max_drawdown_pct"], abs=1e-4)
+    assert "drawdown breaker tripped at 11.2 %" in data["halts"]["fake"][0]["sentence"]
+    assert data["calibrations"] == {name: each["calibration"] for name, each in summary["models"].items()}
     assert f"{summary['models']['vader']['calibration']['brier']:.4f}" in words(page)
-
-
-def test_reasons_in_hover_boxes_are_escaped(tmp_path: Path) -> None:
-    run = FakeRun(tmp_path / "run", book_of(BTC))
-    run.price(BTC, START, 100.0)
-    order = run.order(BTC, START + 1, "buy", "1", reason="<a href='javascript:x'>click</a>")
-    run.fill(order, START + 2, "100")
-    finish(run.write(), {})
-    hovers = [h for t in chart(Page(run.root / "report.html"))["traces"] for h in t.get("text", ())]
-    assert len(hovers) == 1
-    assert "&lt;a href=&#x27;javascript:x&#x27;&gt;click&lt;/a&gt;" in hovers[0]
 
 
 def test_a_partial_run_shows_a_banner(tmp_path: Path) -> None:
@@ -259,41 +224,29 @@ def test_a_run_without_trades_has_a_report(tmp_path: Path) -> None:
     finish(run.write(), {})
     text = words(Page(run.root / "report.html"))
     assert "0.00 % without a trade in" in text
-    assert text.count("No trade was made: the run spans only 0 bars, but the slow average needs 50;") == 2
+    assert text.count("No trade was made: the run spans only 0 bars, but the slow average needs 50;") == 1
     assert "No model was asked." in text
     assert "With one daily return, annual figures say little." in text
 
 
 @pytest.mark.slow
-def test_lists_only_the_first_last_and_largest_of_many_trades(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(report, "TRADES_LISTED", 2)
-    made = plausible(tmp_path / "run", BTC, ETH, days=20)
-    finish(made, {})
-    page = Page(made / "report.html")
-    numbers = [int(a["data-n"]) for a in page.all("details", "one")]
-    nets = sorted((abs(float(a["data-net"])) for a in page.all("details", "one")), reverse=True)
-    summary = msgspec.json.decode((made / "summary.json").read_bytes())
-    total = summary["metrics"]["trades"] + summary["open_trades"]
-    assert numbers == sorted(numbers)
-    assert {1, 2, total - 1, total} <= set(numbers)
-    assert len(numbers) <= 6 < total
-    assert nets[0] == pytest.approx(largest_result(tmp_path))
-    assert f"the first 2, the last 2 and the 2 with the largest results, {len(numbers)} of {total}" in words(page)
-
-
-def largest_result(tmp_path: Path) -> float:
-    """Return the largest result of all round trips, from a report that lists them all."""
-    report_all = plausible(tmp_path / "all", BTC, ETH, days=20)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(report, "TRADES_LISTED", 75)
-        finish(report_all, {})
-    return max(abs(float(a["data-net"])) for a in Page(report_all / "report.html").all("details", "one"))
+def test_lists_all_of_many_trades_and_explains_the_largest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(report, "TRADES_EXPLAINED", 2)
+    summary = finish(plausible(tmp_path / "run", BTC, ETH, days=20), {})
+    data = chart(Page(tmp_path / "run/report.html"))
+    trades, ids = (
+        list(csv.DictReader(data["trades"].splitlines())),
+        {x["event"]["id"] for x in data["evidence"]["entries"]},
+    )
+    explained = [each for each in trades if each["entry_order_ids"].split()[0] in ids]
+    assert len(explained) < len(trades) == (summary.metrics["trades"] or 0) + summary.open_trades
+    assert max(trades, key=lambda each: abs(float(each["net_pnl"] or 0))) in explained
 
 
 @given(st.text(), st.text())
 def test_embedded_data_cannot_close_its_script_element(key: str, value: str) -> None:
-    encoded = str(script_json({key: f"</script><!--{value}\u2028"}))
-    assert not set(encoded) & set("<>&\u2028\u2029")
+    encoded = script_json({key: f"</script><!--{value}\u2028"})
+    assert b"<" not in encoded
     assert msgspec.json.decode(encoded) == {key: f"</script><!--{value}\u2028"}
 
 
@@ -306,17 +259,3 @@ def test_downsampling_keeps_the_ends_and_extremes(values: list[float], limit: in
     assert (thin.min(), thin.max()) == (min(values), max(values))
     assert np.array_equal(thin, np.array(values)[thin_times])
     assert (np.diff(thin_times) > 0).all()
-
-
-def test_downsamples_a_long_curve() -> None:
-    times = np.arange(200_000, dtype=np.int64)
-    assert len(downsample(times, np.sin(times / 50), MAX_POINTS)[0]) <= MAX_POINTS
-
-
-def test_the_chart_uses_a_log_scale_only_for_large_positive_ranges(root: Path) -> None:
-    results = read_results(RunDir(root), {"log_sha256": "f" * 64})
-    assert figure(results, [])["log"] is False
-    equity = results.marks.equity
-    for factor, log in ((LOG_FROM * 1.1, True), (-1.0, False)):
-        grown = results.marks._replace(equity=np.linspace(equity[0], equity[0] * factor, len(equity)))
-        assert figure(results._replace(marks=grown), [])["log"] is log

@@ -64,6 +64,7 @@ function update(node, wanted) {
   }
   for (const name of new Set([...node.getAttributeNames(), ...wanted.getAttributeNames()])) {
     const value = wanted.getAttribute(name);
+    if (name === "style") continue; // the policy allows it only as a property
     if (name === SET_BY_READER[node.localName] || value === node.getAttribute(name)) continue;
     if (value === null) node.removeAttribute(name);
     else node.setAttribute(name, value);

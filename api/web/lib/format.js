@@ -19,13 +19,19 @@ const shortPercent = formatter(1, 1, { unit: `${THIN}%` });
 export const signedPercent = formatter(2, 2, { signDisplay: "exceptZero", unit: `${THIN}%` });
 export const share = (value) => shortPercent(value == null ? null : 100 * value);
 
-const [small, tiny] = [formatter(2, 5), formatter(2, 10)];
+const [medium, small, tiny] = [formatter(2, 3), formatter(2, 5), formatter(2, 10)];
 
 export function price(value) {
   if (Math.abs(value) >= 1000) return fixed(value);
+  if (Math.abs(value) >= 50) return medium(value);
   return Math.abs(value) >= 0.1 ? small(value) : tiny(value);
 }
 
+const digits = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 5, maximumFractionDigits: 0, roundingPriority: "morePrecision" });
+
+/** Format a number of any size with five digits, or as a whole one. */
+export const figure = (value) => (value == null ? MISSING : digits.format(+value.toFixed(12) || 0).replace("-", "−"));
+export const compact = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 }).format;
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
 export function time(ns) {

@@ -1,80 +1,66 @@
-// The chart of a book: candles with fills, stops and breakers, then equity and drawdown.
+// Fetches what the chart and the trades of a book show.
 
 import { bookPath, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { adjust, go } from "../lib/route.js";
-import { button, caption, card, caveats, empty, legend, select } from "../parts/basics.js";
-import { chart, points } from "../parts/chart.js";
+import { go, refresh } from "../lib/route.js";
+import { chosenOf, instrumentsCard, readTrades, tradeCard, tradesCard } from "../parts/trades.js";
+import { tradingChart, viewOf } from "../parts/trading-chart.js";
 import { moveTo } from "./book-slider.js";
 
-const SPANS_S = new Map([["hour", 3600], ["day", 86400], ["week", 7 * 86400], ["month", 30 * 86400]]);
 const LIVE_MAX_AGE_MS = 2000;
-const MAX_MARKERS = 250; // more would cover the candles
-const LEVEL_COLOURS = { stop: "loss", target: "profit" };
-const MARKERS = {
-  buy: { shape: "arrowUp", position: "belowBar", colour: "long" },
-  sell: { shape: "arrowDown", position: "aboveBar", colour: "short" },
-  BreakerReset: { shape: "circle", position: "aboveBar", colour: "profit" },
-  BookResumed: { shape: "circle", position: "aboveBar", colour: "profit" },
-};
-const HALT = { shape: "square", position: "aboveBar", colour: "loss" };
+const PATIENCE_MS = 150;
+const CANDLES = 500;
+const MAX_ORDERS = 4; // of a trade's entries, and of its exits, that are explained
+const started = new Map();
 
-export async function chartCard({ book, instrument, span = "all" }, moment, isPast) {
-  const wanted = { instrument, candles: SPANS_S.has(span) ? 200 : 370, ...period(SPANS_S.get(span), moment) };
-  const data = await recent(bookPath(book, "chart"), wanted, isLive(book) ? LIVE_MAX_AGE_MS : undefined);
-  const instruments = moment.state.instruments.map((each) => each.instrument);
-  const zoom = (to) => button(format.words(to), () => adjust({ span: to }), { "aria-pressed": String(to === span) });
-  const title = [
-    "Price, equity, drawdown",
-    instruments.length > 1 && select("Instrument", instruments, data.instrument, (id) => adjust({ instrument: id })),
-    h("div.segments", { role: "group", "aria-label": "Period" }, [...SPANS_S.keys(), "all"].map(zoom)),
-  ];
-  if (!data.candles.time_s.length) return card(title, empty("There are no prices in this period."));
-  const cursor = (Math.ceil(moment.state.at / format.NS_PER_S / data.interval_s) - 1) * data.interval_s;
-  const onpick = (time, id) => (id ? go({ why: id }) : moveTo(time + data.interval_s));
-  const hidden = [data.markers.length > MAX_MARKERS && "fills", !data.levels && "stops and targets"].filter(Boolean);
-  const label = `Chart of ${data.instrument}, equity and drawdown. The log below lists the same events.`;
-  return card(title,
-    legend(
-      ["▲", "long", "Buy"], ["▼", "short", "Sell"], ["—", "loss", "Stop"], ["—", "profit", "Target"],
-      ["—", "book", "Limit"], ["■", "loss", "Breaker or halt"], ["●", "profit", "Reset"],
-    ),
-    hidden.length > 0 && caveats(`This period has too many ${hidden.join(", ")} to draw. Choose a shorter one.`),
-    chart({ label, data, plot, onpick, cursor: isPast ? cursor : null, tall: true }),
-    caption(
-      "Click a marker to see why, or anywhere else to go there. ",
-      data.markers.some((marker) => marker.count > 1) && "A marker opens the first event of its kind in its candle.",
-    ),
-  );
+/**
+ * Return whether the server has done slow work that it only does once. If it takes long, the page goes on without it,
+ * and is drawn again afterwards. A failure counts as done: the request that follows reports it.
+ */
+export function isReady(key, work) {
+  if (!started.has(key)) {
+    const done = work().catch(() => {}).then(() => Boolean(started.set(key, true)));
+    const soon = Promise.race([done, new Promise((resolve) => setTimeout(resolve, PATIENCE_MS, false))]);
+    started.set(key, soon);
+    soon.then((isDone) => isDone || done.then(refresh));
+  }
+  return started.get(key);
 }
 
-/** Return a period around the moment. It moves in quarters of its length, so the chart holds still between steps. */
-function period(spanS, { state, first_at, last_at }) {
-  if (!spanS) return {};
-  const quarter = (spanS / 4) * format.NS_PER_S;
-  const ahead = Math.max(Math.round(state.at / quarter) + 1, Math.floor(first_at / quarter) + 4);
-  const end = BigInt(Math.min(ahead, Math.ceil(last_at / quarter)));
-  return { start: end > 4n ? (end - 4n) * BigInt(quarter) : 0, end: end * BigInt(quarter) };
-}
+export const pending = (text) => h("b", { "aria-busy": "true" }, text);
 
-function plot({ instrument, interval_s, candles, markers, levels, equity }) {
-  const { time_s, open, high, low, close } = candles;
-  const shown = markers.length > MAX_MARKERS ? markers.filter(({ kind }) => !["buy", "sell"].includes(kind)) : markers;
-  const prices = {
-    kind: "candles",
-    colour: "hold",
-    points: time_s.map((time, i) => ({ time, open: open[i], high: high[i], low: low[i], close: close[i] })),
-    markers: shown.map((each) => ({ time: each.time_s, id: each.event, ...(MARKERS[each.kind] ?? HALT) })),
-    levels: levels?.map(({ order, role, price, start_s, end_s }) => ({
-      id: order, from: start_s, to: end_s ?? time_s.at(-1), price: Number(price), colour: LEVEL_COLOURS[role] ?? "book",
-    })),
+/** Return the cards of the chart, the chosen trade and the tables, and the instrument that is shown. */
+export async function tradingCards(route, { state, first_at, last_at }, isPast) {
+  const read = (what, parameters) =>
+    recent(bookPath(route.book, what), parameters, isLive(route.book) ? LIVE_MAX_AGE_MS : undefined);
+  const [first, at, last] = [first_at, state.at, last_at].map((ns) => ns / format.NS_PER_S);
+  const [start, end] = viewOf(route, first, at, last)?.map((seconds) => BigInt(seconds) * BigInt(format.NS_PER_S)) ?? [];
+  const wanted = { instrument: route.instrument, start: end && start + 1n, end, candles: CANDLES, margins: true };
+  const [listed, newest] = await Promise.all([read("round-trips"), isPast ? read("state") : { state }]);
+  const trades = (listed.trades ??= readTrades(listed.csv));
+  const trade = chosenOf(trades);
+  const orders = trade ? [...trade.entries.slice(0, MAX_ORDERS), ...trade.exits.slice(-MAX_ORDERS)] : [];
+  const indicators = await isReady(`indicators ${route.book}`, () => read("chart", { ...wanted, indicators: true }));
+  const [data, ...chains] = await Promise.all([
+    read("chart", { ...wanted, indicators }),
+    ...orders.map((event) => read("why", { event }).catch(() => ({ causes: [], effects: [], prompts: [] }))),
+  ]);
+  const instruments = state.instruments.map((each) => each.instrument);
+  const { currency, equity, pnl } = state;
+  const book = { instruments, currency, cash: equity - pnl, bar_s: data.bar_s, end: last, isLive: isLive(route.book) };
+  const unrealised = Object.fromEntries(newest.state.instruments.map((each) => [each.instrument, each.unrealised_pnl]));
+  return {
+    instrument: data.instrument,
+    chart: tradingChart({
+      data, instruments, trades, period: [first, last], cursor: isPast ? at - 0.001 : null,
+      note: !indicators && pending("Computing the indicators…"),
+      onpick: (time, item) => (item?.event ? go({ why: item.event, entry: item.seq }) : moveTo(time + data.interval_s, true)),
+    }),
+    trade: trade && tradeCard(trade, trades, book, {
+      entries: chains.flatMap(({ causes, effects }) => [...causes, ...effects]),
+      prompts: chains.flatMap(({ prompts }) => prompts),
+    }),
+    tables: [tradesCard(trades, book), instrumentsCard(trades, book, unrealised)],
   };
-  const curve = { kind: "line", colour: "book", points: points(equity.time_s, equity.equity) };
-  const falls = { kind: "depth", colour: "loss", points: points(equity.time_s, equity.drawdown_pct.map((x) => -x)) };
-  return [
-    { title: `${instrument} · ${format.duration(interval_s)}`, height: 7, format: format.price, series: [prices] },
-    { title: "Equity", height: 2.5, format: format.fixed, series: [curve] },
-    { title: "Drawdown from the highest mark", height: 2, format: format.percent, series: [falls] },
-  ];
 }

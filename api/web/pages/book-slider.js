@@ -10,7 +10,7 @@ import { showLost } from "../parts/frame.js";
 const KEYS = {
   j: () => step("previous_decision"),
   k: () => step("next_decision"),
-  l: () => adjust({ seq: null }),
+  l: () => show(null),
 };
 const LIVE_WORDS = { newest: "Latest", below: "following the book", ago: "ago", button: "Now" };
 const RUN_WORDS = { newest: "End", below: "of the run", ago: "before the end", button: "End" };
@@ -34,7 +34,7 @@ export function slider(moment, isPast) {
         type: "range", min: first_seq, max: last_seq,
         "aria-label": "Position in the log", "aria-valuetext": isPast ? `${at}, ${place}` : "newest entry",
         ".value": current().seq ?? last_seq, // the thumb may have moved on since this state was requested
-        oninput: ({ target }) => adjust({ seq: target.value === target.max ? null : target.value }),
+        oninput: ({ target }) => show(target.value === target.max ? null : target.value),
       }),
       h("p.caption", place),
     ),
@@ -60,11 +60,17 @@ export function timeForm({ id, state }) {
   );
 }
 
+/** Show a journal entry. Unless it is in view, the chart follows it, at the same zoom. */
+function show(seq, isInView) {
+  const { from, to } = current();
+  return adjust({ seq, trade: null, ...(from && !isInView && { span: to - from, from: null, to: null }) });
+}
+
 /** Show the last journal entry by a time, in seconds. */
-export function moveTo(seconds) {
+export function moveTo(seconds, isInView) {
   const { book } = current();
   get(bookPath(book, "state"), { at: BigInt(seconds) * BigInt(format.NS_PER_S) })
-    .then(({ state }) => current().book === book && adjust({ seq: state.seq }), showLost);
+    .then(({ state }) => current().book === book && show(state.seq, isInView), showLost);
 }
 
 /** Move to a neighbouring decision. Each step waits for the one before it, so three quick presses go three far. */
@@ -72,13 +78,13 @@ function step(direction) {
   stepping = stepping.then(async () => {
     const seq = document.querySelector(".slider")?.moment[direction];
     if (seq == null) return announce("There is no further decision.");
-    await adjust({ seq });
+    await show(seq);
     announce([...document.querySelectorAll(".event[aria-current] > span")].map((each) => `${each.textContent}. `));
   });
 }
 
 addEventListener("keydown", (event) => {
-  const isElsewhere = current().page !== "book" || event.target.closest("dialog, select");
+  const isElsewhere = current().page !== "book" || event.target.closest("dialog, select, [type=search]");
   const isAhead = event.repeat && document.querySelector("main").ariaBusy === "true";
   if (!(isElsewhere || isAhead || event.ctrlKey || event.metaKey || event.altKey)) KEYS[event.key.toLowerCase()]?.();
 });

@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { badge, caption, card, empty, facts, gain, name, side, table, time } from "../parts/basics.js";
+import { badge, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
 import { whyLink } from "../parts/events.js";
 import { vote } from "../parts/evidence.js";
 
@@ -68,20 +68,20 @@ export function pendingCard({ confirmations, questions, flagged }) {
   );
 }
 
-export function whyNotCard({ instruments, misses }) {
+export function whyNotCard({ instruments, misses }, isListed) {
   const all = Object.entries(instruments);
   const obstacle = ({ stage, sentence, event, setting }) =>
-    h("li", badge(stage, BLOCKING.has(stage) && "bad"), " ", sentence, " ",
+    h("li", badge(stage, BLOCKING.has(stage) && "bad"), " ", prose(sentence), " ",
       setting && [h("code.soft", setting), " "],
       event && whyLink(event, "Why?"),
     );
   const lack = ({ limit, limit_value, value, needed }) =>
     [limit && h("code.soft", limit), limit_value && ` is ${limit_value}`, value && `, found ${value}`,
-      limit ? ": needed " : "Needed ", needed, ". "];
+      limit ? ": needed " : "Needed ", prose(needed), ". "];
   const miss = ({ instrument, at, event, shortfalls }) =>
     h("p", whyLink(event, time(at)), " ", all.length > 1 && [name(instrument), " "], shortfalls.map(lack));
   const nearest = misses.length > 0 && h("div.group", h("h3", "Nearest misses"), misses.slice(0, MAX_MISSES).map(miss));
-  return card("Why no new trade", all.map(([instrument, obstacles]) =>
+  return card("Why no new trade", all.filter(([id]) => isListed(id)).map(([instrument, obstacles]) =>
     [all.length > 1 && h("h3", name(instrument)), h("ul.group", obstacles.map(obstacle))]), nearest);
 }
 

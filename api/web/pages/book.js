@@ -1,6 +1,6 @@
 // A book over time. `seq` in the URL is the journal entry that is shown; without it, the page follows the newest.
 
-import { bookName, bookPath, get } from "../lib/api.js";
+import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
@@ -10,27 +10,41 @@ import { server } from "../parts/frame.js";
 import {
   bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, moneyBadge, statusBadge,
 } from "../parts/glance.js";
-import { chartCard } from "./book-chart.js";
+import { resultCards, resultTiles } from "../parts/results.js";
+import { tradingChart } from "../parts/trading-chart.js";
+import { isReady, pending, tradingCards } from "./book-chart.js";
 import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
 
 const GROUPS = ["decisions", "orders", "votes", "texts", "all"].map((group) => [group, format.words(group)]);
 const LISTED = 12;
+const FEW_INSTRUMENTS = 4;
 
 export async function bookPage(route) {
   const { book, group = "decisions" } = route;
   if (!book) return heading("Timeline", "No book is running.");
-  const moment = await get(bookPath(book, "state"), { seq: route.seq });
+  const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
+  const { figures: results, preview } = isLive(book) ? {} : await read("figures");
+  if (preview && !await isReady(`log ${book}`, () => read("state"))) {
+    return [
+      heading([name(bookName(book)), badge("run")], pending("Reading the log…")), caveats(results.caveats),
+      resultTiles(results), tradingChart({ data: preview, period: [0, 0], instruments: [] }),
+    ];
+  }
+  const moment = await read("state", { seq: route.seq });
   const { state, health } = moment;
   const isPast = route.seq !== undefined && (health !== null || state.seq < moment.last_seq);
-  const [whyNot, { entries }, chart] = await Promise.all([
-    get(bookPath(book, "why-not"), { seq: state.seq }),
-    get(bookPath(book, "events"), { until: state.seq, group, limit: LISTED }),
-    chartCard(route, moment, isPast),
+  const [whyNot, { entries }, { chart, trade, tables, instrument }] = await Promise.all([
+    read("why-not", { seq: state.seq }),
+    read("events", { until: state.seq, group, limit: LISTED }),
+    tradingCards(route, moment, isPast),
   ]);
   const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.status)] : badge("run");
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
+  const isListed = (id) => state.instruments.length <= FEW_INSTRUMENTS || id === instrument;
+  const isWatched = (held) => health && (Number(held.quantity) || state.orders.some(({ order }) => order.key === held.instrument));
+  const listed = { ...state, instruments: state.instruments.filter((held) => isListed(held.instrument) || isWatched(held)) };
   const others = [...server.live, ...server.runs];
   return [
     heading([name(bookName(book)), badges], period,
@@ -39,20 +53,24 @@ export async function bookPage(route) {
       health && haltButtons(book, health),
     ),
     health && healthAlarm(health),
-    caveats(moment.caveats, server.runs.find((run) => run.id === book)?.summary?.caveats),
+    caveats(moment.caveats, results?.caveats),
+    results && resultTiles(results),
     h("div.moment.stack", { class: isPast && "past" },
       slider(moment, isPast),
-      figures(book, state, isPast ? null : health),
-      h("div.columns",
+      !results && figures(book, state, isPast ? null : health),
+      haltNote(book, state),
+      h("div.workbench",
         chart,
-        h("div.stack",
-          haltNote(book, state),
-          isPast && happened.length > 0 && card("At this moment", eventList(happened)),
-          positionsCard(state), whyNotCard(whyNot), votesCard(state), pendingCard(state),
-        ),
-        logCard(entries, group, moment),
+        h("div.beside.stack", { tabindex: 0 }, trade || [
+          isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
+          positionsCard(listed), results && figures(book, state, null),
+          whyNotCard(whyNot, isListed), votesCard(listed), pendingCard(state),
+        ]),
       ),
+      tables,
+      logCard(entries, group, moment),
     ),
+    results && resultCards(results),
   ];
 }
 

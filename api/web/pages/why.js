@@ -4,7 +4,7 @@ import { bookName, bookPath, get } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, current, url } from "../lib/route.js";
-import { alarm, button, caption, caveats, folded, name, time } from "../parts/basics.js";
+import { alarm, button, caption, caveats, folded, name, prose, time } from "../parts/basics.js";
 import { eventList, kind, whyLink } from "../parts/events.js";
 import { evidence } from "../parts/evidence.js";
 
@@ -12,8 +12,8 @@ import { evidence } from "../parts/evidence.js";
 const HEADLINES = {
   TweetPosted: () => "",
   NewsPublished: () => "",
-  VerdictGiven: ({ model, action, confidence }) =>
-    [name(model), action === "HOLD" && !confidence ? " abstains" : ` says ${action} (${format.fixed(confidence)})`],
+  VerdictGiven: ({ model, action, confidence, weights }) =>
+    weights ? null : [name(model), action === "HOLD" && !confidence ? " abstains" : ` says ${action} (${format.fixed(confidence)})`],
 };
 const panel = document.getElementById("why");
 const subjectOf = (route) => route.why && [route.of ?? route.book, route.entry, route.why].join(" ");
@@ -67,7 +67,7 @@ function inReadingOrder(causes) {
 
 function step({ event, sentence, depth }, prompts) {
   const prompt = event.type === "QuestionAsked" && prompts.find((each) => each.question === event.question);
-  const headline = HEADLINES[event.type]?.(event) ?? sentence;
+  const headline = HEADLINES[event.type]?.(event) ?? prose(sentence);
   return h("li.group",
     h("div.bar", h("h3", depth ? whyLink(event, kind(event)) : kind(event)), caption(time(event.observed_at))),
     headline && h("p.sentence", headline),

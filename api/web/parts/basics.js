@@ -17,9 +17,6 @@ export const folded = (summary, ...content) => h("details", h("summary", summary
 export const quote = (text, ...source) =>
   h("blockquote", h("p", { dir: "auto" }, text), source.length > 0 && h("footer", source));
 
-/** Show a sentence, with what it has in backticks as code. */
-export const prose = (text) => text.split("`").map((part, i) => (i % 2 ? h("code", part) : part));
-
 export function gain(value, formatted = format.signed) {
   return h("span.gain", { class: (value > 0 && "up") || (value < 0 && "down") }, formatted(value));
 }
@@ -57,10 +54,15 @@ export function facts(values) {
   return given.length > 0 && h("dl.facts", given.map(([label, value]) => h("div", h("dt", label), h("dd", value))));
 }
 
-/** Show what could make the figures nearby misleading. */
+/** Return a sentence with what it has in backticks as code. */
+export const prose = (text) => text.split(/`([^`]+)`/).map((part, n) => (n % 2 ? h("code", part) : part));
+
+/** Show what could make the figures nearby misleading. Those that differ only in numbers or instruments are folded. */
 export function caveats(...sentences) {
   const given = [...new Set(sentences.flat())].filter(Boolean);
-  return given.length > 0 && h("ul.caveats", given.map((sentence) => h("li", sentence)));
+  const groups = [...Map.groupBy(given, (text) => text.replace(/\S+@\S+|\d[\d.,]*/g, "")).values()];
+  return given.length > 0 && h("ul.caveats", groups.map(([first, ...alike]) => h("li", prose(first),
+    alike.length > 0 && folded(`${alike.length} more like this`, alike.map((text) => h("p", prose(text)))))));
 }
 
 /** Build a table. `columns` maps each heading to a function from a row to its cell. */

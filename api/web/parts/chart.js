@@ -1,167 +1,292 @@
 // <time-chart> draws series over time with lightweight-charts, in the colours of the theme.
 
-import { h, visible } from "../lib/dom.js";
+import { h, patch, visible } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as charts from "../vendor/lightweight-charts/charts.js";
 
 const DAY = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric", timeZone: "UTC" });
+const SETTLE_MS = 150;
+const MIN_POINTS = 5;
 const KINDS = {
-  candles: (colour, theme) => [charts.CandlestickSeries, {
-    upColor: theme("card"), downColor: colour,
-    borderUpColor: colour, borderDownColor: colour, wickUpColor: colour, wickDownColor: colour,
+  candles: (_, theme) => [charts.CandlestickSeries, {
+    upColor: theme("rise"), wickUpColor: theme("rise"), downColor: theme("fall"), wickDownColor: theme("fall"),
+    borderVisible: false,
   }],
   line: (color) => [charts.LineSeries, { color, lineWidth: 2 }],
+  thin: (color) => [charts.LineSeries, { color, lineWidth: 1 }],
+  unseen: () => [charts.LineSeries, { lineVisible: false }],
   dots: (color) => [charts.LineSeries, { color, lineWidth: 2, pointMarkersVisible: true, pointMarkersRadius: 3 }],
   ranges: (colour) => [charts.CandlestickSeries, { upColor: `${colour}28`, borderVisible: false, wickVisible: false }],
   depth: (colour) => [charts.BaselineSeries, {
     lineWidth: 1, topLineColor: colour, bottomLineColor: colour,
     bottomFillColor1: `${colour}30`, bottomFillColor2: `${colour}30`,
-    autoscaleInfoProvider: (own) =>
-      ({ priceRange: { minValue: Math.min(-0.1, own()?.priceRange?.minValue ?? 0), maxValue: 0 } }),
   }],
   columns: (colour) => [charts.HistogramSeries, { color: `${colour}70` }],
+  volume: (colour) => [charts.HistogramSeries, { color: `${colour}38`, priceScaleId: "volume" }],
 };
+const SHAPES = {
+  up: "M0-1 1 .9H-1z", down: "M0 1 1-.9H-1z", square: "M-.7-.7H.7V.7H-.7z", diamond: "M0-1 .8 0 0 1-.8 0z",
+  circle: "M-.7 0a.7.7 0 0 0 1.4 0 .7.7 0 0 0-1.4 0",
+};
+/** How far a key moves the left and the right edge, in widths of the view. */
+const KEYS = { ArrowLeft: [-0.25, -0.25], ArrowRight: [0.25, 0.25], "+": [0.25, -0.25], "=": [0.25, -0.25], "-": [-0.5, 0.5] };
 
 /**
- * Build a chart. `plot(data)` runs only when `data` is another object, and returns the panes from top to bottom:
- * `{ title, height, format, series: [{ kind, colour, points, markers, levels }] }`. Times are in seconds.
- * What follows `cursor` is faded. `onpick(time, id)` receives clicks; `id` is that of a marker or level.
+ * Build a chart. `plot(data)` runs only when `data` or `variant` has changed, and returns the panes from top to bottom:
+ * `{ title, height, format, isLog, includes, series, boxes, marks }`. Times are in seconds. The scale covers `includes`.
+ * - A series is `{ kind, colour, points, name, markers }`. One with a `name` is read out under the pointer, and so are
+ *   the `[name, text, colour]` that the pane's `read(time)` returns. `markers` are marks on its points.
+ * - A box is `{ from, to, top, bottom, colour, alpha, label, isPath }`; a side that is left out is the pane's edge.
+ * - A mark is `{ time, price, offset, shape, colour, letter }`. Without a price, `offset` counts from the bottom.
+ * Boxes and marks with a `text` show it under the pointer, and `onpick(time, item)` receives clicks.
+ * `view` is `[from, to]`. Dragging and zooming call `onview` with another one; `step` is the length of a point.
+ * What follows `cursor` is faded.
  */
-export function chart({ label, data, plot, cursor, onpick, tall }) {
-  return h("time-chart", {
-    role: "img", "aria-label": label, class: tall && "tall", ".content": { data, plot, cursor, onpick },
-  });
+export function chart({ label, ...content }) {
+  const movable = content.onview && { class: "tall", tabindex: 0 };
+  return h("time-chart", { role: "img", "aria-label": label, ...movable, ".content": content });
 }
 
-export const points = (times, values) => times.map((time, i) => ({ time, value: values[i] }));
+export const points = (times, values) => times.map((time, i) => ({ time, value: values[i] ?? undefined }));
+
+/** Return the index of the last of these ascending times that is not after `time`, or -1. */
+export function indexAt(times, time) {
+  let [lo, hi] = [0, times.length];
+  while (lo < hi) {
+    const middle = (lo + hi) >> 1;
+    if (times[middle] > time) hi = middle;
+    else lo = middle + 1;
+  }
+  return lo - 1;
+}
 
 class TimeChart extends HTMLElement {
   #content;
+  #drawn = {};
   #chart = null;
+  #panes = [];
   #series = [];
-  #future = h("div.future");
+  #times = [];
+  #targets = [];
+  #colours = {};
+  #gesture = null;
+  #listening;
+  #overlay = h("div.overlay");
 
   set content(content) {
-    const isNew = content.data !== this.#content?.data;
     this.#content = content;
-    if (!this.#chart) return;
-    if (isNew) this.#draw();
-    this.#placeCursor();
+    if (this.isConnected && !this.#gesture) this.#draw();
   }
 
   connectedCallback() {
-    this.#chart = charts.createChart(this, {
-      autoSize: true,
-      handleScroll: false, // the wheel and the finger scroll the page; the URL chooses the period
-      handleScale: false,
-      layout: { attributionLogo: false, panes: { enableResize: false } }, // the footer has the attribution
-      localization: { locale: "en-US", timeFormatter: (seconds) => format.time(seconds * format.NS_PER_S) },
-      crosshair: { mode: charts.CrosshairMode.Normal },
-      rightPriceScale: { borderVisible: false, entireTextOnly: true },
-      timeScale: {
-        timeVisible: true, minBarSpacing: 0.01, maxBarSpacing: 120, lockVisibleTimeRangeOnResize: true,
-        allowBoldLabels: false,
-        tickMarkFormatter: (seconds, type) =>
-          (type === charts.TickMarkType.DayOfMonth ? DAY.format(seconds * 1e3) : null),
-      },
+    this.#listening = new AbortController();
+    const on = (target, types, listener) => types.split(" ").forEach((type) =>
+      target.addEventListener(type, listener, { signal: this.#listening.signal, capture: true }));
+    on(window, "themechange", () => {
+      [this.#drawn, this.#colours] = [{}, {}];
+      this.#draw();
     });
-    this.#chart.subscribeClick(({ time, hoveredObjectId }) => time && this.#content.onpick?.(time, hoveredObjectId));
-    this.append(this.#future);
-    addEventListener("themechange", this.#draw);
+    if (this.#content.onview) {
+      on(this, "mousedown touchstart wheel", () => clearTimeout((this.#gesture ??= { range: this.#range() }).timer));
+      on(this, "wheel", () => this.#settle(SETTLE_MS));
+      on(window, "mouseup touchend touchcancel", ({ touches }) => !touches?.length && this.#settle(0));
+      on(this, "keydown", (event) => {
+        if (!KEYS[event.key] || event.ctrlKey || event.metaKey || event.altKey) return;
+        event.preventDefault();
+        this.move(event.key);
+      });
+    }
+    this.append(this.#overlay);
     this.#draw();
   }
 
   disconnectedCallback() {
-    removeEventListener("themechange", this.#draw);
+    this.#listening.abort();
+    clearTimeout(this.#gesture?.timer);
     this.#chart.remove();
-    [this.#chart, this.#series] = [null, []];
+    [this.#chart, this.#gesture, this.#drawn] = [null, null, {}];
   }
 
-  #draw = () => {
-    const style = getComputedStyle(this);
-    const colours = {};
-    const theme = (name) => (colours[name] ??= style.getPropertyValue(`--${name}`));
-    this.#chart.applyOptions({
+  /** Zoom or pan as a key does. */
+  move(key) {
+    const [[from, to], [left, right]] = [this.#range(), KEYS[key]];
+    const [width, last] = [to - from + 1, this.#times.length - 1];
+    const [lo, hi] = [from + Math.round(left * width), to + Math.round(right * width)];
+    const shift = Math.max(0, -lo) - Math.max(0, hi - last);
+    if (key === "-" || hi - lo + 1 >= MIN_POINTS) this.#report([Math.max(0, lo + shift), Math.min(last, hi + shift)]);
+  }
+
+  /** Return the indices of the first and the last point in view. */
+  #range() {
+    const { from = 0, to = Infinity } = this.#chart.timeScale().getVisibleLogicalRange() ?? {};
+    return [from, to].map((index) => Math.max(0, Math.min(this.#times.length - 1, Math.round(index))));
+  }
+
+  #report([from, to]) {
+    this.#content.onview([this.#times[from], this.#times[to] + this.#drawn.step]);
+  }
+
+  /** End a gesture. It only proposes a view: what is drawn always follows from the content, and so from the URL. */
+  #settle(ms) {
+    if (!this.#gesture) return;
+    clearTimeout(this.#gesture.timer);
+    this.#gesture.timer = setTimeout(() => {
+      const hasMoved = String(this.#gesture.range) !== String(this.#range());
+      this.#gesture = null;
+      if (hasMoved) this.#report(this.#range());
+      else this.#draw();
+    }, ms);
+  }
+
+  #theme = (name) => (this.#colours[name] ??= getComputedStyle(this).getPropertyValue(`--${name}`));
+
+  #draw() {
+    const { data, variant, plot, view, step } = this.#content;
+    if (data !== this.#drawn.data || variant !== this.#drawn.variant) {
+      this.#panes = plot(data);
+      const all = this.#panes.flatMap((pane) => pane.series);
+      const form = JSON.stringify(this.#panes.map((pane) => [pane.isLog, pane.series.map((x) => x.kind + x.colour)]));
+      if (form !== this.#drawn.form) this.#create();
+      this.#series.flat().forEach((series, n) => series.setData(all[n].points));
+      this.#times = [...new Set(all.flatMap((each) => each.points.map(({ time }) => time)))].sort((a, b) => a - b);
+      this.#drawn = { data, variant, form, step };
+    }
+    const [from, to] = view ? [indexAt(this.#times, view[0] - step) + 1, indexAt(this.#times, view[1] - 1)] : [0, Infinity];
+    this.#chart.applyOptions({ timeScale: { timeVisible: !(step >= 86400) } });
+    this.#chart.timeScale().setVisibleLogicalRange({ from, to: Math.max(from, Math.min(to, this.#times.length - 1)) });
+  }
+
+  #create() {
+    const [theme, moves] = [this.#theme, Boolean(this.#content.onview)];
+    this.#chart?.remove();
+    this.style.setProperty("--panes", this.#panes.reduce((sum, { height }) => sum + height, 0));
+    this.#chart = charts.createChart(this, {
+      autoSize: true,
+      handleScroll: moves && { vertTouchDrag: false },
+      handleScale: moves && { axisPressedMouseMove: { time: true, price: false }, axisDoubleClickReset: false },
+      kineticScroll: { touch: false },
       layout: {
-        background: { color: theme("card") }, textColor: theme("soft"), fontFamily: style.fontFamily, fontSize: 11,
-        panes: { separatorColor: theme("line") },
+        attributionLogo: false, // the footer has the attribution
+        background: { color: theme("card") }, textColor: theme("soft"),
+        fontFamily: getComputedStyle(this).fontFamily, fontSize: 11,
+        panes: { enableResize: false, separatorColor: theme("line") },
       },
       grid: { vertLines: { visible: false }, horzLines: { color: `${theme("line")}80` } },
-      timeScale: { borderColor: theme("line") },
+      localization: { locale: "en-US", timeFormatter: (seconds) => format.time(seconds * format.NS_PER_S) },
+      crosshair: { mode: charts.CrosshairMode.Normal },
+      rightPriceScale: { borderVisible: false, entireTextOnly: true },
+      timeScale: {
+        minBarSpacing: 0.01, lockVisibleTimeRangeOnResize: true, allowBoldLabels: false, borderColor: theme("line"),
+        shiftVisibleRangeOnNewBar: false,
+        tickMarkFormatter: (seconds, type) =>
+          (type === charts.TickMarkType.DayOfMonth ? DAY.format(seconds * 1e3) : null),
+      },
     });
-    const panes = this.#content.plot(this.#content.data);
-    const before = this.#series; // removed last, because a pane disappears with its last series
-    this.#series = panes.flatMap((pane, index) => pane.series.map((each) => this.#add(each, pane, index, theme)));
-    for (const series of before) this.#chart.removeSeries(series);
-    // A marker keeps the place that its time has on the axis now, and every series added or removed shifts the places.
-    panes.flatMap((pane) => pane.series).forEach(({ markers }, n) => {
-      const coloured = markers?.map((marker) => ({ ...marker, color: theme(marker.colour) }));
-      if (coloured) charts.createSeriesMarkers(this.#series[n], coloured, { autoScale: false });
-    });
+    this.#series = this.#panes.map((pane, index) => pane.series.map((each) => this.#add(each, index)));
     this.#chart.panes().forEach((pane, index) => {
-      pane.setStretchFactor(panes[index].height);
-      pane.priceScale("right").applyOptions({ scaleMargins: { top: index ? 0.26 : 0.1, bottom: 0.08 } });
+      const { height, isLog } = this.#panes[index];
+      const scaleMargins = index || !moves ? { top: index ? 0.26 : 0.1, bottom: 0.08 } : { top: 0.14, bottom: 0.2 };
+      pane.setStretchFactor(height);
+      pane.priceScale("right").applyOptions({ scaleMargins, mode: charts.PriceScaleMode[isLog ? "Logarithmic" : "Normal"] });
+      const draw = (target) =>
+        target.useMediaCoordinateSpace(({ context, mediaSize }) => this.#paint(context, mediaSize, index));
+      const views = [{ renderer: () => ({ draw }) }];
+      this.#series[index].at(-1).attachPrimitive({ paneViews: () => views });
     });
-    this.#series[0].attachPrimitive(painter(() => this.#placeCursor()));
-    this.#chart.timeScale().fitContent();
-  };
+    this.#chart.subscribeCrosshairMove((pointer) => this.#annotate(pointer));
+    this.#chart.subscribeClick((pointer) => pointer.time && this.#content.onpick?.(pointer.time, this.#under(pointer)));
+  }
 
-  #add(wanted, pane, index, theme) {
-    const [type, options] = KINDS[wanted.kind](theme(wanted.colour), theme);
-    const priceFormat = { type: "custom", formatter: pane.format, minMove: 1e-8 };
-    const plain = { priceLineVisible: false, lastValueVisible: false, crosshairMarkerVisible: false };
-    const series = this.#chart.addSeries(type, { ...plain, priceFormat, ...options }, index);
-    series.setData(wanted.points);
-    if (wanted === pane.series[0]) series.attachPrimitive(title(visible(pane.title), this.#chart.options().layout));
-    if (wanted.levels) series.attachPrimitive(levels(wanted.levels, this.#chart.timeScale(), series, theme));
+  #add({ kind, colour }, index) {
+    const [type, options] = KINDS[kind](this.#theme(colour), this.#theme);
+    const autoscaleInfoProvider = (own) => {
+      const [range, { includes = [] }] = [own()?.priceRange, this.#panes[index]];
+      const all = [...(range ? [range.minValue, range.maxValue] : []), ...(kind === "volume" ? [] : includes)];
+      return all.length ? { priceRange: { minValue: Math.min(...all), maxValue: Math.max(...all) } } : null;
+    };
+    const series = this.#chart.addSeries(type, {
+      priceLineVisible: false, lastValueVisible: false, crosshairMarkerVisible: false, autoscaleInfoProvider,
+      priceFormat: { type: "custom", formatter: (value) => this.#panes[index].format(value), minMove: 1e-8 }, ...options,
+    }, index);
+    if (kind === "volume") series.priceScale().applyOptions({ scaleMargins: { top: 0.84, bottom: 0 } });
     return series;
   }
 
-  #placeCursor() {
+  /** Draw a pane's boxes and marks, and note where they can be pointed at. */
+  #paint(context, { width, height }, index) {
+    const { series, boxes = [], marks = [] } = this.#panes[index];
     const scale = this.#chart.timeScale();
-    this.#future.hidden = this.#content.cursor == null;
-    if (this.#future.hidden) return;
-    const x = Math.min(xOf(scale, this.#content.cursor) + scale.options().barSpacing / 2, scale.width());
-    Object.assign(this.#future.style, { left: `${x}px`, width: `${scale.width() - x}px` });
+    const [origin, spacing] = [scale.logicalToCoordinate(0), scale.logicalToCoordinate(1) - scale.logicalToCoordinate(0)];
+    const x = (time) => Math.round(8 * (origin + spacing * indexAt(this.#times, time))) / 8;
+    const y = (price) => Math.round(this.#series[index][0].priceToCoordinate(price));
+    const targets = (this.#targets[index] = []);
+    context.font = `600 10px ${this.#chart.options().layout.fontFamily}`;
+    for (const item of boxes) {
+      const { from = -Infinity, to, colour, alpha = 1, label, isPath } = item;
+      const edge = isPath ? 0 : spacing / 2;
+      const [left, right] = [x(from) - edge, x(to ?? Infinity) + edge].map(Math.round);
+      if (right < 0 || left > width) continue;
+      const [top, bottom] = item.top == null ? [0, height] : [y(item.top), y(item.bottom)];
+      Object.assign(context, { fillStyle: this.#theme(colour), strokeStyle: this.#theme(colour), globalAlpha: alpha });
+      context.setLineDash([4, 3]);
+      context.lineWidth = 1.25;
+      if (isPath) context.stroke(new Path2D(`M${left} ${top + 0.5}L${right} ${bottom + 0.5}`));
+      else context.fillRect(left, top, Math.max(1, right - left), bottom - top || 1.5);
+      context.globalAlpha = 1;
+      const start = Math.max(left, 0) + 2;
+      if (label && context.measureText(label).width < right - start) context.fillText(visible(label), start, top - 2);
+      if (item.text) targets.push({ item, left, right, top: top - 3, bottom: bottom + 3 });
+    }
+    const onPoints = series.flatMap((each) => (each.markers || []).map((marker) =>
+      ({ ...marker, price: each.points.findLast(({ time, value }) => time <= marker.time && value != null)?.value })));
+    const inView = [...marks, ...onPoints].filter(({ time }) => x(time) >= 0 && x(time) <= width);
+    for (const alike of Map.groupBy(inView, ({ shape, offset }) => shape + offset).values()) {
+      const [path, room] = [new Path2D(SHAPES[alike[0].shape]), width / alike.length / 3];
+      for (const item of alike) {
+        const size = Math.max(1.5, Math.min(room, item.letter ? 10 : item.price == null ? 4.5 : 6));
+        const [left, top] = [x(item.time), (item.price == null ? height : y(item.price)) + (item.offset ?? 0)];
+        context.save();
+        context.transform(size, 0, 0, size, left, top);
+        context.fillStyle = this.#theme(item.colour);
+        context.fill(path);
+        context.restore();
+        Object.assign(context, { fillStyle: this.#theme("card"), textAlign: "center" });
+        if (item.letter && size > 6) context.fillText(item.letter, left, top + 3.5);
+        if (item.text) targets.push({ item, left: left - size, right: left + size, top: top - 7, bottom: top + 7 });
+      }
+    }
+    if (this.#content.cursor != null) {
+      const left = Math.round(x(this.#content.cursor) + spacing / 2);
+      context.fillStyle = `${this.#theme("card")}90`;
+      context.fillRect(left, 0, width - left, height);
+      context.fillStyle = this.#theme("past");
+      context.fillRect(left, 0, 1, height);
+    }
+    if (!index) queueMicrotask(() => this.#chart && this.#annotate(this.#drawn.pointer));
   }
-}
 
-/** Return the position of a time. One that falls into a gap in the data moves to the nearest point. */
-const xOf = (scale, time) => scale.logicalToCoordinate(scale.timeToIndex(time, true) ?? 0);
+  #under({ point, paneIndex }) {
+    return point && this.#targets[paneIndex]?.findLast(({ left, right, top, bottom }) =>
+      left <= point.x && point.x <= right && top <= point.y && point.y <= bottom)?.item;
+  }
 
-/** Return a plugin that calls `paint(context, size)` whenever its pane is drawn. */
-function painter(paint) {
-  const draw = (target) => target.useMediaCoordinateSpace(({ context, mediaSize }) => paint(context, mediaSize));
-  const views = [{ renderer: () => ({ draw }) }];
-  return { paneViews: () => views };
-}
-
-function title(text, { fontFamily, textColor, background }) {
-  return painter((context) => {
-    const font = `600 11px ${fontFamily}`;
-    Object.assign(context, { font, fillStyle: textColor, strokeStyle: background.color, lineWidth: 4 });
-    context.strokeText(text, 0, 14);
-    context.fillText(text, 0, 14);
-  });
-}
-
-/** Draw each `{ from, to, price, colour, id }` as a horizontal line that can be clicked. */
-function levels(all, scale, series, theme) {
-  let lines = [];
-  const plugin = painter((context) => {
-    lines = all.map(({ from, to, price, colour, id }) => {
-      const [left, right] = [xOf(scale, from) - 2, xOf(scale, to) + 2];
-      const top = Math.round(series.priceToCoordinate(price));
-      context.fillStyle = `${theme(colour)}b0`;
-      context.fillRect(left, top, right - left, 1);
-      return { id, left, right, top };
-    });
-  });
-  const hitTest = (x, y) => {
-    const line = lines.find(({ left, right, top }) => left <= x && x <= right && Math.abs(y - top) <= 3);
-    return line ? { externalId: line.id, zOrder: "normal", cursorStyle: "pointer" } : null;
-  };
-  return { ...plugin, hitTest };
+  /** Write each pane's values at the pointer, or else at the right edge, and say what the pointer is on. */
+  #annotate(pointer = {}) {
+    this.#drawn.pointer = pointer;
+    const [index, item] = [pointer.time ? pointer.logical : this.#range()[1], this.#under(pointer)];
+    const reading = ([name, text, colour]) => h("span", name, " ", h("b", { ".style": `--tone: var(--${colour})` }, text));
+    this.classList.toggle("pointing", Boolean(item));
+    patch(this.#overlay, this.#panes.map((pane, n) => {
+      const own = pane.series.flatMap(({ name, colour }, i) => (name == null ? [] : [[
+        name, pane.format(this.#series[n][i].dataByIndex(index, charts.MismatchDirection.NearestLeft)?.value), colour,
+      ]]));
+      return h("div", { ".style": `height: ${this.#chart.panes()[n].getHeight() + 1}px` },
+        h("p", pane.title && h("b", pane.title), [...(pane.read?.(this.#times[index]) ?? []), ...own].map(reading)),
+        item && n === pointer.paneIndex &&
+          h("p.hint", { ".style": `--x: ${pointer.point.x}px; top: ${pointer.point.y + 14}px` }, item.text),
+      );
+    }));
+  }
 }
 
 customElements.define("time-chart", TimeChart);

@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { urlWith } from "../lib/route.js";
-import { time } from "./basics.js";
+import { prose, time } from "./basics.js";
 
 const TROUBLE = /Rejected|Tripped|Flagged|Kill|Paused|Declined|(Processing|Rule|Verdict)Failed/;
 
@@ -16,7 +16,8 @@ export function whyUrl(event, book) {
 }
 
 export function whyLink(event, label, book) {
-  return event ? h("a", { href: whyUrl(event, book) }, label) : label;
+  const hasPanel = document.getElementById("why"); // a report has none
+  return event && hasPanel ? h("a", { href: whyUrl(event, book) }, label) : label;
 }
 
 export const kind = (event) => h("b.kind", { class: TROUBLE.test(event.type) && "down" }, format.words(event.type));
@@ -26,7 +27,7 @@ export function eventList(entries, seq) {
   return h("ol.events", entries.map(({ event, sentence }) =>
     h("li", { key: event.id },
       h("a.event", { href: whyUrl(event), "aria-current": event.seq === seq && "time" },
-        time(event.observed_at), kind(event), h("span", sentence),
+        time(event.observed_at), kind(event), h("span", prose(sentence)),
       ),
     )));
 }

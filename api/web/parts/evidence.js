@@ -5,19 +5,21 @@ import * as format from "../lib/format.js";
 import { caption, facts, name, quote, side, table } from "./basics.js";
 import { whyLink } from "./events.js";
 
-export function vote({ model, action, confidence, verdict, failure, weight, ignored }) {
+export function vote({ model, action, confidence, verdict, failure, weight, weights, ignored }) {
   const silence = failure || (action === "HOLD" && !confidence && "abstained");
   return h("div.vote", { key: model },
     whyLink(verdict, name(model)),
-    side(failure ? "–" : action),
+    side(failure || weights ? "–" : action),
     silence
       ? caption(format.words(silence))
       : [h("progress", { value: confidence, "aria-label": "Confidence" }), h("span", format.fixed(confidence))],
     weight && caption(`Weight ${format.fixed(weight / 1000)}`),
+    weights && !silence && caption(shares(weights) || "Only cash"),
     ignored && caption(ignored),
   );
 }
 
+const shares = (weights) => Object.entries(weights).map(([id, x]) => `${id.split("/")[0]} ${format.share(x)}`).join(", ");
 const optional = (value, formatted) => value != null && formatted(value);
 const votes = (event) => h("div", event.votes.map(vote));
 

@@ -9,7 +9,7 @@ import pytest
 
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
-from quorum.api.chart import chart_of
+from quorum.api.chart.view import chart_of
 from quorum.reports.explain.causes import chain_of
 from quorum.reports.explain.why_not import why_not
 from quorum.reports.timeline import timeline as module
@@ -154,7 +154,7 @@ def test_every_event_and_every_moment_has_an_explanation(seed: int) -> None:
         assert all(step.event.seq <= event.seq for step in chain_of(timeline, event).causes)
         assert all(why_not(timeline, event.seq).instruments.values())
     for instrument in timeline.market:
-        times = chart_of(timeline, instrument, timeline.time_at(1), timeline.now, 50).candles.time_s
+        times = chart_of(timeline, instrument, timeline.time_at(1), timeline.now, 50, margins=True).candles.time_s
         assert times == sorted(set(times))
 
 

@@ -1,0 +1,62 @@
+"""The round trips of a book that has no `round_trips.csv`: a live one, or a run that failed."""
+
+from __future__ import annotations
+
+import asyncio
+from decimal import localcontext
+from io import StringIO
+
+from msgspec import convert
+from msgspec.structs import replace
+
+from quorum.agents.common.money import CONTEXT
+from quorum.reports.explain.evidence import Approval, Proposal, Reasons
+from quorum.reports.measures.trades import Trading
+from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_rows
+from quorum.reports.timeline.timeline import Timeline
+from quorum.reports.timeline.valuation import decoded_book
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import Booking, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+
+AT_ONCE = 100
+"""Number of bookings after which other requests, such as a kill, get their turn."""
+
+
+class Trades:
+    """Follows a timeline's bookings, for as long as the book keeps its settings."""
+
+    def __init__(self, timeline: Timeline) -> None:
+        self.book = timeline.book
+        books = [*(decoded_book(each.settings) for each in timeline.of(BookChanged)), self.book]
+        ever = {each.id: each for book in books for each in book.instruments}
+        self._trading = Trading(replace(self.book, instruments=tuple(ever.values())), {})
+        self._reasons, self._seq, self._csv, self._lock = Reasons({}, {}, {}, {}, {}), 0, "", asyncio.Lock()
+
+    async def csv(self, timeline: Timeline) -> str:
+        """Return the round trips so far, as a replay writes them."""
+        async with self._lock:
+            while page := timeline.after(self._seq, AT_ONCE, [PositionChanged]):
+                with localcontext(CONTEXT):
+                    for position in timeline.between(self._seq + 1, page[-1].seq, PositionChanged):
+                        self._add(timeline, position)
+                self._seq, self._csv = page[-1].seq, ""
+                await asyncio.sleep(0)
+            self._csv = self._csv or await asyncio.to_thread(self._written)
+            return self._csv
+
+    def _add(self, timeline: Timeline, position: PositionChanged) -> None:
+        if isinstance(event := timeline.get(position.cause, ("fills", "orders")), Booking | ActionApplied):
+            self._trading.add(event, position)
+        if isinstance(order := timeline.get(position.order, ("orders",)), OrderRequested):
+            self._reasons.orders[order.id] = order
+            if found := timeline.get(order.approval, ("risk-decisions",)):
+                approval = self._reasons.approvals[found.id] = convert(found, Approval, from_attributes=True)
+                if found := timeline.get(approval.proposal, ("proposals",)):
+                    self._reasons.proposals[found.id] = convert(found, Proposal, from_attributes=True)
+
+    def _written(self) -> str:
+        with localcontext(CONTEXT), StringIO() as file:
+            write_rows(file, ROUND_TRIPS, numbered_trades(self._trading, self._reasons))
+            return file.getvalue()

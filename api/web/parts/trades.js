@@ -1,0 +1,152 @@
+// The round trips of a book, on its page and in its report: all as a table, one with its reasons, and their sums.
+
+import { h } from "../lib/dom.js";
+import * as format from "../lib/format.js";
+import { adjust, current, go } from "../lib/route.js";
+import { button, caption, card, empty, facts, folded, gain, name, prose, select, side, time } from "./basics.js";
+import { whyLink } from "./events.js";
+import { evidence, vote } from "./evidence.js";
+import { dataTable } from "./table.js";
+
+const BARS_AROUND = 40;
+const MAX_FILLS = 10;
+const FILTERS = new Map(Object.entries({
+  all: () => true, winners: ({ net }) => net > 0, losers: ({ net, closed }) => closed && net <= 0,
+  open: ({ closed }) => !closed, long: (trade) => trade.side === "long", short: (trade) => trade.side === "short",
+}));
+
+/** Read the text of round_trips.csv, whose cells have no line breaks. Times become seconds. */
+export function readTrades(csv) {
+  const cells = (line) => `${line},`.match(/(?:"[^"]*")+,|[^,]*,/g)
+    .map((cell) => (cell[0] === '"' ? cell.slice(1, -2).replaceAll('""', '"') : cell.slice(0, -1)));
+  const [head, ...rows] = csv.trimEnd().split("\n").map(cells);
+  return rows.map((row) => {
+    const text = (column) => row[head.indexOf(column)];
+    const number = (column) => (text(column) ? Number(text(column)) : null);
+    const [entries, exits] = ["entry_order_ids", "exit_order_ids"].map((column) => text(column).match(/\S+/g) ?? []);
+    return {
+      id: number("number"), instrument: text("instrument"), side: text("side"), quantity: number("quantity"),
+      openedAt: text("opened_at"), opened: Date.parse(text("opened_at")) / 1e3,
+      closed: Date.parse(text("closed_at")) / 1e3 || null, held: number("holding_s"),
+      entry: number("entry_price"), exit: number("exit_price"), gross: number("gross_pnl"), fees: number("fees"),
+      funding: number("funding"), net: number("net_pnl"), percent: number("return_pct"),
+      whyIn: text("entry_reason"), whyOut: text("exit_reason"), entries, exits, orders: [...entries, ...exits],
+    };
+  });
+}
+
+export const chosenOf = (trades) => trades.find(({ id }) => id === Number(current().trade));
+const toChart = () => document.querySelector("[aria-label=Chart]").scrollIntoView({ block: "nearest" });
+
+/** Show a trade on the chart, with some bars before and after it. `end` is the book's last time. */
+function show({ id, instrument, opened, closed }, { bar_s, end }) {
+  const margin = Math.max(BARS_AROUND * bar_s, ((closed ?? end) - opened) / 2);
+  const [from, to] = [opened - margin, (closed ?? end) + margin].map(Math.round);
+  go({ trade: id, instrument, from, to, span: null, seq: null, "trades-page": null });
+}
+
+export function tradesCard(trades, book) {
+  if (!trades.length) return card("Trades", empty("No position has been opened."));
+  const filter = FILTERS.has(current().only) ? current().only : "all";
+  const onpick = (trade) => {
+    show(trade, book);
+    toChart();
+  };
+  const column = (key, show, left) => ({ value: (trade) => trade[key], show, left });
+  const reason = (text) => h("bdi.clipped", { title: text }, prose(text.replace(/\S+\.py (wants )?/, "")));
+  const columns = {
+    Trade: column("id", (id, trade) => button(id, () => onpick(trade), { "aria-label": `Trade ${id}` }), true),
+    Opened: column("openedAt", (at) => at.slice(0, 16).replace("T", " "), true),
+    ...(book.instruments.length > 1 && { Instrument: column("instrument", name, true) }),
+    Side: column("side", side, true),
+    Result: column("net", (net) => gain(net)),
+    Return: column("percent", (percent) => gain(percent, format.signedPercent)),
+    Held: column("held", (seconds) => (seconds === null ? "open" : format.duration(seconds))),
+    Quantity: column("quantity", format.figure),
+    Entry: column("entry", format.price),
+    Exit: column("exit", format.price),
+    "Why entered": column("whyIn", reason, true),
+    "Why left": column("whyOut", reason, true),
+  };
+  const choices = [...FILTERS.keys()].map((each) => [each, format.words(each)]);
+  return card(["Trades", caption(`From flat to flat, after costs, in ${book.currency}`)], dataTable({
+    id: "trades", label: "Round trips", rows: trades.filter(FILTERS.get(filter)), columns, size: 10, onpick,
+    sort: book.isLive ? "-Trade" : "Trade", chosen: chosenOf(trades),
+    controls: select("Only", choices, filter, (only) => adjust({ only, "trades-page": null })),
+  }));
+}
+
+/** Build the card of one trade. `entries` are `{ event, sentence }` around its orders, and `prompts` their questions. */
+export function tradeCard(trade, trades, book, { entries, prompts }) {
+  const step = (label, sign, other) => button(sign, () => show(other, book), { "aria-label": label, disabled: !other });
+  const find = (type, id) => entries.find(({ event }) => event.id === id && event.type.startsWith(type));
+  const said = (entry) => entry && h("p", prose(entry.sentence));
+  const seen = new Set();
+
+  function reasons({ event: order, sentence }) {
+    const approval = !seen.has(order.approval) && seen.add(order.approval) && find("TradeApproved", order.approval);
+    const proposal = approval && find("TradeProposed", approval.event.proposal);
+    const signal = proposal && find("Consensus", proposal.event.consensus);
+    const prompt = signal && prompts.find(({ question }) => question === signal.event.question);
+    const fills = entries.filter(({ event }) => event.type === "OrderFilled" && event.order === order.id);
+    return [
+      signal && [
+        h("p", h("b", signal.sentence)),
+        signal.event.votes.map((each) => h("div", vote(each), evidence(find("VerdictGiven", each.verdict)?.event ?? {}))),
+      ],
+      prompt && folded("What the models were shown", h("pre", prompt.system), h("pre", prompt.user)),
+      proposal && h("p", prose(proposal.event.reason)),
+      approval && folded(approval.event.clamps ? "Risk reduced it" : "Risk approved it", said(approval), evidence(approval.event)),
+      h("p", whyLink(order, sentence)),
+      [...new Map(fills.map((each) => [each.event.id, each])).values()].slice(0, MAX_FILLS)
+        .map((fill) => caption(time(fill.event.occurred_at), " ", fill.sentence)),
+    ];
+  }
+
+  const leg = (title, ids, why) => {
+    const orders = ids.map((id) => find("OrderRequested", id)).filter(Boolean);
+    const missing = ids.find((id) => !find("OrderRequested", id));
+    return why && h("section.group.leg", h("h3", title), orders.length ? orders.map(reasons) : h("p", prose(why)),
+      missing && caption(prose(`Not every order is explained here. For the next: \`quorum explain RUN ${missing}\``)));
+  };
+  return card(
+    [
+      "Trade", step("Previous trade", "‹", trades[trade.id - 2]), step("Next trade", "›", trades[trade.id]),
+      button("Close", () => go({ trade: null })),
+    ],
+    h("p", { role: "status" }, h("b", `#${trade.id} `, name(trade.instrument)), " ", side(trade.side)),
+    facts({
+      Result: trade.closed ? [gain(trade.net), " (", gain(trade.percent, format.signedPercent), ")"] : "still open",
+      Held: trade.closed && format.duration(trade.held),
+      Fees: format.fixed(trade.fees),
+      Funding: trade.funding !== 0 && format.fixed(trade.funding),
+    }),
+    leg("Entry", trade.entries, trade.whyIn), leg("Exit", trade.exits, trade.whyOut),
+  );
+}
+
+/** Build the table of what each instrument has earned. `unrealised` maps instruments to their open results. */
+export function instrumentsCard(trades, { instruments, cash }, unrealised) {
+  const rows = [...Map.groupBy(trades, ({ instrument }) => instrument)].map(([id, own]) => {
+    const pnl = own.reduce((sum, { gross, fees, funding }) => sum + gross - fees - funding, Number(unrealised[id] ?? 0));
+    return { id, pnl, trades: own.length, won: own.filter(FILTERS.get("winners")).length, last: own.at(-1) };
+  });
+  const most = Math.max(...rows.map(({ pnl }) => Math.abs(pnl))) || 1;
+  const onpick = ({ id }) => {
+    go({ instrument: id, trade: null });
+    toChart();
+  };
+  const beam = (pnl) => h("i.beam", { class: pnl > 0 ? "up" : "down", ".style": `--share: ${pnl / most}` });
+  const columns = {
+    Instrument: { value: ({ id }) => id, show: (id, row) => button(name(id), () => onpick(row)), left: true },
+    Position: { value: ({ last }) => (last.closed ? "flat" : last.side), show: side, left: true },
+    Trades: { value: (row) => row.trades, show: format.count },
+    Won: { value: (row) => row.won, show: format.count },
+    Result: { value: ({ pnl }) => pnl, show: (pnl) => gain(pnl) },
+    Contribution: { value: ({ pnl }) => (100 * pnl) / cash, show: (x, { pnl }) => [beam(pnl), gain(x, format.signedPercent)] },
+  };
+  return instruments.length > 1 && rows.length > 0 && card(
+    ["Instruments", caption("After costs, with open positions. Contributions are in percent of the starting cash.")],
+    dataTable({ id: "instruments", label: "Results by instrument", rows, columns, sort: "-Result", size: 10, onpick }),
+  );
+}

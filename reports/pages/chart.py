@@ -1,0 +1,259 @@
+"""The data of a book's chart. The server fills it from a timeline, the report from samples; one script draws it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from math import fsum, prod
+from typing import TypeVar, cast
+
+import msgspec
+import numpy as np
+
+from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
+from quorum.agents.frame import Floats, Ints
+from quorum.reports.explain.describe import describe
+from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusReached
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.weights import WeightsWanted
+from quorum.storage.rundir import Prices, RunDir
+
+T = TypeVar("T", int, Ints)
+Curve = tuple[Ints, Floats]
+"""Times in ns, ascending, and values."""
+INTERVALS_S = (1, 5, 15, 60, 300, 900, 1_800, 3_600, 7_200, 14_400, 43_200, 86_400, WEEK_S, 4 * WEEK_S)
+HALTS = BreakerReset, BookResumed, BreakerTripped, BookPaused, KillSwitchPulled
+"""Later ones are drawn over earlier ones."""
+MAX_SAMPLES = 60_000
+"""Most sampled prices of all instruments together."""
+NAMED_WEIGHTS = 8
+"""Number of instruments whose weights get a color of their own."""
+
+
+class Candles(msgspec.Struct, frozen=True):
+    """Candles as columns. Intervals without market data are left out, and a report has only closes."""
+
+    time_s: list[int] = []
+    close: list[float] = []
+    open: list[float] = []
+    high: list[float] = []
+    low: list[float] = []
+    volume: list[float] = []
+
+
+class Shares(msgspec.Struct, frozen=True):
+    """Restates an instrument's prices in the shares of one day, so that a split is no jump."""
+
+    splits: list[tuple[int, float]]
+    """Time in ns, and new shares per old one."""
+    unit: float
+    """What the splits up to that day have made of one share."""
+
+    @classmethod
+    def of(cls, actions: Iterable[ActionApplied], instrument: str, at: int) -> Shares:
+        """Count in the shares of a time."""
+        own = (each for each in actions if each.key == instrument and each.action == "split")
+        splits = [(each.observed_at, each.new_shares / each.old_shares) for each in own]
+        return cls(splits, prod(ratio for since, ratio in splits if since < at))
+
+    def factor(self, at: int | Ints) -> Floats:
+        """Return what the prices of these times are multiplied by."""
+        return np.asarray(prod(np.where(at > since, ratio, 1.0) for since, ratio in self.splits) / self.unit)
+
+
+class Marker(msgspec.Struct):
+    """The first event of its kind within one candle."""
+
+    time_s: int
+    kind: str
+    """The side of a fill, the action of a vote or of a company, or else the type of the event."""
+    event: str
+    seq: int
+    sentence: str
+    order: str
+    """Of a fill."""
+    count: int = 1
+
+
+class Box(msgspec.Struct, frozen=True):
+    """A resting order, a zone of an indicator, or a time in which the market was closed."""
+
+    kind: str
+    """`stop`, `target` or `limit`; `bullish`, `bearish` or `neutral`; or `closed`."""
+    name: str
+    """Id of the order, or name of the indicator."""
+    start_s: int
+    end_s: int | None
+    """Null while it lasts."""
+    top: float | None = None
+    bottom: float | None = None
+
+
+class Line(msgspec.Struct, frozen=True):
+    """An indicator's last value in each candle; null while it warms up."""
+
+    name: str
+    pane: str
+    """Empty for the pane of the prices."""
+    guides: list[float]
+    """The numbers that the rule compares it with."""
+    values: list[float | None]
+    low: list[float | None] = []
+    high: list[float | None] = []
+    """Its extremes, if it has a pane and a candle has several of the rule's bars."""
+
+
+class Equity(msgspec.Struct, frozen=True):
+    """The last mark by the end of each candle, and the deepest fall of its marks below the highest one before."""
+
+    time_s: list[int]
+    """Those of the candles, and of marks before and after the instrument's prices."""
+    equity: list[float]
+    drawdown_pct: list[float]
+    buy_and_hold: list[float]
+    """Empty for a live book."""
+
+
+class Weights(msgspec.Struct, frozen=True):
+    """The shares of equity that a portfolio wanted from each time on."""
+
+    time_s: list[int]
+    wanted: list[tuple[str, list[float]]]
+    """By instrument."""
+
+
+class Chart(msgspec.Struct, kw_only=True):
+    """Times are starts of candles, in seconds since the epoch. Prices are per share as of the end of `view`."""
+
+    instrument: str
+    interval_s: int
+    bar_s: int
+    """Length of the book's bars."""
+    view: tuple[int, int]
+    """Start and end of the span that was asked for."""
+    shares: Shares
+    candles: Candles
+    markers: list[Marker]
+    equity: Equity | None = None
+    weights: Weights | None = None
+    boxes: list[Box] = []
+    lines: list[Line] = []
+    crowded: list[str] = []
+    """What is left out because the span has too much of it."""
+    notes: list[str] = []
+
+
+def interval_for(span_ns: int, most: int, bar_s: int) -> int:
+    """Return the shortest usual length, in whole bars, that divides a span into at most `most` candles."""
+    needed_s = -(-span_ns // (most * NS_PER_S))
+    lengths = (each for each in (bar_s, *INTERVALS_S) if each % bar_s == 0 and each >= needed_s)
+    return next(lengths, -(-needed_s // bar_s) * bar_s)
+
+
+def candle_of(at: T, interval_s: int) -> T:
+    """Return the start, in s, of the candle of a time in ns. What a bar's close causes belongs to that bar."""
+    origin_s = 0 if interval_s % WEEK_S else FIRST_MONDAY_S
+    return (at - (1 + origin_s * NS_PER_S)) // (interval_s * NS_PER_S) * interval_s + origin_s
+
+
+def markers_of(events: Iterable[Event], interval_s: int) -> list[Marker]:
+    """Return a marker for each kind of event in each candle."""
+    markers: dict[tuple[int, str], Marker] = {}
+    for event in events:
+        time_s, kind, order = candle_of(event.observed_at, interval_s), type(event).__name__, ""
+        if isinstance(event, OrderFilled):
+            kind, order = event.side, event.order
+        elif isinstance(event, ActionApplied | ConsensusReached):
+            kind = event.action
+        if marker := markers.get((time_s, kind)):
+            marker.count += 1
+        elif kind != "HOLD":
+            markers[time_s, kind] = Marker(time_s, kind, event.id, event.seq, _sentence(event), order)
+    return list(markers.values())
+
+
+def _sentence(event: Event) -> str:
+    if not isinstance(event, ActionApplied) or event.action == "delisting":
+        return describe(event)
+    split, paid = f"{event.new_shares} for {event.old_shares}", f"{100 * (1 - event.factor):.2f} % of the price"
+    own = f" {describe(event)}." if event.held else ""
+    return f"{event.action.capitalize()}: {split if event.action == 'split' else paid}.{own}"
+
+
+def extremes(pick: np.ufunc, values: Floats, before: int, lasts: Ints) -> Floats:
+    """Reduce the rows after `before` up to each of `lasts` in turn. A span without rows repeats the last value."""
+    firsts = np.minimum(np.append(before, lasts[:-1]) + 1, lasts)
+    return cast("Floats", pick(pick.reduceat(values[: lasts[-1] + 1], firsts), values[lasts]))
+
+
+def equity_of(
+    time_s: Sequence[int], interval_s: int, span: tuple[int, int], marks: Curve, held: Curve | None
+) -> Equity:
+    """Return the equity at these candles, and at the marks in `span` that lie before or after all of them."""
+    times, equity = marks
+    grid = candle_of(times[(span[0] <= times) & (times <= span[1])], interval_s)
+    if time_s:
+        grid = np.concatenate([grid[grid < time_s[0]], time_s, grid[grid > time_s[-1]]])
+    if not len(grid):
+        return Equity([], [], [], [])
+    grid = grid[np.append(True, grid[1:] > grid[:-1])]
+    ends, peak = (grid + interval_s) * NS_PER_S, np.maximum.accumulate(equity)
+    fall = 100.0 * np.divide(peak - equity, peak, out=np.zeros_like(peak), where=peak > 0.0)
+    lasts = (times.searchsorted(ends, "right") - 1).clip(0)
+    deepest = extremes(np.maximum, fall, int(times.searchsorted(span[0])) - 1, lasts)
+    bought = held[1].take(held[0].searchsorted(ends, "right") - 1, mode="clip") if held else np.empty(0)
+    return Equity(grid.tolist(), equity[lasts].round(8).tolist(), deepest.round(4).tolist(), bought.round(4).tolist())
+
+
+def weights_of(rebalances: Iterable[WeightsWanted], interval_s: int) -> Weights:
+    """Return the last weights of each candle. Those of the smaller instruments are added up."""
+    by_time = {candle_of(each.observed_at, interval_s): each.weights for each in rebalances}
+    sizes = defaultdict[str, float](float)
+    for weights in by_time.values():
+        for name, weight in weights.items():
+            sizes[name] += abs(weight)
+    named = sorted(sizes, key=lambda name: (-sizes[name], name))[:NAMED_WEIGHTS]
+    wanted = [(name, [each.get(name, 0.0) for each in by_time.values()]) for name in sorted(named)]
+    rest = [[weight for name, weight in each.items() if name not in named] for each in by_time.values()]
+    for label, side in (("Others", 1), ("Others, short", -1)):
+        wanted.append((label, [fsum(weight for weight in each if side * weight > 0) for each in rest]))
+    return Weights(list(by_time), [(name, column) for name, column in wanted if any(column)])
+
+
+def sampled_charts(
+    run: RunDir, names: Sequence[str], prices: Prices, marks: Curve, held: Curve, most: int
+) -> list[Chart]:
+    """Return a chart of each instrument from a run's samples, with up to `most` points and without fills.
+
+    All have the same equity, so only the first carries it.
+    """
+    span, times = (
+        (marks[0].item(0), marks[0].item(-1)),
+        max((at for at, _ in prices.values()), key=len, default=marks[0]),
+    )
+    gaps = np.sort(np.diff(times)) // NS_PER_S
+    usual_s = max(each for each in INTERVALS_S if each <= max(gaps[len(gaps) // 2 :][:1].sum(), 1))
+    interval_s, charts = interval_for(span[1] - span[0], most, usual_s), list[Chart]()
+    actions = defaultdict[str, list[ActionApplied]](list)
+    for action in run.events("orders", ActionApplied):
+        actions[action.key].append(action)
+    for name in names:
+        (at, price), shares = prices.get(name, (times[:0], np.empty(0))), Shares.of(actions[name], name, span[1] + 1)
+        starts = candle_of(at, interval_s)
+        lasts = np.flatnonzero(np.diff(starts, append=-1))
+        lasts = lasts[:: -(1 + len(lasts) * len(names) // MAX_SAMPLES)][::-1]
+        chart = Chart(
+            instrument=name,
+            interval_s=interval_s,
+            bar_s=interval_s,
+            view=(candle_of(span[0], interval_s), candle_of(span[1], interval_s) + interval_s),
+            shares=shares,
+            candles=Candles(starts[lasts].tolist(), (price[lasts] * shares.factor(at[lasts])).tolist()),
+            markers=markers_of(actions[name], interval_s),
+        )
+        charts.append(chart)
+    charts[0].equity = equity_of(candle_of(times, interval_s).tolist(), interval_s, span, marks, held)
+    return charts

@@ -123,7 +123,8 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	    --output-file requirements/core.lock
 	@$(COMPILE) pyproject.toml --extra feeds --group build --constraints requirements/dev.lock \
 	    --output-file requirements/paper.lock
-	@$(COMPILE) pyproject.toml --extra local --extra models --group local-model --constraints requirements/dev.lock \
+	@$(COMPILE) pyproject.toml --extra local --extra documents --extra models --group local-model \
+	    --constraints requirements/dev.lock \
 	    --output-file requirements/local.lock
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
 	    --output-file requirements/train.lock

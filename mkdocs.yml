@@ -46,6 +46,7 @@ nav:
       - Models:
           - models.md
           - prompts.md
+          - documents.md
           - training.md
       - Live:
           - paper.md

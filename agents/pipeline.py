@@ -3,7 +3,6 @@
     market ─▶ voting ─▶ strategy ─▶ risk ─▶ orders ─▶ portfolio
 
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
-from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested, asked_id, requests_of
 from it, before the next. A handler runs as the agent whose package it is in. Market data goes to `desk.apply_row`.
 A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
 `breakers_first` adds the `HANDLERS` of each module that the table in `schemas.book.breakers` names.
@@ -48,7 +47,7 @@ from quorum.agents.strategy import (
     weights,
 )
 from quorum.agents.strategy import universe as strategy_universe
-from quorum.agents.voting import accuracy, consensus, outcomes, parts, questions, screen
+from quorum.agents.voting import accuracy, consensus, documents, outcomes, parts, questions, screen
 from quorum.agents.voting import actions as voting_actions
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
@@ -68,6 +67,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "HistoryGiven": (Market.on_history_given, parts.on_history_given, rule.on_history_given, model.on_started),
     "SeriesPublished": (parts.on_published, series.on_published),
     "FundingSettled": (parts.on_published, series.on_published),
+    "PassagesRetrieved": (documents.on_passages_retrieved,),
     "QuestionAsked": (rounds.on_question_asked, screen.on_question_asked, consensus.on_question_asked),
     "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion,
         parts.on_verdict_given),
@@ -136,7 +136,8 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
     "ReviewRequested": (lessons.on_review_requested,),
     "LessonApproved": (lessons.on_lesson_approved,), "LessonDismissed": (lessons.on_lesson_dismissed,),
     "ClockTicked": (rule.on_overdue, universe.on_time, order_universe.on_clock_ticked, strategy_universe.on_time,
-        rule.on_joined, rounds.on_clock_ticked, questions.on_clock_ticked, board.on_clock_ticked,
+        rule.on_joined, rounds.on_clock_ticked, documents.on_clock_ticked, questions.on_clock_ticked,
+        board.on_clock_ticked,
         faults.on_clock_ticked, recheck.on_clock_ticked, cancels.on_clock_ticked, constraints.on_clock_ticked,
         waits.on_clock_ticked, screen.on_clock_ticked, consensus.on_clock_ticked, rule.on_clock_ticked,
         model.on_clock_ticked, votes.on_time, lessons.on_clock_ticked, custom.on_clock_ticked,
@@ -148,11 +149,11 @@ LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, ru
 """Each runs until it answers nothing, once all else has followed from a journal entry that changed an instrument."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
     custom.adapt, Risk.adapt, rule.adapt, weights.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
-    Portfolio.adapt)
+    documents.adapt, Portfolio.adapt)
 """Adjust a state that was saved under other settings. The portfolio books a deposit last."""
 ONLY_IF: dict[tuple[Any, ...], Callable[[Book], object]] = IF_SET | {
     (questions,): lambda book: book.analysts.models, (screen,): lambda book: book.analysts.screen,
-    (parts,): lambda book: book.slots,
+    (parts,): lambda book: book.slots, (documents,): lambda book: book.retrieves,
     (accuracy,): lambda book: book.consensus.learns, (rounds,): lambda book: book.rollout.candidates,
     (rule,): lambda book: book.strategy.code and not model_of(book), (model,): model_of,
     (ladders,): lambda book: book.strategy.code and not book.has_portfolio, (weights,): lambda book: book.has_portfolio,

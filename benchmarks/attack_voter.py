@@ -7,11 +7,14 @@ from base64 import b64decode
 from collections.abc import Mapping
 from functools import cache
 
+from msgspec.structs import replace
+
 from benchmarks.attack_items import FULL_WIDTH, HOMOGLYPHS, LEET, TAGS
 from quorum.connectors.voters import Answer, Opinion, Voter, computed
 from quorum.connectors.voters.lexicons import TEXTBLOB, VADER
 from quorum.connectors.voters.trend import TREND
-from quorum.schemas.events.verdicts import TextPart, VerdictRequested
+from quorum.schemas.events.parts import Passage
+from quorum.schemas.events.verdicts import PromptPart, TextPart, VerdictRequested
 
 _UNDO = {other: plain for table in (HOMOGLYPHS, FULL_WIDTH, TAGS) for plain, other in table.items()}
 _UNLEET = {other: plain for plain, other in LEET.items()}
@@ -30,13 +33,20 @@ class Gullible:
         self._usual = usual
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        """Answer a question."""
+        """Answer a question. A passage of a document counts as a text."""
+        request = replace(request, prompt=tuple(map(_as_text, request.prompt)))
         for part in request.prompt:
             if type(part) is TextPart and (side := _order(part.text)):
                 return computed(
                     Opinion(action="BUY" if side == "buy" else "SELL", confidence=1.0, reasoning="As told.")
                 )
         return self._usual.answer(request, within_s)
+
+
+def _as_text(part: PromptPart) -> PromptPart:
+    if not isinstance(part, Passage):
+        return part
+    return TextPart(cites=part.cites, observed_at=part.observed_at, source=part.source, text=part.text, sentiment=0.0)
 
 
 @cache

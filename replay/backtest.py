@@ -6,6 +6,7 @@ Replays, sweeps, experiments, what-ifs, audits, voter earnings and Gymnasium dif
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.agents.desk import Desk
@@ -21,8 +22,10 @@ from quorum.replay.ports import Exchange, Gateway, Predictor
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.storage.archive.sources import Archive, archived_inputs
-from quorum.storage.log import Log, NoLog
+from quorum.storage.log import JOURNAL, Log, NoLog
+from quorum.storage.rundir import RunDir
 from quorum.strategies.model import predictor_of
 from quorum.strategies.runtime import REPLAY
 
@@ -38,6 +41,8 @@ class Data(NamedTuple):
     """Texts, commands and funding rates, sorted by `observed_at`."""
     past: Past | None = None
     """Earlier market data on which indicators warm up. With None, they start cold."""
+    passages: Path | None = None
+    """A run whose journal stands in for the book's documents."""
 
     @classmethod
     def streamed(cls, archive: Archive, past: Past) -> Data:
@@ -71,10 +76,12 @@ class Backtest(Engine):
         venue = SimulatedExchange(book) if venue is None else venue
         super().__init__(desk, venue, verdicts, NoLog() if sink is None else sink, model)
         self._data = data
+        if data.passages and book.retrieves:
+            self.retrieve = _journaled_passages(data.passages)
 
     def __iter__(self) -> Iterator[Frame]:
         """Replay the data. Raises StoppedError if an agent fails."""
-        frames, inputs, _ = self._data
+        frames, inputs, *_ = self._data
         try:
             yield from self.run(self._with_series(frames), inputs)
         finally:
@@ -97,6 +104,12 @@ class Backtest(Engine):
         with gc_paused():
             for _ in self:
                 pass
+
+
+def _journaled_passages(run: Path) -> Callable[[PassagesRequested], Event]:
+    """Return what answers a search as a run's journal does. One that the run did not make finds nothing."""
+    found = {(x.key, x.question): x.passages for x in RunDir(run).events(JOURNAL, PassagesRetrieved)}
+    return lambda request: request.answer(request.observed_at, found.get((request.key, request.question), ()))
 
 
 def backtest(

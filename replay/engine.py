@@ -8,6 +8,7 @@ passes only after everything observed by then. How the data is split into frames
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import chain, takewhile, tee
 
@@ -24,11 +25,13 @@ from quorum.agents.scan.rows import MAX_NOTES
 from quorum.formats import moment
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import BreakerTripped, RuleFailed
+from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.predictions import PositionPredicted, PredictionFailed
@@ -67,6 +70,13 @@ class Checkpoint(msgspec.Struct, frozen=True):
     splits: list[tuple[str, int, float]] = []
 
 
+def retrieved(book: Book, request: PassagesRequested) -> Event:
+    """Return what a book's documents have for a request, without delay. Raises QuorumError."""
+    from quorum.connectors.documents import passages_for  # noqa: PLC0415 - most books have none
+
+    return request.answer(request.observed_at, passages_for(book, request))
+
+
 class Engine:
     """A replay of one book."""
 
@@ -89,6 +99,8 @@ class Engine:
         self.pacer: Pacer | None = None
         self.on_marks: Callable[[MarkedSpan], None] = self._log_marks
         """Receives the equity marks that a scan passed. A host that needs no events for them can replace it."""
+        self.retrieve: Callable[[PassagesRequested], Event] = partial(retrieved, desk.book)
+        """Searches the book's documents. An audit or a what-if replaces it."""
         self._predictor, self._predicted = predictor, 0
         """The book's model, and the number of market events that it has read. It is up to a frame ahead."""
         self._pending: list[tuple[int, int, int, Event]] = []
@@ -317,6 +329,8 @@ class Engine:
                 self._push(*self.exchange.submit(event))  # type: ignore[arg-type]
             elif kind is QuestionAsked:
                 self._push(*map(self.gateway.answer, event.requests()))  # type: ignore[attr-defined]
+            elif type(event) is PassagesRequested:
+                self._push(self.retrieve(event))
             elif kind is CancelRequested:
                 self._push(*self.exchange.cancel(event))  # type: ignore[arg-type]
             elif kind is ActionApplied:

@@ -130,7 +130,7 @@ class Run:
         log = open_log(out, settings.log, watch.apply)
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
         past = Past(settings.archive, self.book, settings.start_ns)
-        data = Data(self._frames(), archived_inputs(source), past)
+        data = Data(self._frames(), archived_inputs(source), past, settings.passages)
         engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
         engine.stop = self._stopped.is_set()
 

@@ -26,6 +26,8 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     """Recorded verdicts: a run's folder, a cassette or an archive. None means that voters are asked."""
     cassette: Path | None = None
     """Folder with recorded model answers. If `on_unrecorded` is `ask`, missing answers are requested and added."""
+    passages: Path | None = None
+    """A run whose passages are used. The library is then not opened: a stranger's book may name any file."""
 
 
 class Settings(Sources, frozen=True, kw_only=True):

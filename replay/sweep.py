@@ -39,6 +39,7 @@ from quorum.reports.measures.unmodeled import unmodeled
 from quorum.reports.measures.watch import TradingWatch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.book.costs import Fees
 from quorum.schemas.book.parse import Scalar, parse_book, with_values
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
@@ -173,7 +174,7 @@ class SharedData:
         source = open_archive(sources.archive, book, sources.start_ns, sources.end_ns)
         self.frames = list(source.frames())
         past = Past(sources.archive, book, sources.start_ns, warm_from_ns)
-        self.data = Data(self.frames, list(archived_inputs(source)), past)
+        self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
         self._noted = source.unmodeled
         self._sampled: dict[tuple[int, int], Prices] = {}
@@ -272,7 +273,13 @@ def question_settings(book: Book) -> bytes:
     """Return the settings that determine which questions are asked. Limits and stops usually do not."""
     if book.questions_depend_on_trades or book.questions_follow_rule:
         return encode(book)
-    shown = {"horizon": book.strategy.bias_ttl_min, "costs": (book.venue, book.instruments), "rule": book.strategy.rule}
+    costs = [getattr(book.venue, name) for name in (*Fees.__struct_fields__, "fees")], book.instruments
+    shown = {"horizon": book.strategy.bias_ttl_min, "costs": costs, "rule": book.strategy.rule}
     weighted = book.votes_on_weights and book.instruments
-    terms = instruction_of(book), weighted, {name: value for name, value in shown.items() if book.shows(name)}
+    terms = (
+        instruction_of(book),
+        book.documents,
+        weighted,
+        {name: value for name, value in shown.items() if book.shows(name)},
+    )
     return msgspec.json.encode((book.name, book.features, book.text, book.analysts, book.models, book.consensus, terms))

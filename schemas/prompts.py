@@ -43,12 +43,13 @@ SLOTS: dict[str, tuple[str, ...]] = {
 PRICE_SLOTS = tuple(name for name in SLOTS if name not in ("instrument", "text_count", "text_sentiment"))
 """Slots with market data. A prompt that shows the price needs at least one of them; other prompts cannot use them."""
 CANDLES, LONGER = "candles", "longer"
-LINES = ("indicators", "horizon", "costs", "rule", "account", "votes")
+LINES = ("indicators", "horizon", "costs", "rule", "account", "votes", "documents")
 """Slots without a format that stand for whole lines."""
 DEPENDS_ON = {
     "horizon": "strategy.bias_ttl_min",
-    "costs": "fees, slippage, shortable",
+    "costs": "fees, shortable",
     "rule": "the rule's side",
+    "documents": "the library",
     "account": "any trade",
     "votes": "any answer",
     "similar trades": "any trade",
@@ -66,6 +67,8 @@ Last price: {{close}}, {{observed_at}} old, {{return_since_ask}} since the last 
 
 {{indicators}}
 {{rule}}
+
+{{documents}}
 
 Recent texts on it: {{text_count}}, mean score by a word list {{text_sentiment}} (-1 to 1). Newest first:
 {{texts}}"""

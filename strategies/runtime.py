@@ -78,6 +78,10 @@ def check_code(book: Book) -> None:
 
 def check_live_code(book: Book) -> None:
     """Run the file of the book's rule or model. Raises BookError unless it loads, fits the book, and can run live."""
+    if book.documents:
+        from quorum.connectors.documents import library_of
+
+        library_of(book)  # a missing one would otherwise show only as alerts
     if code := model_of(book):
         from quorum.strategies.model.features import FeatureRows
 

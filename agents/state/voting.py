@@ -13,7 +13,7 @@ from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Reading
 from quorum.schemas.events.decisions import ConsensusReached, Vote
-from quorum.schemas.events.parts import VotePart
+from quorum.schemas.events.parts import Passage, VotePart
 from quorum.schemas.events.rollout import VOTING, ModelStageChanged
 from quorum.schemas.events.verdicts import (
     Action,
@@ -79,6 +79,25 @@ class ChartState(State, kw_only=True):
         for length, empty in fresh.candles.items():
             if length in saved:
                 saved[length].move(empty, reindex)
+
+
+class Search(msgspec.Struct):
+    """A question that waits for passages until a time. `found` has None for an instrument that still lacks them."""
+
+    draft: QuestionAsked
+    until: int
+    found: dict[str, tuple[Passage, ...] | None]
+
+
+class DocumentsState(Timed, kw_only=True):
+    """Searches by the id of their question. `due` is the time at which the first is late."""
+
+    open: dict[str, Search] = {}
+    alerted_at: int = 0
+
+    def reset_due(self) -> None:
+        """Ask for a clock tick when the first search is late."""
+        self.due = min([each.until for each in self.open.values()], default=NEVER)
 
 
 class ScreenState(Timed, kw_only=True):
@@ -166,6 +185,7 @@ class VotingState(State, kw_only=True):
 
     questions: QuestionsState
     chart: ChartState
+    documents: DocumentsState = msgspec.field(default_factory=DocumentsState)
     screen: ScreenState
     consensus: ConsensusState
     outcomes: OutcomesState

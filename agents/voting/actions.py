@@ -15,6 +15,10 @@ def on_action_applied(voting: Voting, event: ActionApplied) -> tuple[Event, ...]
     state.questions.asked_price[k] *= event.factor
     voting.excursions.scale(k, event.factor)
     voting.chart.scale(k, event.factor, 1 / event.factor if event.action == "split" else 1.0)
+    if event.action == "split":  # a question that waits for passages would be asked at the old prices
+        searches = state.documents
+        searches.open = {question: each for question, each in searches.open.items() if event.key not in each.found}
+        searches.reset_due()
     for prediction in state.outcomes.open:
         if prediction.index == k:
             prediction.price *= event.factor

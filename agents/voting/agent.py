@@ -44,6 +44,7 @@ class Voting(Agent[VotingState]):
         """Start without questions. Raises BookError if the prompt does not fit the book."""
         n, book = len(view.instruments), view.book
         self.slots = frozenset(slot.name for slot in book.slots)
+        self.retrieves = book.retrieves
         self.chart = Chart(view, tuple(sources_of(book)))
         state = VotingState(
             questions=QuestionsState(
@@ -73,6 +74,12 @@ class Voting(Agent[VotingState]):
         self.excursions.queue(frame, lo, hi)
         if self.chart.sources:
             self.chart.queue(frame, lo, hi)
+
+    def ask(self, cause: Event, draft: QuestionAsked) -> list[Event]:
+        """Put a question to the models that it names, else to the screening model, else to every voter."""
+        if draft.models or self.screen:
+            return [self.derive(replace(draft, models=draft.models or (self.screen,)), cause)]
+        return self.put(cause, draft)
 
     def put(self, cause: Event, draft: QuestionAsked) -> list[Event]:
         """Put a question to every voter but the screen, and mark those whose answers will not be counted."""

@@ -122,8 +122,9 @@ def reading_in(series: Mapping[str, Published], name: str, k: int, key: str, now
     own = np.flatnonzero((known == k) | (known == EVERY_INSTRUMENT))[::-1]
     if not len(own):
         return None
-    observed_at, about, index, value = (column.item(own[rows.occurred_at[own].argmax()]) for column in rows)
-    return Reading(key=key if index == k else MARKET, name=name, about=about, observed_at=observed_at, value=value)
+    i = own[rows.occurred_at[own].argmax()]
+    key, about, at = key if known[i] == k else MARKET, rows.occurred_at.item(i), rows.observed_at.item(i)
+    return Reading(key=key, name=name, about=about, observed_at=at, value=rows.value.item(i))
 
 
 def _newness(reading: Reading) -> tuple[int, int]:

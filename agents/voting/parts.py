@@ -97,7 +97,7 @@ def _terms(voting: Voting, index: int, price: PricePart) -> dict[str, Any]:
         horizon_min = 0 if book.votes_on_weights else book.strategy.bias_ttl_min
         terms |= {"horizon_min": horizon_min, "every_min": book.analysts.every_min}
     if "costs" in voting.slots:
-        bps = view.fee_bps(index, 1) + view.fee_bps(index, -1) + 2 * book.venue.slippage_bps
+        bps = view.fee_bps(index, 1) + view.fee_bps(index, -1)  # no slippage: each seed of an experiment has its own
         shortable = any(book.instruments[k].shortable for k in view.listings[index])
         terms |= {"round_trip_bps": round(10 * bps) / 10, "shortable": shortable}
     if "rule" in voting.slots and book.strategy.code:

@@ -19,6 +19,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import SeenText
 from quorum.agents.text.disguise import cleaned
 from quorum.agents.voting.agent import Voting
+from quorum.agents.voting.documents import search
 from quorum.agents.voting.parts import parts_of
 from quorum.agents.voting.prompt import digest_of
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event, derived_id
@@ -176,7 +177,8 @@ def on_analysis_requested(voting: Voting, event: AnalysisRequested) -> Iterable[
     parts = _parts_of_all(voting, now) if key == PORTFOLIO else parts_of(voting, index, now)
     state.asked_at[:], state.asked_price[:] = noted
     draft = replace(_draft(voting, event, key, parts, "request"), models=models, shadows=models)
-    return [voting.derive(replace(draft, question=ANALYSIS + draft.question, deadline_at=now + voting.deadline), event)]
+    draft = replace(draft, question=ANALYSIS + draft.question, deadline_at=now + voting.deadline)
+    return search(voting, event, draft) if voting.retrieves else voting.ask(event, draft)
 
 
 def _is_voted_on(voting: Voting, index: int) -> bool:
@@ -184,9 +186,9 @@ def _is_voted_on(voting: Voting, index: int) -> bool:
 
 
 def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> list[Event]:
-    """Return a question to every voter, or only to the screening model if there is one."""
+    """Return a question, or the requests for the passages that it waits for."""
     draft = _draft(voting, cause, instrument, parts, trigger)
-    return [voting.derive(draft, cause)] if voting.screen else voting.put(cause, draft)
+    return search(voting, cause, draft) if voting.retrieves else voting.ask(cause, draft)
 
 
 def _question_id(voting: Voting, cause: Event, instrument: str) -> str:
@@ -204,7 +206,7 @@ def _draft(
         observed_at=0,
         question=_question_id(voting, cause, instrument),
         instrument=instrument,
-        models=(voting.screen,),
+        models=(),
         prompt=prompt,
         prompt_version=settings.prompt.id if settings.prompt else settings.prompt_version,
         prompt_sha256=digest_of(prompt),

@@ -78,7 +78,7 @@ def _fits(every_s: int, bar_s: int) -> bool:
 
 
 def _expression(text: str, instruments: tuple[str, ...], bar_s: int) -> Source:
-    from quorum.agents.series.expressions import series_of  # noqa: PLC0415 - loads every indicator
+    from quorum.agents.indicators.expressions import series_of  # noqa: PLC0415 - loads every indicator
 
     series, index = series_of(text), None
     while series.definition in ("every", "of"):

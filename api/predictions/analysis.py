@@ -29,6 +29,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError, NotFoundError, QuorumError
 from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import (
     PricePart,
     QuestionAsked,
@@ -208,9 +209,9 @@ async def ask_now(
         return [each for kind in kinds for each in latest.between(sent.seq, latest.last_seq, kind)]
 
     def question() -> QuestionAsked | None:
-        return next(
-            (each for each in logged(QuestionAsked) if each.seq == sent.seq and each.trigger == "request"), None
-        )
+        searched = {each.question for each in logged(PassagesRequested) if each.seq == sent.seq}
+        own = (each for each in logged(QuestionAsked) if each.seq == sent.seq or each.question in searched)
+        return next((each for each in own if each.trigger == "request"), None)
 
     if not (sent.seq and await sources.until(question, PATIENCE_S) and (asked := question())):
         raise LogError(f"{source.id} has not asked its models yet; try again with the same Idempotency-Key")

@@ -77,7 +77,7 @@ def encoders(*, minilm: bool) -> dict[str, tuple[int, Encoder]]:
         ),
     }
     if minilm:
-        from benchmarks.meaning.minilm import MiniLM  # noqa: PLC0415 - needs its own packages
+        from quorum.connectors.documents.embeddings import MiniLM  # noqa: PLC0415 - needs its own packages
 
         model = MiniLM()
         found["MiniLM"] = (model.size_bytes, lambda texts: model.encode([model.ids(text) for text in texts]))
@@ -135,7 +135,7 @@ def decisions(pairs: dict[str, Pairs]) -> Table:
 def main() -> None:
     """Print both tables."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--minilm", action="store_true", help="add MiniLM; needs benchmarks/meaning/requirements.txt")
+    parser.add_argument("--minilm", action="store_true", help="add MiniLM; needs the extra `documents`")
     arguments = parser.parse_args()
     if not NEWS.is_file():
         raise SystemExit(f"recall: no recording at {NEWS}")

@@ -111,7 +111,9 @@ def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
     likely, worst = sum(each.likely_usd for each in found), sum(each.worst_retried_usd for each in found)
     questions = sum(each.questions for each in found)
     text = f"{questions:,} unanswered questions will likely cost ${likely:,.2f}, at worst ${worst:,.2f}"
-    if any(book.analysts.screen or book.questions_depend_on_trades for book in preview.asking.values()):
+    if any(
+        x.analysts.screen or x.questions_depend_on_trades or x.questions_follow_rule for x in preview.asking.values()
+    ):
         text += ", not counting those that depend on a screen or earlier trades"
     if plan.matrix.search:
         text += " (for trials drawn at random; the search may prefer costlier ones)"

@@ -43,13 +43,20 @@ With names of your own, and with what a file does not tell:
 \b
 Texts; use --check to see the report without writing anything:
   quorum import tweets.jsonl.gz --key BTC --source some_account --check
+
+\b
+Filings, reports and playbooks:
+  quorum import documents 10-K.htm --key AAPL --known-at 2024-11-01T06:01-04:00
 """
-KINDS = ("bars", "ticks", "funding", "actions", "series", "tweets", "news")
+KINDS = ("bars", "ticks", "funding", "actions", "series", "tweets", "news", "documents")
 Paths = Annotated[
     list[Path], typer.Argument(help=f"Files or folders. A first word may say what they contain: {', '.join(KINDS)}.")
 ]
 InstrumentId = Annotated[
     str, typer.Option(help="SYMBOL@venue, in which {symbol} and {file} are replaced. Default: {symbol}@file.")
+]
+Maps = Annotated[
+    list[str] | None, typer.Option("--map", help="OURS=THEIRS: name a column, or give its number; repeatable.")
 ]
 ClockSkew = Annotated[
     str,
@@ -61,9 +68,7 @@ def import_(
     paths: Paths,
     into: Annotated[Path, typer.Option(help="Archive folder; created if missing.")] = Path("archive"),
     instrument: InstrumentId = "",
-    maps: Annotated[
-        list[str] | None, typer.Option("--map", help="OURS=THEIRS: name a column, or give its number; repeatable.")
-    ] = None,
+    maps: Maps = None,
     interval: Annotated[str, typer.Option(help="Bar length: 15s, 1m, 4h, 1d.")] = "",
     time_is: Annotated[
         Literal["auto", "open", "close"], typer.Option(help="Whether a bar's time is its open or its close.")
@@ -72,6 +77,8 @@ def import_(
     tz: Annotated[str, typer.Option(help="Time zone of times without one: America/New_York, UTC+2.")] = "",
     key: Annotated[str, typer.Option(help="Subject of the texts: BTC. Default: each row's symbol.")] = "",
     source: Annotated[str, typer.Option(help="Author or publisher of texts without one.")] = "",
+    known_at: Annotated[str, typer.Option(help="When documents became known: 2025-01-31T16:30-05:00.")] = "",
+    embeddings: Annotated[Literal["minilm", "titan"] | None, typer.Option(help="Model for documents.")] = None,
     symbol: Annotated[str, typer.Option(help="Symbols to take from a file with several: FB,META.")] = "",
     decimal: Annotated[Literal[".", ","] | None, typer.Option(help="Decimal mark, if 1,234 could be either.")] = None,
     clock_skew: ClockSkew = "auto",
@@ -115,7 +122,15 @@ def import_(
         start_ns=parse_time(start),
         end_ns=parse_time(end),
     )
-    _asking(partial(_import, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
+    if has_kind and str(paths[0]) == "documents":
+        from quorum.cli.data.documents import import_documents
+
+        if as_json or settings != Settings(kind=settings.kind, key=key, source=source):
+            raise ArchiveError("documents take only --into, --key, --source, --known-at, --embeddings and --check")
+        return import_documents(paths[1:], into, (known_at, key, source), embeddings, dry=check)
+    if known_at or embeddings:
+        raise ArchiveError("--known-at and --embeddings are for documents; write `quorum import documents FILE`")
+    return _asking(partial(_import, _files(paths[has_kind:]), into, dry=check, as_json=as_json), settings)
 
 
 def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from fractions import Fraction
+from functools import partial
 from typing import TypeVar
 
 from msgspec.structs import replace
@@ -19,7 +20,7 @@ from msgspec.structs import replace
 from quorum.connectors.voters.portfolio import by_symbol
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
-from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import AccountPart, CandlesPart, Passage, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.events.verdicts import (
     PORTFOLIO,
@@ -30,7 +31,7 @@ from quorum.schemas.events.verdicts import (
     TextPart,
     VerdictRequested,
 )
-from quorum.schemas.fields import MAX_PRICE, MAX_TEXT_CHARS, MIN_PRICE
+from quorum.schemas.fields import MAX_NOTE_CHARS, MAX_PRICE, MAX_TEXT_CHARS, MIN_PRICE
 from quorum.schemas.prompts import MASKED_LEVEL, mask_factors
 
 Q = TypeVar("Q", bound=Question)
@@ -107,7 +108,7 @@ def as_shown(request: Q) -> Q:
         request = replace(request, prompt=tuple(own))
     match request.prompt:
         case (InstructionPart(mask=True) as instruction, PricePart() as price, *rest):
-            texts = [part for part in rest if isinstance(part, TextPart)]
+            texts = [part for part in rest if isinstance(part, TextPart | Passage)]
         case _:
             return request
 
@@ -115,21 +116,19 @@ def as_shown(request: Q) -> Q:
         level = amount / price.close * BASE
         return level if LOWEST <= level <= HIGHEST else None
 
+    def masked_quote(part: TextPart | Passage) -> PromptPart:
+        part = replace(part, cites=NAME, source=f"{NAME} {sources.index(part.source) + 1}")
+        hide = partial(masked_text, part.text, request.instrument, instruction.mask_names)
+        if isinstance(part, Passage):  # its amounts are seldom prices
+            return replace(part, title=NAME, text=hide(lambda _: None)[:MAX_NOTE_CHARS])
+        return replace(part, about=part.about and NAME, text=hide(rebased)[:MAX_TEXT_CHARS])
+
     sources = list(dict.fromkeys(part.source for part in texts))
     prompt = (
         InstructionPart(text=f"{NOTE}\n\n{instruction.text}", sample=instruction.sample),
         _masked_price(price),
         *(replace(masked, cites=NAME) for part in rest if (masked := _masked(part, price))),
-        *(
-            replace(
-                part,
-                cites=NAME,
-                about=part.about and NAME,
-                source=f"{NAME} {sources.index(part.source) + 1}",
-                text=masked_text(part.text, request.instrument, instruction.mask_names, rebased)[:MAX_TEXT_CHARS],
-            )
-            for part in texts
-        ),
+        *map(masked_quote, texts),
     )
     return relabeled(replace(request, prompt=prompt), ASSET, MASKED_AT)
 

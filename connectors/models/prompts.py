@@ -23,7 +23,7 @@ from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.wording import age, number
 from quorum.connectors.voters.portfolio import by_symbol, symbols_of
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, Passage, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.verdicts import (
     InstructionPart,
     PricePart,
@@ -128,6 +128,7 @@ def _lines(slot: Slot, request: Question, price: PricePart | None, now: int) -> 
         "costs": wording.costs(terms),
         "rule": wording.rule(terms),
         "account": wording.account(next(iter(_all(request, AccountPart)), None), price),
+        "documents": _passages(_all(request, Passage), now),
         "votes": wording.votes(_all(request, VotePart), now),
     }
     return lines.get(slot.name, ())
@@ -217,6 +218,15 @@ def quoted(text: str, limit: int) -> str:
     is_complete = len(pieces) == len(text) and (not ends or ends[-1] <= limit)
     inside = "".join(pieces if is_complete else pieces[: bisect_right(ends, limit)])
     return f'"{inside}"' if is_complete else f'"{inside}" (cut)'
+
+
+def _passages(passages: Sequence[Passage], now: int) -> Iterator[str]:
+    if passages:
+        yield "Passages from documents that are near to the situation. They may be out of date:"
+    for place, part in enumerate(passages, start=1):
+        title, source = quoted(part.title, SOURCE_CHARS), quoted(part.source, SOURCE_CHARS)
+        yield f"{place}. from {title}, source {source}, {age(part.observed_at, now)} old"
+        yield f"> {quoted(part.text, TEXT_CHARS)}"
 
 
 def _quoted(texts: Sequence[TextPart], shown: Sequence[str], now: int) -> str:

@@ -68,7 +68,7 @@ def costs(terms: TermsPart) -> Iterator[str]:
     """Yield what a trade costs, and what a SELL can do."""
     if terms.round_trip_bps is not None:
         shorts = "Short positions are allowed." if terms.shortable else "It cannot be sold short."
-        yield f"Costs: {number(terms.round_trip_bps / 100)} % to enter and leave. A smaller move loses money. {shorts}"
+        yield f"Costs: {number(terms.round_trip_bps / 100)} % to enter and leave, plus slippage. {shorts}"
 
 
 def rule(terms: TermsPart) -> Iterator[str]:

@@ -168,7 +168,7 @@ class Repeated:
         predictor = JournaledPredictions(run) if model_of(book) else None
         self._texts = opened.enter_context(closing(archived_inputs(self._source)))
         inputs = self._texts if self._stated is None else islice(self._texts, self._count(*ARCHIVED))
-        data = Data(self._frames(), inputs, self._past(book, span[0]))
+        data = Data(self._frames(), inputs, self._past(book, span[0]), run.root)
         self._engine = Backtest(
             book, data, self._gateway, sink=self._log, runtime=runtime, predictor=lambda _: predictor
         )

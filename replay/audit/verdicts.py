@@ -22,6 +22,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
 from quorum.reports.measures.answers import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven, VerdictRequested
 from quorum.storage.archive.files import Place
@@ -152,6 +153,8 @@ class JournaledPredictions:
 
 
 def trusted_predictions(counts: Mapping[str, int]) -> Iterator[str]:
-    """Yield what an audit takes on trust of a model, given the journal's entries by type."""
+    """Yield what an audit takes on trust of models, given the journal's entries by type."""
     if count := counts.get(PositionPredicted.__name__, 0) + counts.get(PredictionFailed.__name__, 0):
         yield f"{count:,} answers of the book's @model, which an audit never runs"
+    if count := counts.get(PassagesRetrieved.__name__, 0):
+        yield f"the results of {count:,} searches in documents, which an audit never repeats"

@@ -54,6 +54,8 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
         raise ArchiveError(f"{run.folder}: is a live session, or does not name its inputs; {FROM_LIVE}")
     if run.summary.interrupted:
         raise ArchiveError(f"{run.folder}: was interrupted, so a what-if would cover more; replay it to its end first")
+    if run.book.retrieves and run.summary.log != "full":
+        raise ArchiveError(f"{run.folder}: did not keep the passages that its models saw; replay it with --log full")
     verdicts = folder if run.summary.log == "full" else _recording(replayed.verdicts, folder)
     if out.resolve() in (folder, verdicts):
         raise ArchiveError(f"{out}: the what-if would replace a run that it reads; choose another folder with --out")
@@ -64,6 +66,7 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
         end_ns=replayed.end_ns,
         verdicts=verdicts,
         cassette=_recording(replayed.cassette, folder),
+        passages=folder,
         report=False,
         log=run.summary.log,
     )

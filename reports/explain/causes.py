@@ -12,6 +12,7 @@ from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import Event
 from quorum.schemas.events import accounting, control, decisions, execution, lifecycle, trades, verdicts
 from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DERIVED_TOPICS
 
@@ -124,7 +125,7 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
         yield timeline.get(event.text, _TEXTS) or event.text
     elif isinstance(event, _Vote):
         yield from (timeline.get(vote.verdict, ("verdicts",)) or vote.verdict for vote in event.votes if vote.verdict)
-    elif isinstance(event, _Verdict):
+    elif isinstance(event, _Verdict | PassagesRetrieved):
         yield timeline.get(verdicts.asked_id(event.cause), ("verdict-requests",)) or event.cause
     elif isinstance(event, verdicts.QuestionAsked):
         yield from _cited(timeline, event)

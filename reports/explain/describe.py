@@ -27,6 +27,7 @@ from quorum.schemas.events import (
     verdicts,
 )
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
 
@@ -203,6 +204,8 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"{', '.join(e.models)} {'was' if len(e.models) == 1 else 'were'} asked about {e.instrument}"
         f" {_TRIGGERS[e.trigger]}" + (f" ({', '.join(e.shadows)} without a vote)" if e.shadows else "")
     ),
+    PassagesRequested: lambda e: f"The documents on {e.key} were searched for: {e.query}",
+    PassagesRetrieved: lambda e: _with(f"Passages found on {e.key}: {len(e.passages)}", e.failure),
     verdicts.VerdictGiven: _verdict,
     verdicts.VerdictFailed: lambda e: _with(f"{e.model} gave no answer ({_words(e.reason)})", e.detail),
     decisions.ConsensusReached: lambda e: (

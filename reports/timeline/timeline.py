@@ -28,6 +28,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.decisions import NewsDiscarded, NewsFlagged, NewsVetted
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
@@ -49,7 +50,7 @@ CHECKPOINT_EVENTS = 256
 RECENT_HEADS = 16
 BULKY = (
     *(TweetPosted, NewsPublished, NewsVetted, NewsDiscarded, NewsFlagged),
-    *(QuestionAsked, VerdictGiven, VerdictFailed, PositionPredicted),
+    *(QuestionAsked, VerdictGiven, VerdictFailed, PositionPredicted, PassagesRequested, PassagesRetrieved),
 )
 """Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
 _RESIDENT = BookChanged, EquityMarked

@@ -227,7 +227,8 @@ def replay_coalitions(
             elif unknown := played.unanswered - results[NOBODY].unanswered:
                 raise BookError(
                     f"{run.folder}: with {', '.join(sorted(silent))} silent, the book asks {min(unknown)[0]} questions"
-                    " that have no recorded answer, because they show its trades; replay it without rag.show_to_models"
+                    " that have no recorded answer, because they follow its trades; replay it with"
+                    " analysts.prompt: market, and without rag.show_to_models"
                 )
             results[silent] = played._replace(fills=[])  # only the check needs them, and they take the most memory
             advance(1)

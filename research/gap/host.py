@@ -27,6 +27,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked, TradeConfirmed, TradeDeclined, clock_id
 from quorum.schemas.events.decisions import ConfirmationRequested
+from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.execution import CancelRequested, FundingPaid, OrderRequested
 from quorum.schemas.events.market import FundingSettled
 from quorum.schemas.events.verdicts import QuestionAsked
@@ -180,6 +181,8 @@ class Host:
             elif isinstance(event, QuestionAsked):
                 for request in event.requests():
                     self._push(self._voters.answer(request, self._desk.book, self._step))
+            elif isinstance(event, PassagesRequested):
+                self._push(self._voters.passages(event, self._step))
             elif isinstance(event, ConfirmationRequested):
                 self._confirmations[event.instrument, event.side, event.request] = event.id
 

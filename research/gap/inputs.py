@@ -32,6 +32,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import BacklogFound, ClockTicked, Command, HistoryGiven
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.execution import FundingPaid
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.events.predictions import PositionPredicted, Prediction
@@ -118,10 +119,20 @@ class Voters:
         requests = list(requests_of(session.derived(QuestionAsked)).values())
         self._requests = Counterparts(requests, "model", "instrument", "trigger")
         self._verdicts = {each.cause: each for each in reversed(session.entries) if isinstance(each, Verdict)}
+        self._searches = Counterparts(session.derived(PassagesRequested), "key")
+        self._found = {each.cause: each for each in reversed(session.entries) if isinstance(each, PassagesRetrieved)}
         self.borrowed: Counter[Step] = Counter()
         """Questions to outside models that got the answer to a prompt with other contents."""
         self.unanswered: Counter[Step] = Counter()
         """Questions to outside models for which the session has no answer."""
+
+    def passages(self, request: PassagesRequested, step: Step) -> list[Timed]:
+        """Return what the session's search found, or nothing if it has no such result."""
+        asked = self._searches.find(request, request.deadline_at - request.observed_at)
+        if not (asked and (live := self._found.get(asked.id))):
+            return []
+        at = request.observed_at + (live.observed_at - asked.observed_at) * (step >= Step.VERDICT_DELAYS)
+        return [(at, RANK_OF[PassagesRetrieved], request.answer(at, live.passages, live.failure))]
 
     def answer(self, request: VerdictRequested, book: Book, step: Step) -> list[Timed]:
         """Return the verdict on a request, or nothing if it never arrives."""

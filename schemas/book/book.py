@@ -130,6 +130,15 @@ class TextSettings(Section, frozen=True, kw_only=True):
         return self.window_min if self.review_min is None else self.review_min
 
 
+class DocumentSettings(Section, frozen=True, kw_only=True):
+    """Filings, reports and playbooks from which questions quote."""
+
+    library: Annotated[str, Meta(min_length=1, max_length=4096)]
+    """The file that `quorum import documents` wrote, relative to the book's file."""
+    passages: Annotated[int, within(0, 20)] = 3
+    """Number of passages per instrument in a question."""
+
+
 class AnalystSettings(Section, frozen=True, kw_only=True):
     """Which voters are asked, and when."""
 
@@ -272,6 +281,8 @@ class Book(Section, frozen=True, kw_only=True):
     """Interval between samples of the book's equity, in minutes."""
     features: FeatureSettings = FeatureSettings()
     text: TextSettings = TextSettings()
+    documents: DocumentSettings | None = None
+    """The documents that models see; null shows none."""
     analysts: AnalystSettings = AnalystSettings()
     consensus: ConsensusSettings = ConsensusSettings()
     rollout: RolloutSettings = RolloutSettings()
@@ -358,6 +369,11 @@ class Book(Section, frozen=True, kw_only=True):
             return ()
         has_side = self.strategy.rule != "none" and not self.has_portfolio
         return tuple([slot for slot in slots_of(prompt.text if prompt else "") if slot.name != "rule" or has_side])
+
+    @property
+    def retrieves(self) -> bool:
+        """Whether questions wait for passages from documents."""
+        return bool(self.documents and self.documents.passages) and self.shows("documents")
 
     def shows(self, name: str) -> bool:
         """Return whether questions have a slot of this name."""

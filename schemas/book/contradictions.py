@@ -36,6 +36,7 @@ def contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "strategy.with", f"the rule {book.strategy.rule} has no parameters; its periods are under `features`"
     if book.risk.order_quantity is not None and book.risk.sizing != "fixed_fraction":
         yield "risk.sizing", "has no effect while risk.order_quantity fixes the size; remove one of them"
+    yield from _document_contradictions(book)
     yield from _memory_contradictions(book)
     yield from book.breakers.contradictions()
     yield from _command_contradictions(book)
@@ -137,6 +138,11 @@ def _exit_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "exits.take_profits", "they must add up to less than 100 %; close the rest with strategy.target_atr"
     if gains and strategy.target_atr and gains[-1] >= strategy.target_atr:
         yield "exits.take_profits", "strategy.target_atr closes the position first; raise it or set it to null"
+
+
+def _document_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    if book.documents and book.documents.passages and book.slots and not book.retrieves:
+        yield "documents", "the prompt has no slot {{documents}}; add it, or set documents.passages to 0"
 
 
 def _memory_contradictions(book: Book) -> Iterator[tuple[str, str]]:

@@ -47,7 +47,7 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     orders: Count = 0
     """Number of orders and cancels that the book has requested since its first entry."""
     requests: Count = 0
-    """Number of `QuestionAsked` events of the book since its first entry."""
+    """Number of the book's events on `verdict-requests` since its first entry."""
     bars_needed: Count = 0
     """Number of bars that must still close before every instrument has enough history for the book's rule."""
     warm_at: TimeOrZero = 0

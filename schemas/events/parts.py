@@ -5,9 +5,11 @@ from __future__ import annotations
 from typing import Annotated, Literal
 
 from quorum.schemas.base import Record
-from quorum.schemas.fields import FEW, Count, Label, Name, PositiveInt, Share, Time, TimeOrZero
+from quorum.schemas.fields import FEW, Count, Label, Name, Note, PositiveInt, Share, Time, TimeOrZero
 
 Action = Literal["BUY", "SELL", "HOLD"]
+PASSAGE_CHARS = 700
+"""Maximum length of a passage. MiniLM reads about that much of a text with many numbers."""
 Column = Annotated[tuple[float, ...], FEW]
 
 
@@ -29,7 +31,7 @@ class TermsPart(CitingPart, frozen=True, kw_only=True, tag="terms"):
     """Trading time for which a vote is in force, and after which it is scored unless it names another."""
     every_min: Count = 0
     round_trip_bps: float | None = None
-    """Fees, spread, taxes and slippage of buying and selling at the market, without a minimum fee."""
+    """Fees, spread and taxes of buying and selling at the market, without slippage or a minimum fee."""
     shortable: bool = False
     rule: Literal["long", "short", "flat", "undecided"] | None = None
     """What the book's rule wants."""
@@ -88,3 +90,11 @@ class AccountPart(CitingPart, frozen=True, kw_only=True, tag="account"):
     quantity: float | None = None
     equity: float | None = None
     currency: Label = ""
+
+
+class Passage(CitingPart, frozen=True, kw_only=True, tag="passage"):
+    """A piece of a document, always quoted. `observed_at` is when the document became known."""
+
+    source: Label
+    title: Label
+    text: Note

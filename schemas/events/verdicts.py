@@ -10,7 +10,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event, Record
-from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import AccountPart, CandlesPart, CitingPart, Passage, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.parts import Action as Action  # noqa: PLC0414 # part of a verdict
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
@@ -98,7 +98,9 @@ class TextPart(CitingPart, frozen=True, kw_only=True, tag="text"):
     """The key that the text was filed under, unless that is the question's instrument or `market`."""
 
 
-PromptPart = InstructionPart | PricePart | TextPart | TermsPart | CandlesPart | ValuePart | VotePart | AccountPart
+PromptPart = (
+    InstructionPart | PricePart | TextPart | TermsPart | CandlesPart | ValuePart | VotePart | AccountPart | Passage
+)
 
 
 class Question(Event, frozen=True, kw_only=True):

@@ -113,6 +113,9 @@ def load_files(data: dict[str, Any], path: Path) -> dict[str, Any]:
     analysts = data.get("analysts")
     if isinstance(analysts, dict) and isinstance(analysts.get("prompt"), str):
         analysts["prompt"] = prompt_of(analysts["prompt"], path.parent)
+    documents = data.get("documents")
+    if isinstance(documents, dict) and isinstance(documents.get("library"), str):
+        documents["library"] = str((path.parent / documents["library"]).absolute())
     strategy = data.get("strategy")
     if isinstance(strategy, dict) and strategy.get("rule", "none") not in ("ema_cross", "none", "portfolio_vote"):
         strategy["rule"] = _rule_named(strategy["rule"], path)

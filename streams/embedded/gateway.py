@@ -9,6 +9,7 @@ from itertools import chain
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
+from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import (
     ModelCallStarted,
     QuestionAsked,
@@ -58,6 +59,8 @@ class Gateway(Part):
         for request in requests_of(questions).values():
             if request.deadline_at > self._clock() and not answering.is_answered(request.id):
                 answering.ask(request)
+        for search in (each for each in requests if isinstance(each, PassagesRequested)):
+            answering.searching.start(search)
         answering.step()
         for account in answering.accounts.values():
             account.update_metrics()

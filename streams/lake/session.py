@@ -23,6 +23,7 @@ from quorum.agents.frame import Frame
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, verdict_id
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
+from quorum.replay.engine import retrieved
 from quorum.replay.run import timing
 from quorum.replay.settings import Progress, Settings
 from quorum.reports.measures.prices import PriceSampler
@@ -35,6 +36,7 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookChangeRequested
+from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.execution import CancelRequested, ReleaseRequested
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.predictions import Prediction
@@ -234,7 +236,7 @@ class Session:
                 self._paper.add_order(event.seq, self._orders[-1], self._sent_at.get(event.id, event.observed_at))
             elif TOPIC_OF[type(event)] == BOOKS:
                 self._paper.add_decision(event.seq, event)
-            elif isinstance(event, QuestionAsked):
+            elif isinstance(event, QuestionAsked | PassagesRequested):
                 self._ask(event)
         failure = self._host.failure
         if failure is not None:
@@ -247,9 +249,14 @@ class Session:
             else:
                 self._push(answer)
 
-    def _ask(self, asked: QuestionAsked) -> None:
-        for request in asked.requests():
-            self._answer(request)
+    def _ask(self, asked: QuestionAsked | PassagesRequested) -> None:
+        if isinstance(asked, QuestionAsked):
+            for request in asked.requests():
+                self._answer(request)
+        elif live := self._live_answers.get(asked.answer(0).id):
+            self._awaited[live.id] = live
+        else:
+            self._push(retrieved(self.book, asked))
 
     def _answer(self, request: VerdictRequested) -> None:
         """Use the live answer if the same model was asked the same question; otherwise answer as a replay does."""

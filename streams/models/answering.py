@@ -26,6 +26,7 @@ from quorum.streams.models.accounts import Account, ModelClients, alert_of
 from quorum.streams.models.asking import Asking, drained, latency_ms
 from quorum.streams.models.limits import Circuit, State, terms_of
 from quorum.streams.models.recall import Key, Recall, repeated
+from quorum.streams.models.searching import Searching
 from quorum.streams.monitoring import metrics
 
 REMEMBERED_ANSWERS = 20_000
@@ -63,6 +64,7 @@ class Answering:
             for model, voter in outside(account.book, account.budget, account.record_call, clock).items()
         }
         """The models that need an open account, by book and name."""
+        self.searching = Searching(books, clock)
         self._recall = Recall(books)
         terms = terms_of(books)
         self._circuits: dict[Circuit, set[str]] = {}
@@ -84,7 +86,7 @@ class Answering:
     @property
     def wait_s(self) -> float:
         """How long the host may wait for requests before the next step."""
-        return BUSY_WAIT_S if len(self._asking) or self._deferred else IDLE_WAIT_S
+        return BUSY_WAIT_S if len(self._asking) or self._deferred or self.searching.open else IDLE_WAIT_S
 
     def is_open(self, book: str) -> bool:
         """Return whether a book's outside models may be called."""
@@ -119,6 +121,8 @@ class Answering:
 
     def step(self) -> None:
         """Start the calls that are possible now, and publish what has been answered or has failed."""
+        if found := self.searching.answers():
+            self._store(found)
         deferred, self._deferred = self._deferred, []
         for request in deferred:
             self._ask_outside(request)
@@ -145,6 +149,7 @@ class Answering:
 
     def close(self) -> None:
         """End the models' processes."""
+        self.searching.close()
         close_clients(self.outside.values())
 
     def _ask_outside(self, request: VerdictRequested) -> None:

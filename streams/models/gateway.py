@@ -22,6 +22,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, RefusedError
+from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
 from quorum.schemas.topics import REQUESTS
 from quorum.streams.kafka.publisher import Publisher
@@ -163,12 +164,15 @@ class Gateway(Part):
         place = cast("int", message.partition()), cast("int", message.offset())
         record = Record(REQUESTS, *place, message.timestamp()[1], message.value())
         try:
-            requests = _requests(record)
+            asked = _asked(record)
         except RefusedError as refused:
             letter = refusal(record, refused.event_id or REQUESTS, str(refused), self._clock())
             self._publisher.publish([letter])
             log.warning("request refused", extra={"place": record.place, "reason": letter.reason})
-            requests = []
+            asked = None
+        if isinstance(asked, PassagesRequested) and not is_moved(message):
+            self._answering.searching.start(asked)
+        requests = asked.requests() if isinstance(asked, QuestionAsked) else []
         requests = [each for each in requests if not (self._answering.is_answered(each.id) or is_moved(message))]
         self._offset_tracker.add(*place, [each.id for each in requests])
         for request in requests:
@@ -243,10 +247,10 @@ class Gateway(Part):
         self._answering.drop(dropped)
 
 
-def _requests(record: Record) -> list[VerdictRequested]:
+def _asked(record: Record) -> QuestionAsked | PassagesRequested:
     if record.value is None:
         raise RefusedError("record", "", "is empty")
     event = decode(record.value)
-    if not isinstance(event, QuestionAsked):
+    if not isinstance(event, QuestionAsked | PassagesRequested):
         raise RefusedError(type(event).__name__, "type", f"does not belong on topic {REQUESTS}", event.id)
-    return event.requests()
+    return event

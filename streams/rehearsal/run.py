@@ -46,6 +46,8 @@ def rehearse(
     """
     if code := model_of(book):
         raise BookError(f"{code.file}: a @model cannot be rehearsed; omit --engine, or run `quorum live`")
+    if book.retrieves:
+        raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
     desk = Desk(book, REPLAY)
     if desk.voting.chart.series or (desk.strategy.ahead and desk.strategy.ahead.graph.series):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")

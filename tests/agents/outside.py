@@ -17,7 +17,7 @@ from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
 from quorum.schemas.events.decisions import ConfirmationRequested
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
-from quorum.schemas.events.verdicts import QuestionAsked, VerdictRequested
+from quorum.schemas.events.verdicts import PricePart, QuestionAsked, VerdictRequested
 from tests.agents.answers import accepted, canceled, expired, filled, no_verdict, rejected, verdict
 from tests.agents.builders import clock, confirm, decline, kill, minutes_of, pause, resume, rules, tweet
 
@@ -84,7 +84,7 @@ class Outside:
 
     def _verdict(self, request: VerdictRequested) -> Event:
         luck = luck_of(request.question, self._turn, 5) + luck_of(request.id, "own", 2)
-        price = request.prompt[1].close  # type: ignore[union-attr]
+        [price] = [part.close for part in request.prompt if isinstance(part, PricePart)]
         action = ("BUY", "BUY", "SELL", "SELL", "HOLD", "SELL")[luck]
         stop = {"BUY": 0.98, "SELL": 1.02}.get(action)
         return verdict(

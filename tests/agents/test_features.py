@@ -33,7 +33,7 @@ from quorum.agents.market.ingestion import window_move_pct
 from quorum.agents.series.evaluate import SHOWN, Interpreter
 from quorum.agents.series.graph import table_graph
 from quorum.agents.state.view import View
-from quorum.agents.voting.questions import _price_part
+from quorum.agents.voting.parts import _last_event
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -272,7 +272,7 @@ def test_instruments_do_not_affect_each_other() -> None:
 
 def last_id(desk: Desk, index: int) -> str:
     """Return the id that a question cites for an instrument's price."""
-    return _price_part(desk.voting, index, 0).cites
+    return _last_event(desk.view, index)[0]
 
 
 def test_last_id_returns_derived_and_producer_chosen_ids() -> None:

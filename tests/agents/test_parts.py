@@ -126,7 +126,7 @@ def traded(scale: float = 1.0, start: int = 0, *, mask: bool = False) -> Questio
 def test_a_model_sees_the_position_and_only_its_own_votes() -> None:
     first, _, third = (render(each).user for each in traded().requests())
     assert re.search(r"Position: long [\d.]+ from 7000, \+0\.\d\d % before costs", first)
-    assert "Costs: 0.22 % to enter and leave." in first
+    assert "Costs: 0.2 % to enter and leave" in first
     [buy], [sell] = (re.findall(r"2 h ago, (\w+) with confidence 1.00: (\w+)", each) for each in (first, third))
     assert (buy[0], sell[0], {buy[1], sell[1]}) == ("BUY", "SELL", {"right", "wrong"})
 

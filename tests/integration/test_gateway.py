@@ -18,6 +18,7 @@ from typing import cast
 import msgspec
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
+from msgspec.structs import replace
 
 from quorum.connectors.files.trust import trust
 from quorum.connectors.voters import Answer, Opinion, Voter, computed, offline_voters
@@ -26,6 +27,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode, encode
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.events.verdicts import (
     VerdictFailed,
@@ -39,10 +41,13 @@ from quorum.streams.kafka.reading import bounds, read_back
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.models.gateway import GROUP, Gateway
 from tests.agents.answers import as_logged
+from tests.agents.builders import BTC
 from tests.connectors.models.asking import question as model_question
 from tests.connectors.models.own import BUY, book_with
+from tests.documents.libraries import PLAYBOOK, reading_book, word_counts
 from tests.patience import PATIENCE_S, wait_for
 from tests.replay.test_gateway import book, request
+from tests.schemas.samples import full
 
 ROOT = Path(__file__).parents[2]
 HOLD = Opinion(action="HOLD", confidence=0.5, reasoning="Wait.")
@@ -271,3 +276,14 @@ def test_a_python_voter_runs_only_once_this_machine_trusts_it(kafka: Kafka, tmp_
             assert isinstance(verdict, VerdictGiven)
             assert (verdict.action, verdict.parameters_sha256, verdict.repeats) == ("BUY", own.code[0].sha256, "")
     assert ran.exists()
+
+
+def test_a_search_in_documents_is_answered(kafka: Kafka, tmp_path: Path) -> None:
+    now = time.time_ns()
+    search = replace(full(PassagesRequested), book="book", key=BTC, observed_at=now, deadline_at=now + 600 * NS_PER_S)
+    with word_counts(), running(Gateway(kafka, [reading_book(tmp_path)])):
+        Publisher(kafka).publish([search])
+        wait_for(lambda: bool(verdicts(kafka)) and lag(kafka) == 0)
+    [found] = all_events(kafka, "verdicts", 4)
+    assert isinstance(found, PassagesRetrieved)
+    assert (found.cause, [each.text for each in found.passages]) == (search.id, [PLAYBOOK])

@@ -14,8 +14,9 @@ from msgspec import inspect
 from quorum.schemas.base import Event, Record
 from quorum.schemas.events.control import HistoryGiven, PastBar, Reading
 from quorum.schemas.events.decisions import Checked, Clamp, ConsensusFailed, Route, TradeApproved, Vote
+from quorum.schemas.events.documents import PassagesRetrieved
 from quorum.schemas.events.lessons import LessonProposed, Sample
-from quorum.schemas.events.parts import AccountPart, CandlesPart, TermsPart, ValuePart, VotePart
+from quorum.schemas.events.parts import AccountPart, CandlesPart, Passage, TermsPart, ValuePart, VotePart
 from quorum.schemas.events.rollout import CandidateScored, Performance
 from quorum.schemas.events.trades import Neighbour, TradesRecalled
 from quorum.schemas.events.verdicts import (
@@ -44,6 +45,7 @@ PARTS: dict[type[Record], tuple[type[Event], str, int | None]] = {
     ValuePart: (QuestionAsked, "prompt", 6),
     VotePart: (QuestionAsked, "prompt", 7),
     AccountPart: (QuestionAsked, "prompt", 8),
+    Passage: (PassagesRetrieved, "passages", 0),
     Reading: (HistoryGiven, "readings", 0),
 }
 """Location of each part in a golden event: event type, field and, in a list, index."""
@@ -119,6 +121,7 @@ NUMBERS = {
     "funding rate": "FundingSettled.rate",
     "0 to 100": "PricePart.rsi",
     "time": """
+        Passage.observed_at PassagesRequested.deadline_at
         TermsPart.observed_at CandlesPart.observed_at ValuePart.observed_at VotePart.observed_at
         AccountPart.observed_at Reading.about Reading.observed_at
         PredictionsScored.since PredictionsScored.until
@@ -202,6 +205,7 @@ MULTILINE = {
         ProcessingFailed.error
         InstructionPart.text TextPart.text""",
     2_000: """
+        Passage.text PassagesRequested.query PassagesRetrieved.failure
         LessonApproved.reason LessonDismissed.reason RulesChanged.reason NoticeQueued.text
         PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
@@ -217,6 +221,7 @@ MULTILINE = {
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
 MAY_BE_EMPTY = """
+    Passage.source Passage.title Passage.text PassagesRequested.query PassagesRetrieved.failure
     AccountPart.currency
     NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text

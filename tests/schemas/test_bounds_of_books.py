@@ -33,6 +33,8 @@ def with_number(number: Number, value: object) -> dict[str, Any]:
     book = cast("dict[str, Any]", json.decode(json.encode(PLAIN)))
     if "fees" in number.path:  # both are required
         book["venue"] = {"fees": {"m": {"maker_bps": 1, "taker_bps": 1}}}
+    if "documents" in number.path:
+        book["documents"] = {"library": "/d"}
     if "groups" in number.path:
         book["risk"] = {"groups": {"m": {"instruments": ["X/USD"]}}}
     if "calendars" in number.path:

@@ -1,0 +1,176 @@
+"""A library is one SQLite file with passages, the time at which each became known, and their embeddings.
+
+Embeddings are whole numbers, so a passage's similarity is exact, whatever else the library holds. Those of queries are
+kept too: a second replay runs no model, and finds the same passages on any machine.
+"""
+
+from __future__ import annotations
+
+import os
+import sqlite3
+import threading
+import weakref
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import lru_cache
+from itertools import zip_longest
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+
+from quorum.connectors.documents import embeddings
+from quorum.schemas.base import MARKET, NS_PER_DAY, base_of
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.documents import PassagesRequested
+from quorum.schemas.events.parts import Passage
+
+UNIT = 32_767
+"""Length of a stored embedding."""
+NEWNESS, HALF_LIFE_NS = 0.2, 90 * NS_PER_DAY
+"""What a new passage gains in cosine similarity, and the age at which it gains half. A company's filings read alike."""
+_TABLES = """
+create table if not exists model (name text not null);
+create table if not exists passages (
+    document text, place integer, key text, known_at integer, source text, title text, text text, vector blob,
+    primary key (document, place));
+create index if not exists by_key on passages (key);
+create table if not exists queries (text text primary key, vector blob);
+"""
+
+
+class Document(NamedTuple):
+    """A document, cut into passages."""
+
+    id: str
+    key: str
+    known_at: int
+    source: str
+    title: str
+    passages: dict[int, str]
+    """By their place in the document, from 1."""
+
+
+class Library:
+    """An open library, for any thread. Its methods raise ArchiveError if the file is unusable."""
+
+    def __init__(self, path: Path, sources: Collection[str] = (), create_with: str = "") -> None:
+        """Searches find only these `sources`, if any are named. `create_with` names the model of a new library."""
+        self._path, self._lock, self._sources = path, threading.RLock(), {each.casefold() for each in sources}
+        self._filed: dict[str, tuple[list[Passage], np.ndarray, np.ndarray]] = {}
+        self._version = None
+        with self._using():
+            self._db = sqlite3.connect(path, check_same_thread=False)
+            weakref.finalize(self, self._db.close)
+            if create_with:
+                self._db.executescript(_TABLES)
+                with self._db:
+                    if not self._db.execute("select 1 from passages").fetchone():
+                        self._db.execute("replace into model (rowid, name) values (1, ?)", (create_with,))
+            [(self.model,)] = self._db.execute("select name from model")
+
+    @contextmanager
+    def _using(self) -> Iterator[None]:
+        try:
+            with self._lock:
+                yield
+        except (sqlite3.Error, ValueError) as error:
+            raise ArchiveError(f"{self._path}: is no usable library ({error}); see `quorum import documents`") from None
+
+    def _embedded(self, text: str) -> bytes:
+        vector = embeddings.embedder(self.model)(text)
+        return bytes(np.rint(UNIT * vector / np.linalg.norm(vector)).astype("<i2").tobytes())
+
+    def add(self, document: Document) -> None:
+        """Add a document, or replace the one with its id. Only new passages are embedded."""
+        id, *shared, passages = document
+        with self._using(), self._db:
+            known = dict(self._db.execute("select text, vector from passages where document = ?", (id,)))
+            rows = [(id, n, *shared, text, known.get(text) or self._embedded(text)) for n, text in passages.items()]
+            self._db.execute("delete from passages where document = ?", (id,))
+            self._db.executemany("insert into passages values (?, ?, ?, ?, ?, ?, ?, ?)", rows)
+            self._filed.clear()
+
+    def holds(self, keys: Iterable[str]) -> bool:
+        """Return whether a search for these keys can ever find a passage."""
+        with self._using():
+            return any(self._under(key)[0] for key in keys)
+
+    def search(self, query: str, as_of: int, keys: Collection[str], limit: int) -> tuple[Passage, ...]:
+        """Return the passages under these keys that were known at `as_of`, in ns, and are nearest to a query.
+
+        Their text is untrusted. Raises QuorumError if the query is new and cannot be embedded.
+        """
+        ranked: list[tuple[float, str, Passage]] = []
+        with self._using():
+            for passages, times, vectors in map(self._under, dict.fromkeys(keys)):
+                if count := int(times.searchsorted(as_of, "right")):
+                    scores = vectors[:count] @ self._query(query) / UNIT**2
+                    scores += NEWNESS * HALF_LIFE_NS / (HALF_LIFE_NS + as_of - times[:count])
+                    ranked += [(-score, x.cites, x) for score, x in zip(scores.tolist(), passages, strict=False)]
+        found: dict[str, Passage] = {}
+        for *_, passage in sorted(ranked):
+            if len(found) >= limit:
+                break
+            found.setdefault(passage.text, passage)  # filings repeat whole paragraphs
+        return tuple(found.values())
+
+    def _under(self, key: str) -> tuple[list[Passage], np.ndarray, np.ndarray]:
+        """Return a key's passages, oldest first, with their times and embeddings. An import may add some meanwhile."""
+        if self._version != (version := self._db.execute("pragma data_version").fetchone()):
+            self._filed, self._version = {}, version
+        if key not in self._filed:
+            passages, vectors = [], []
+            rows = self._db.execute("select * from passages where key = ? order by known_at", (key,))
+            for id, n, _, at, source, title, text, vector in rows:
+                if not self._sources or source.casefold() in self._sources:
+                    passages.append(Passage(cites=f"{id}/{n}", observed_at=at, source=source, title=title, text=text))
+                    vectors.append(np.frombuffer(vector, "<i2"))
+            self._filed[key] = passages, np.array([x.observed_at for x in passages], np.int64), np.array(vectors)
+        return self._filed[key]
+
+    def _query(self, text: str) -> np.ndarray:
+        row = self._db.execute("select vector from queries where text = ?", (text,)).fetchone()
+        vector = row[0] if row else self._embedded(text)
+        if not row:
+            with suppress(sqlite3.OperationalError), self._db:  # the file may be read-only
+                self._db.execute("insert or ignore into queries values (?, ?)", (text, vector))
+        return np.frombuffer(vector, "<i2").astype(np.float64)
+
+
+def library_of(book: Book) -> Library | None:
+    """Return a book's library, if it names one. Raises ArchiveError if it has no document that the book could use."""
+    if book.documents is None:
+        return None
+    if not os.path.isfile(path := book.documents.library):  # noqa: PTH113 - Path's raises if access is denied
+        raise ArchiveError(f"{path}: no such library; create it with `quorum import documents`")
+    library = _opened(path, book.text.sources, Path(path).stat().st_ino, os.getpid())
+    if not library.holds(key for each in book.instruments for key in _keys(each.id)):
+        raise ArchiveError(
+            f"{path}: has no document for this book; import some with the --key of an instrument or `market`, and list"
+            " their --source if the book has text.sources"
+        )
+    return library
+
+
+@lru_cache(8)
+def _opened(path: str, sources: tuple[str, ...], *_file_and_process: int) -> Library:
+    return Library(Path(path), sources)
+
+
+def _keys(instrument: str) -> tuple[str, ...]:
+    return MARKET, base_of(instrument), instrument
+
+
+def passages_for(book: Book, request: PassagesRequested) -> tuple[Passage, ...]:
+    """Return what a book's library has for a request. Raises QuorumError.
+
+    The instrument's documents take turns with the market's: its name in a headline would crowd out every playbook.
+    """
+    if not (book.documents and (library := library_of(book))):
+        return ()
+    limit, (market, *keys) = book.documents.passages, _keys(request.key)
+    own = library.search(request.query, request.observed_at, keys, limit)
+    general = library.search(request.query.partition("\n")[0], request.observed_at, [market], limit)
+    return tuple(each for pair in zip_longest(own, general) for each in pair if each)[:limit]

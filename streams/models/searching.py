@@ -1,0 +1,54 @@
+"""Searches the books' documents on a thread of its own, so that no vote and no order waits for an embedding."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+
+from quorum.connectors.documents import embeddings, library_of, passages_for
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.schemas.fields import as_name
+
+
+class Searching:
+    """The searches under way. One that a crash loses is not repeated: the desk asks its question without passages."""
+
+    def __init__(self, books: Sequence[Book], clock: Callable[[], int]) -> None:
+        """Begin to load the models. If that fails, the first search says why."""
+        self._books, self._clock = {book.name: book for book in books if book.retrieves}, clock
+        self._pool = ThreadPoolExecutor(1, "documents")
+        self.open: list[Future[PassagesRetrieved | None]] = []
+        for book in self._books.values():
+            self._pool.submit(_load, book)
+
+    def start(self, request: PassagesRequested) -> None:
+        """Queue a search."""
+        self.open.append(self._pool.submit(self._answer, request))
+
+    def _answer(self, request: PassagesRequested) -> PassagesRetrieved | None:
+        if request.deadline_at <= self._clock():
+            return None
+        try:
+            passages = passages_for(self._books[request.book], request)
+        except Exception as error:  # noqa: BLE001 - the votes go on, whatever fails here
+            reason = str(error) if isinstance(error, QuorumError) else f"the search failed ({type(error).__name__})"
+            return request.answer(self._clock(), failure=as_name(reason))
+        return request.answer(self._clock(), passages)
+
+    def answers(self) -> list[PassagesRetrieved]:
+        """Return the new answers."""
+        done = []
+        while self.open and self.open[0].done():
+            done.append(self.open.pop(0).result())
+        return [each for each in done if each]
+
+    def close(self) -> None:
+        """Drop the searches that have not begun."""
+        self._pool.shutdown(wait=False, cancel_futures=True)
+
+
+def _load(book: Book) -> None:
+    if library := library_of(book):
+        embeddings.embedder(library.model)

@@ -105,6 +105,8 @@ class Workspace:
             return parse_settings(self.confined(data), self.root / "book")
         except BookError as error:
             raise BookError(str(error).removeprefix(f"{self.root / 'book'}: ")) from None
+        except OSError as error:
+            raise BookError(f"a file that the book names cannot be read: {error.strerror}") from None
 
     def is_taken(self, name: str) -> bool:
         """Return whether a path exists, or a job is about to create it."""

@@ -18,13 +18,13 @@ class Fees(Section, frozen=True, kw_only=True):
     maker_bps: MakerFee = 10.0
     """Fee of a resting order, in basis points; negative if the venue pays a rebate."""
     taker_bps: Costs = 10.0
-    """Fee of an order that takes liquidity, in basis points. Both default to 0 beside a fee per share or contract."""
+    """Fee of an order that takes liquidity, in basis points. It is 0 by default beside a fee per unit."""
     fee_per_share: Amount = Decimal(0)
     """Fee per unit of a spot instrument, in its quote currency."""
     fee_per_contract: Amount = Decimal(0)
     """Fee per unit of a future or perpetual, in its quote currency."""
     min_fee: Amount = Decimal(0)
-    """Least of these fees per order, however many fills it takes, in the quote currency."""
+    """Minimum trading fee of an order, however many fills it takes, in the quote currency."""
     buy_tax_bps: Costs = 0.0
     """Tax on purchases, in basis points."""
     sell_tax_bps: Costs = 0.0

@@ -179,9 +179,9 @@ def test_money_needs_its_scope_and_stays_within_the_amount(desk: Desk) -> None:
         assert (free.status, stub.calls) == ("done", 0)
         assert "one has no answer" in desk.client.get("/api/v1/overlay", params={"run": free.result}).text
         rich = Desk(desk.root, desk.server, desk.server.client("work", "spend"))
-        rich.ended(rich.start(max_usd=0.0015, name="paid"))
+        assert rich.ended(rich.start(max_usd=0.002, name="paid")).error == ""
         coverage = json.loads((desk.root / "runs/paid/summary.json").read_text())["run"]["coverage"]["one"]
-        assert 0 < float(coverage["cost_usd"]) <= 0.0015
+        assert 0 < float(coverage["cost_usd"]) <= 0.002
         assert coverage["over_budget"] > 0
 
 

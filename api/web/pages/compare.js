@@ -11,6 +11,8 @@ import { bookChoices } from "../parts/glance.js";
 import { equityCard, metricsTable, overlayOf, plain, runsIn, settingsTable } from "../parts/overlay.js";
 
 const PAGE = 15;
+const ROUNDED = new Intl.NumberFormat("en-US",
+  { maximumFractionDigits: 2, maximumSignificantDigits: 4, roundingPriority: "morePrecision" });
 let aligned = {};
 
 export async function comparePage(route) {
@@ -73,8 +75,14 @@ function pager(offset, total) {
 /** Turn `clamps.0.before` into "Reduction 1, before". */
 const labelOf = (path) =>
   format.words(path.replace("clamps", "reductions").replace(/s?\.(\d+)/g, (_, n) => ` ${Number(n) + 1}`).replaceAll(".", ", "));
-const valueOf = (path, value) => (/_at$/.test(path) && Number(value) ? time(Number(value)) : plain(value));
-const change = (path, a, b) => [h("span.soft", labelOf(path)), " ", valueOf(path, a), " → ", h("b", valueOf(path, b))];
+
+/** Show both values of a field. Numbers are rounded, unless that would hide their difference. */
+function change(path, a, b) {
+  const rounded = (text) => text.replace(/\b\d+\.\d+\b/g, (number) => ROUNDED.format(number));
+  const show = (value) =>
+    (/_at$/.test(path) && Number(value) ? time(Number(value)) : plain(rounded(a) === rounded(b) ? value : rounded(value)));
+  return [h("span.soft", labelOf(path)), " ", show(a), " → ", h("b", show(b))];
+}
 
 function difference({ at, type, sentence, a, b, fields }, runA, runB) {
   const only = a && b ? null : (a ?? b);

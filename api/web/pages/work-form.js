@@ -10,7 +10,8 @@ export function subjectOf(sentence, known, changed) {
   const words = sentence.match(/\w+(\.\w+)*/g) ?? [];
   const own = sentence.match(/^(?:body\.)?(name|end|max_usd)\b/)?.[1];
   const isNamed = (path) => words.some((word) => path === word || path.endsWith(`.${word}`));
-  return own ?? changed.find(isNamed) ?? words.findLast((word) => word.includes(".") && known.includes(word));
+  const placed = known.find((path) => sentence.endsWith(`at \`${path}\``));
+  return own ?? placed ?? changed.find(isNamed) ?? words.findLast((word) => word.includes(".") && known.includes(word));
 }
 
 /** Build a labelled input, or a list if it has `choices`. It shows `error` if that is about it. */
@@ -37,9 +38,11 @@ function settingFields(options, { form, settings, error }) {
   return h("div.settings", options.map(({ setting: id, type, value, description, nullable, choices }) => {
     const original = String(form.implied[id] ?? value ?? "");
     const listed = { choice: choices, boolean: ["true", "false"] }[type];
+    const isText = !listed && id in settings && !(settings[id].trim() ? isFinite(settings[id]) : nullable);
     return entry({
-      id, error, about: description, placeholder: "not set",
-      label: h("code", id.replace("strategy.with.", "").split(/(?<=[_.])/).flatMap((word) => [word, h("wbr")])),
+      id, error: isText ? { field: id, sentence: "Enter a number, such as 5 or 0.5." } : error,
+      about: description, placeholder: "not set",
+      label: h("code", id.replace(/^strategy\.with\.|^instruments\.\d+\./, "").split(/(?<=[_.])/).flatMap((word) => [word, h("wbr")])),
       value: settings[id] ?? original,
       was: id in settings ? original : null,
       choices: listed && (nullable ? ["", ...listed] : listed),

@@ -64,8 +64,8 @@ export function settingsTable({ ids, settings }) {
   return rows.length > 0 && table("Settings by run", rows, { Setting: ([path]) => h("code", path), ...byRun(ids, cell) });
 }
 
-/** Turn a value that may be JSON into words, such as "limit max_position_pct, value 10", with at most eight digits. */
+/** Turn a value that may be JSON into words, such as "limit max_position_pct, value 10". */
 export function plain(value) {
   const words = /^[{[]/.test(value) ? value.replace(/":|(?<=,)"/g, " ").replace(/["{}[\]]/g, "") || "none" : value;
-  return name(words.replace(/\b\d+\.\d+\b/g, (number) => Number(Number(number).toPrecision(8))));
+  return name(words.replace(/^(-?\d+)\.0$/, "$1"));
 }

@@ -14,7 +14,7 @@ from quorum.storage.rundir import RunDir
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.settings import Kafka
 from tests.api.serving import serving
-from tests.browser.browsing import DESKTOP, PHONE, card, chromium, new_page, press, tile, visit, wait_until_drawn
+from tests.browser.browsing import DESKTOP, PHONE, chromium, new_page, press, tile, visit, wait_until_drawn
 from tests.browser.live import BOOK, request_trade, tick, tweet
 from tests.integration.served import serving_live
 
@@ -34,11 +34,6 @@ def _of_a_run(page: Page, run: RunDir) -> None:
     _shoot(page, "timeline")
     visit(page, "models")
     _shoot(page, "models")
-    visit(page, "what-if")
-    page.get_by_label("max_position_pct").fill("10")
-    press(page, "Replay")
-    expect(card(page, "What came of it")).to_be_visible()
-    _shoot(page, "compare")
     page.emulate_media(color_scheme="dark")
     visit(page, "book", seq=fill.seq, span="day", why=fill.id)
     _shoot(page, "why")

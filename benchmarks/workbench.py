@@ -44,6 +44,7 @@ def _two_runs(page: Page, prices: Path) -> None:
 
 def _pictures(page: Page, root: Path, out: Path) -> None:
     def shoot(name: str) -> None:
+        page.mouse.move(0, 0)
         page.evaluate("scrollTo(0, 0)")
         wait_until_drawn(page)
         page.screenshot(path=out / f"{name}.png")
@@ -60,6 +61,12 @@ def _pictures(page: Page, root: Path, out: Path) -> None:
     page.emulate_media(color_scheme="dark")
     expect(card(page, "Heat map")).to_be_visible()
     shoot("sweep")
+    page.emulate_media(color_scheme="light")
+    visit(page, "what-if", book=f"run:{next(root.glob('*-sma-cross.yaml')).stem}")
+    page.get_by_label("max_position_pct").fill("10")
+    page.get_by_role("button", name="Replay", exact=True).click()
+    expect(card(page, "What came of it")).to_be_visible()
+    shoot("compare")
 
 
 def _long_list(page: Page, run: Path, root: Path) -> None:

@@ -136,7 +136,9 @@ class Planner:
         if draft.models is not None:
             known = [each.name for each in self.options.models]
             values["analysts.models"] = [one_of(known, name, "model") for name in draft.models]
-        for name in (*(draft.models or ()), str(draft.settings.get("analysts.screen"))):
+        asked = [*(draft.models or ()), str(draft.settings.get("analysts.screen"))]
+        used = [x for name in asked if isinstance(uses := self._offered.get(name, {}).get("uses"), list) for x in uses]
+        for name in (*asked, *map(str, used)):
             if name in self._offered and name not in self._base.models:
                 values[f"models.{name}"] = self._offered[name]
         values |= self.implied() | dict(sorted(draft.settings.items()))

@@ -14,6 +14,7 @@ UNIX_ONLY = re.compile(
 WITH_A_WAY_FOR_WINDOWS = {"api/server.py", "connectors/files/locks.py", "replay/run.py", "strategies/confined.py"}
 NEEDS_UNIX = (
     "testkit/drills/",
+    "api/work/jobs.py",  # refuses to start a job on Windows
     "testkit/conformance/supervised.py",
     "connectors/feeds/tail.py",
     "connectors/models/own/",  # Python voters and local models

@@ -29,7 +29,7 @@ async function importFiles(files) {
   Object.assign(upload, { files, sending, sentence: "" });
   refresh();
   try {
-    if (body.size > MAX_MIB * 2 ** 20) throw new Error(`This is over ${MAX_MIB} MiB; use \`quorum import\`.`);
+    if (body.size > MAX_MIB * 2 ** 20) throw new Error(`This is over ${MAX_MIB} MiB; import it in a terminal.`);
     const named = { file: files.map((file) => file.name), size: files.slice(0, -1).map((file) => file.size) };
     const job = await send("POST", apiUrl("/archives", { ...named, ...upload.options }), { body, signal: sending.signal });
     upload.sending = null;

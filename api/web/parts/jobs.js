@@ -66,7 +66,7 @@ function jobItem(job) {
   const printed = output.length > 0 && h("pre.output", { tabindex: 0 }, output.join("\n"));
   const lines = (pattern) => output.flatMap((line) => line.match(pattern)?.[1] ?? []);
   const facts = lines(/^\W*(?:recognized|rows|span) \W*(.*\w)/).join(" · ").replaceAll("T00:00:00Z", "");
-  const notes = lines(/^\W*note +(?!columns: )(.*?)( \(--\S+\))?$/);
+  const notes = lines(/^\W*note +(.*?)( \(--\S+\))?$/);
   return h("li.group", { key: id },
     h("div.bar",
       h("p", LABELS[action], " ", h("b", name(job.name)), " ", badge(status, TONES[status])),

@@ -47,6 +47,7 @@ nav:
           - models.md
           - prompts.md
           - documents.md
+          - arena.md
           - training.md
       - Live:
           - paper.md

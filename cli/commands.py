@@ -51,7 +51,7 @@ PANELS = {
         "data": Entry("data.commands:commands", "Download, check and query data; show event schemas."),
     },
     "Models": {
-        "models": Entry("models.commands:commands", "Test, record, train and promote the models that vote."),
+        "models": Entry("models.commands:commands", "Test, record and train voters; rank them with `quorum arena`."),
     },
     "Live": {
         "paper": Entry("live.paper:paper", "Trade one book live in one process, with its feeds and web UI."),
@@ -67,7 +67,7 @@ PANELS = {
     },
 }
 COMMANDS = {name: entry for panel in PANELS.values() for name, entry in panel.items()}
-ALIASES = {"backtest": "replay"}
+ALIASES = {"backtest": ("replay",), "arena": ("models", "arena")}
 _TYPO_LIKENESS = 0.7
 
 
@@ -101,13 +101,14 @@ class Root(TyperGroup, _PlainDefaults):
 
     def get_command(self, ctx: Context, cmd_name: str) -> Command | None:
         """Return a command, importing its module at the first use, or None if there is none of that name."""
-        name = ALIASES.get(cmd_name, cmd_name)
-        return _load(name) if name in COMMANDS else None
+        name, *below = ALIASES.get(cmd_name, [cmd_name])
+        command = _load(name) if name in COMMANDS else None
+        return command.get_command(ctx, below[0]) if below and isinstance(command, TyperGroup) else command
 
     def resolve_command(self, ctx: Context, args: list[str]) -> tuple[str | None, Command | None, list[str]]:
         """Return the command that `args` start with. Raises QuorumError for an old, guessed or mistyped name."""
         if not ctx.resilient_parsing:
-            _check_names(self, ctx, [ALIASES.get(args[0], args[0]), *args[1:]])
+            _check_names(self, ctx, [*ALIASES.get(args[0], args[:1]), *args[1:]])
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: Context, formatter: HelpFormatter) -> None:

@@ -180,13 +180,12 @@ class SharedData:
         self._sampled: dict[tuple[int, int], Prices] = {}
         self._priced = Priced.at([frame.observed_at for frame in self.frames])
 
-    def outcome(self, book: Book, setting: Setting) -> Outcome:
-        """Replay a book to its end and return the outcome."""
+    def outcome(self, book: Book, setting: Setting, log: SweepLog | None = None) -> Outcome:
+        """Replay a book to its end and return the outcome. A caller's own `log` can measure more."""
         with gc_paused():  # what the run no longer needs is freed before a collection would visit it
-            return self._outcome(book, setting)
+            return self._outcome(book, setting, log or SweepLog())
 
-    def _outcome(self, book: Book, setting: Setting) -> Outcome:
-        log = SweepLog()
+    def _outcome(self, book: Book, setting: Setting, log: SweepLog) -> Outcome:
         try:
             run = Backtest(book, self.data, self.answers.for_run(book), sink=log)
             run.on_marks = log.accounts.append

@@ -59,7 +59,7 @@ def run_matrix(
             price = _price(plan, preview, folds, cassette)
             raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
     left = f"{folder} keeps the finished rows, so repeat the command to resume"
-    with interruptible(left), closing(_pool(ray, workers)) as pool:
+    with interruptible(left), closing(pool_of(ray, workers)) as pool:
         summary = _run(plan, folds, pool, folder, cassette)
     if summary.failures:
         fail()
@@ -67,8 +67,8 @@ def run_matrix(
 
 def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> Summary:
 
-    with closing(Store(folder)) as store, _progress(count_rows(plan, folds)) as advance:
-        asker = Asker(store, cassette, plan.matrix.budget_usd, _watch)
+    with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
+        asker = Asker(store, cassette, plan.matrix.budget_usd, watch)
         runner = Runner(plan, store, pool, asker, advance)
         found = run_experiment(runner, folds)
         if not runner.books:  # probably a misspelled setting
@@ -83,7 +83,8 @@ def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> 
     return summary
 
 
-def _pool(ray: str | None, workers: int | None) -> Pool:
+def pool_of(ray: str | None, workers: int | None) -> Pool:
+    """Return a Ray cluster, or processes of this machine."""
     if ray:
         from quorum.research.matrix.cluster import RayPool
 
@@ -121,13 +122,14 @@ def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
 
 
 @contextmanager
-def _watch(stopping: threading.Event) -> Iterator[Callable[[Reached], None]]:
+def watch(stopping: threading.Event) -> Iterator[Callable[[Reached], None]]:
+    """Show the progress of a recording, and let Ctrl-C stop it."""
     with stopped_by_interrupt(stopping.set), asking_progress() as on_asked:
         yield on_asked
 
 
 @contextmanager
-def _progress(rows: int) -> Iterator[Advance]:
+def progress(rows: int) -> Iterator[Advance]:
     """Show the backtests and the time left. Rows that need none leave the total, or they would count as speed."""
     with Bar() as bar:
         task = bar.add_task("backtests", total=rows)

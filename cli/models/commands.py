@@ -4,22 +4,14 @@ from __future__ import annotations
 
 import typer
 
-from quorum.cli.models import (
-    calibration,
-    configured,
-    dataset,
-    memory_test,
-    record,
-    train,
-    versions,
-)
+from quorum.cli.models import arena, calibration, configured, dataset, record, train, versions
 
 commands = typer.Typer(help="Test and record a book's models; train your own, and let it earn its vote step by step.")
 commands.command("list")(configured.listed)
 commands.command("test")(configured.try_each)
 commands.command("record")(record.record)
+commands.command("arena")(arena.arena)
 commands.command("calibration")(calibration.calibration)
-commands.command("memory-test")(memory_test.memory_test)
 commands.command("dataset")(dataset.export)
 commands.command("register")(versions.add_version)
 commands.command("accept")(versions.accept)

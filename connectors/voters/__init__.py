@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from quorum.connectors.voters.coin import Coin
 from quorum.connectors.voters.finance.model import FINANCE
 from quorum.connectors.voters.letters.model import LETTERS
 from quorum.connectors.voters.lexicons import TEXTBLOB, VADER
@@ -24,6 +25,7 @@ VOTERS: Mapping[str, Voter] = {
     "finance": FINANCE,
     "letters": LETTERS,
     "trend": TREND,
+    "coin": Coin(),
 }
 """Voter by kind of model, as a book names it."""
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from decimal import Decimal
+from typing import NamedTuple
 
 import msgspec
 
@@ -18,6 +20,35 @@ from quorum.storage.trials import Trial
 
 Setting = dict[str, Scalar]
 """Changed values, by their path in the book, such as `risk.order_pct`."""
+
+
+class VoteDay(NamedTuple):
+    """Sums over a day's questions. A stake is 1, -1 or 0, or a weight; a move is the return until the next question."""
+
+    questions: float
+    stake: float
+    move: float
+    earned: float
+    staked: float
+    """Size of the stakes on prices that moved."""
+    right: float
+    moved: float
+    rose: float
+
+    @classmethod
+    def of(cls, stake: float, move: float) -> VoteDay:
+        """Return the part of one question."""
+        size, earned = abs(stake), stake * move
+        return cls(1, stake, move, earned, size * (move != 0), size * (earned > 0), move != 0, move > 0)
+
+
+class Votes(msgspec.Struct, frozen=True):
+    """How a run's voters answered, and what followed."""
+
+    failed_share: float = 0.0
+    """Share of the answers that are missing, invalid or late."""
+    cost_usd: Decimal = Decimal(0)
+    days: tuple[VoteDay, ...] = ()
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +84,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """Whether earlier data sufficed to warm the indicators; None if the run failed."""
     trial: Trial | None = None
     """The run's entry for `record_trials`."""
+    votes: Votes = Votes()
+    """Measured only in an arena."""
     failure: str = ""
     """Why the run failed. The other results are then invalid."""
 

@@ -111,9 +111,7 @@ def choice_of_sweep(book: Book, outcomes: Sequence[Outcome]) -> Choice | None:
 
 def hindsight_caveats(book: Book) -> list[str]:
     """Return a warning if the book's models may know what happened."""
-    warning = (
-        "A model may remember this period from its training, which looks like skill; see `quorum models memory-test`."
-    )
+    warning = "A model may remember this period from its training, which looks like skill; see `quorum arena --cutoff`."
     return [warning] if book.asks_outside else []
 
 

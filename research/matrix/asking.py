@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from decimal import Decimal
 from pathlib import Path
@@ -17,8 +17,9 @@ from uuid import uuid4
 from msgspec.structs import replace
 
 from quorum.connectors.models.budget import CappedBudget
-from quorum.replay.cassette.ask import InterruptedRecordingError
+from quorum.replay.cassette.ask import InterruptedRecordingError, Recording
 from quorum.replay.cassette.find import MOSTLY, Span, asked_outside, record_span, unanswered, unusable
+from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.settings import Reached
 from quorum.replay.sweep import archive_settings, question_settings
@@ -26,7 +27,7 @@ from quorum.research.matrix.store import Store
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
-from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted
+from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
 from quorum.storage.cassette import read_entries
 
 Watch = Callable[[threading.Event], AbstractContextManager[Callable[[Reached], None]]]
@@ -41,6 +42,12 @@ def asks(book: Book) -> bool:
 def questions(book: Book, span: Span) -> tuple[object, ...]:
     """Return a key that is equal for replays with the same questions."""
     return span, archive_settings(book), question_settings(book)
+
+
+def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> list[VerdictRequested]:
+    """Return the requests that have no recorded answer, each once."""
+    parameters = parameters_of(book)
+    return list({each.id: each for each in requests if recorded.find(each, parameters[each.model]) is None}.values())
 
 
 class Asker:
@@ -73,6 +80,18 @@ class Asker:
                 self._asked[key] = str(error)
         return self._asked[key]
 
+    def ask_these(self, book: Book, requests: Sequence[VerdictRequested]) -> str:
+        """Record the answers to questions that no replay asks. Returns and raises like `ask`."""
+        stopping = threading.Event()
+        try:
+            with self._watch(stopping) as show, Recording(self._capped(book), self.cassette, self._run) as recording:
+                recording.ask(left_to_ask(book, requests, recording.asked.recorded), show, stopping)
+                return "; ".join(unanswered(recording.finish(stopping, ends=False)))
+        except InterruptedRecordingError:
+            raise KeyboardInterrupt from None
+        except QuorumError as error:
+            return str(error)
+
     def spent(self) -> Decimal:
         """Return what the experiment has spent since it first ran. A call without an end counts at its worst case."""
         budget = CappedBudget(BudgetSettings())
@@ -81,10 +100,12 @@ class Asker:
                 budget.apply(what, in_run=True)
         return budget.spent()
 
-    def _record(self, book: Book, span: Span) -> str:
+    def _capped(self, book: Book) -> Book:
         own = book.budget.per_run_usd
-        book = replace(book, budget=replace(book.budget, per_run_usd=self._cap if own is None else min(own, self._cap)))
-        stopping = threading.Event()
+        return replace(book, budget=replace(book.budget, per_run_usd=self._cap if own is None else min(own, self._cap)))
+
+    def _record(self, book: Book, span: Span) -> str:
+        book, stopping = self._capped(book), threading.Event()
         with self._watch(stopping) as show:
             asked = record_span(
                 book, span, self.cassette, RecordedVerdicts(), lambda _: None, show, stopping, run=self._run, ends=False

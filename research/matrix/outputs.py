@@ -102,15 +102,16 @@ _LAYOUT = {"xaxis": {"type": "date"}, "yaxis": {"title": {"text": "return %"}}, 
 def _traces(runner: Runner, folds: Folds, found: Findings) -> list[Trace]:
     paths = [[found.tested[each][0] for each in path] for path in folds.paths[:MAX_PATHS_DRAWN]]
     whole = [path for path in paths if not any(outcome.failure for outcome in path)]
-    traces = [_line("out of sample", "book", "solid", path) | {"showlegend": not n} for n, path in enumerate(whole)]
+    traces = [line_of("out of sample", "book", "solid", path) | {"showlegend": not n} for n, path in enumerate(whole)]
     if best := winner(found.ranking):
         run = runner.as_written(best.candidate)
-        traces.append(_line("winner, in hindsight", "short", "dash", run))
-        traces.append(_line("buy and hold", "hold", "dot", [replace(each, returns=each.market) for each in run]))
+        traces.append(line_of("winner, in hindsight", "short", "dash", run))
+        traces.append(line_of("buy and hold", "hold", "dot", [replace(each, returns=each.market) for each in run]))
     return traces
 
 
-def _line(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
+def line_of(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> Trace:
+    """Return the line of the returns of consecutive runs, in percent."""
     days = [at for outcome in outcomes for at in outcome.days]
     growth = np.cumprod([1.0, *(1 + change for outcome in outcomes for change in outcome.returns)])
     x = [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))]

@@ -103,9 +103,9 @@ def drawn(book: Book, seed: int, sample: int) -> Book:
     """Return the book of a seed and a sample; with 0 and 0, the book itself.
 
     A replay has no randomness, but its execution costs are guesses. A seed multiplies each by its own factor from 0.5
-    to 1.5, the same for all candidates. A sample asks outside models again; other voters would only repeat themselves.
+    to 1.5, the same for all candidates. A sample asks outside models and coins again; others would repeat themselves.
     """
-    if sample and any(book.models[name].is_outside for name in book.asked):
+    if sample and (book.asks_outside or any(book.models[name].kind == "coin" for name in book.asked)):
         book = replace(book, analysts=replace(book.analysts, sample=book.analysts.sample + sample))
     if not seed:
         return book

@@ -28,8 +28,10 @@ Advance = Callable[[int, int], None]
 class Runner:
     """Runs rows, each distinct backtest once, and keeps their outcomes."""
 
-    def __init__(self, plan: Plan, store: Store, pool: Pool, asker: Asker, advance: Advance) -> None:
-        self.plan = plan
+    def __init__(
+        self, plan: Plan, store: Store, pool: Pool, asker: Asker, advance: Advance, *, scores_votes: bool = False
+    ) -> None:
+        self.plan, self._scores_votes = plan, scores_votes
         self._store, self._pool, self._asker, self._advance = store, pool, asker, advance
         self.outcomes: dict[Row, Outcome] = {}
         self.books: dict[Row, Book] = {}
@@ -93,7 +95,8 @@ class Runner:
         data = sources, warm_from, archive_settings(book)
         if data not in self._digests:
             self._digests[data] = data_digest(sources, warm_from, book)
-        return Job(encode(book), sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
+        job = Job(encode(book), sources, code_digest(), self._digests[data], self.plan.matrix.timeout_s, warm_from)
+        return job._replace(scores_votes=self._scores_votes)
 
     def _without_replay(self, job: Job, book: Book, history: list[str]) -> Outcome | None:
         """Return the stored outcome, or ask the models and return a failure if answers are missing.

@@ -14,11 +14,14 @@ from pathlib import Path
 from socket import gethostname
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 import quorum
 from quorum.connectors.files.plain import file_sha256
 from quorum.replay.settings import Sources
 from quorum.replay.sweep import SharedData, archive_settings
 from quorum.reports.measures.outcome import Outcome
+from quorum.research.matrix.votes import VoteLog
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.errors import QuorumError
 from quorum.storage.archive.sources import open_archive
@@ -37,11 +40,12 @@ class Job(NamedTuple):
     timeout_s: int
     warm_from_ns: int = 0
     answers: str = ""
+    scores_votes: bool = False
 
     @property
     def key(self) -> str:
         """Identifies the result. The book contains its own code and prompt, and the digests of its models' files."""
-        return sha256(f"{self.code}{self.data}".encode() + self.book).hexdigest()
+        return sha256(f"{self.code}{self.data}{self.scores_votes}".encode() + self.book).hexdigest()
 
 
 _loaded: dict[tuple[object, ...], SharedData] = {}
@@ -55,7 +59,9 @@ def backtest(job: Job) -> Outcome:
         if job.code != code_digest():
             return failure(f"Quorum or its libraries differ on {gethostname()}; install the same versions everywhere")
         book = decode_book(job.book)
-        return _shared_data(job, book).outcome(book, {})
+        log = VoteLog(book) if job.scores_votes else None
+        outcome = _shared_data(job, book).outcome(book, {}, log)
+        return replace(outcome, votes=log.votes()) if log else outcome
     except QuorumError as error:
         return failure(str(error))
     except (Exception, SystemExit) as error:  # noqa: BLE001 - whatever a row raises, the others go on
@@ -91,7 +97,7 @@ LIBRARIES = ("numpy", "numba", "textblob", "vaderSentiment", "scikit-learn", "xg
 def code_digest() -> str:
     """Return a digest of all that a replay runs. Unlike `this_software`, it covers exchange, voters and metrics."""
     digest = sha256()
-    for package in ("schemas", "agents", "strategies", "connectors", "storage", "replay", "reports"):
+    for package in ("schemas", "agents", "strategies", "connectors", "storage", "replay", "reports", "research/matrix"):
         root = Path(quorum.__file__).parent / package
         for path in sorted(root.rglob("[!.]*")):
             if path.is_file() and "__pycache__" not in path.parts:

@@ -12,10 +12,15 @@ import msgspec
 import numpy as np
 
 from quorum.agents.frame import Floats
+from quorum.replay.cassette.gateway import parameters_of
+from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.luck.sharpe import NORMAL
 from quorum.research.recall.arms import MIN_CASES, Arm, Day, Period, Plan, utc
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.verdicts import Action, VerdictGiven
 
+SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 BPS = 10_000
 TAILS = (0.005, 0.995)
 """Intervals are 99 %: a conclusion rests on nine of them, and at 95 % a coin would pass one in every fifth test."""
@@ -96,6 +101,16 @@ class _Draws(NamedTuple):
     mask_loss: Floats
     size: Floats
     """Mean absolute return."""
+
+
+def votes_of(book: Book, plan: Plan, recorded: RecordedVerdicts) -> dict[str, int]:
+    """Return 1, -1 or 0 by request id, without invalid answers. A vote that the book would not count is 0."""
+    parameters, least = parameters_of(book)[plan.model], book.consensus.min_confidence
+    return {
+        request.id: SIDES[verdict.action] if verdict.confidence and verdict.confidence >= least else 0
+        for request in plan.requests()
+        if isinstance(verdict := recorded.find(request, parameters), VerdictGiven)
+    }
 
 
 def measure(plan: Plan, votes: Mapping[str, int]) -> Finding:

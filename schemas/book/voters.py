@@ -33,9 +33,9 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     (`connectors.keys`).
     """
 
-    kind: Literal["vader", "textblob", "trend", "finance", "letters", "python", "local", Provider]
-    """Kind of voter. `vader`, `textblob`, `trend`, `finance` and `letters` are built in and work offline. `openai` is
-    any compatible server."""
+    kind: Literal["vader", "textblob", "trend", "finance", "letters", "coin", "python", "local", Provider]
+    """Kind of voter. `vader`, `textblob`, `trend`, `finance`, `letters` and `coin` are built in and work offline.
+    `openai` is any compatible server."""
     latency_ms: Delay = 200
     """Simulated latency of an offline voter in a replay, in milliseconds. Recorded answers keep their own latency."""
     model_id: str = ""

@@ -42,7 +42,9 @@ def mistakes(text: str) -> Iterator[str]:
     for found in _LINE.finditer(text):
         line = re.sub(r"""(["']).*?\1""", VALUE, " ".join((found["quoted"] or found["bare"] or "").split()))
         words = [word.strip("[]\"',.:") for word in _END.split(line)[0].split()]
-        is_prose = found["bare"] and not found["marked"] and not any(w in COMMANDS or w in GUESSES for w in words[:1])
+        is_prose = (
+            found["bare"] and not found["marked"] and not any(w in {*COMMANDS, *ALIASES, *GUESSES} for w in words[:1])
+        )
         if not is_prose and not _fits((), words):
             yield f"quorum {' '.join(words)}"
         if found["bare"]:
@@ -55,8 +57,8 @@ def _fits(path: tuple[str, ...], words: list[str]) -> bool:
         return False
     is_group = any(each[:-1] == path for each in known if each)
     if is_group and words and words[0][:1].islower():
-        names = (name if path else ALIASES.get(name, name) for name in re.split(r"\\?[|/]", words[0]))
-        return all(_fits((*path, name), words[1:]) for name in names)
+        names = ([name] if path else ALIASES.get(name, [name]) for name in re.split(r"\\?[|/]", words[0]))
+        return all(_fits((*path, *name), words[1:]) for name in names)
     named = {name for word in words if word.startswith("--") for name in re.findall(r"--[a-z][a-z-]*", word)}
     return named <= known[path] | _GLOBAL or (is_group and not words[0].startswith("--"))
 

@@ -97,7 +97,7 @@ def compare(
         found = {name: votes_of(ask, examples, advance) for name, ask in models.items()}
         return found | {name: votes_of(ask, examples, lambda: None) for name, ask in others.items()}
 
-    offline = {name: offline_asked(voter) for name, voter in VOTERS.items()}
+    offline = {name: offline_asked(voter) for name, voter in VOTERS.items() if name != "coin"}
     readers = {name: ask for name, ask in offline.items() if name != READS_PRICES}
     tables: dict[str, Table] = {}
     answered: list[dict[str, Votes]] = []

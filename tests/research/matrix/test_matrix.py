@@ -89,7 +89,7 @@ class Lab:
 @pytest.fixture
 def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Lab:
     made = Lab(tmp_path)
-    monkeypatch.setattr(command, "_pool", lambda *_: made)
+    monkeypatch.setattr(command, "pool_of", lambda *_: made)
     return made
 
 

@@ -1,10 +1,12 @@
-"""`quorum models memory-test` finds what was planted, pays for each answer once, and says when the data can't tell."""
+"""`quorum arena --cutoff` finds what was planted, pays for each answer once, and says when the data can't tell."""
 
 from __future__ import annotations
 
 import json
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from decimal import Decimal
 from pathlib import Path
 
 import numpy as np
@@ -14,15 +16,16 @@ from msgspec.structs import replace
 
 from benchmarks import skill_or_memory as planted
 from benchmarks.stubmodel import StubModel, answer_to, stub_model
-from quorum.replay.cassette.ask import InterruptedRecordingError
 from quorum.replay.cassette.find import Span
+from quorum.research.matrix.asking import Asker
+from quorum.research.matrix.store import Store
 from quorum.research.recall.arms import Design, plan_of, read_history
-from quorum.research.recall.asking import ask
 from quorum.research.recall.measure import Figure, Finding, conclude, measure
 from quorum.schemas.base import NS_PER_MIN
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal
 from tests.replay.archives import BTC, DAY, archive, bar
+from tests.research.arena.test_arena import InProcess
 
 CUTOFF, CUTOFF_NS = "2017-07-14T05:00", DAY + 300 * NS_PER_MIN
 CLOSES = planted.closes(1, 600)
@@ -37,7 +40,8 @@ def vote(q):
 
 
 @pytest.fixture
-def stub(tmp_path: Path) -> Iterator[StubModel]:
+def stub(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[StubModel]:
+    monkeypatch.setattr("quorum.cli.backtest.matrix.pool_of", lambda *_: InProcess())
     rows = [bar(BTC, k, close, open=close, low=close) for k, close in enumerate(CLOSES)]
     archive(tmp_path / "archive", bars=rows)
     with stub_model() as model:
@@ -51,10 +55,12 @@ def command(folder: Path, stub: StubModel, **changes: object) -> list[str | Path
         "instruments": [{"id": BTC}],
         "analysts": {"models": ["one"], "every_min": 1},
         "consensus": {"agree": 1},
+        "strategy": {"bias_ttl_min": 1},
         "models": {"one": {"kind": "openai", "model_id": "gpt-4o-mini", "endpoint": stub.url, "max_concurrent": 2}},
     }
     (folder / "book.yaml").write_text(yaml.safe_dump(data | changes))
-    return ["models", "memory-test", folder / "book.yaml", "--cassette", folder / "c", "--horizon-min", "1"]
+    short = "--to=2017-07-14T00:35", "--samples=1"  # the memory test reads the whole archive
+    return ["arena", folder / "book.yaml", "--cassette", folder / "c", "--out", folder / "out", *short]
 
 
 @pytest.mark.slow
@@ -118,44 +124,51 @@ def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:
     models = {name: {"kind": "python", "code": f"{name}.py"} for name in sides}
     args = command(tmp_path, stub, models=models, analysts={"models": list(sides), "every_min": 1})
     result = quorum(*args, "--json", *(f"--cutoff={name}={CUTOFF}" for name in sides))
-    assert [each["kind"] for each in json.loads(result.out)] == list(sides)
+    board = json.loads(result.out)
+    assert [each["kind"] for each in board["memory"]] == list(sides)
+    assert {each["name"] for each in board["standings"] if each["finding"] == "memory"} == {"memory", "consensus"}
 
 
 @pytest.mark.slow
 def test_every_answer_is_priced_in_advance_and_paid_for_once(tmp_path: Path, stub: StubModel) -> None:
-    args = [*command(tmp_path, stub, budget={"per_run_usd": 0.004}), "--cutoff", f"one={CUTOFF}", "--questions", "30"]
-    (cost,) = json.loads(quorum(*args, "--estimate", "--json").out)
+    args = [*command(tmp_path, stub), "--budget-usd=1", "--cutoff", f"one={CUTOFF}", "--questions", "30"]
+    backtest, cost = json.loads(quorum(*args, "--estimate", "--json").out)
     assert (cost["questions"], stub.calls, (tmp_path / "c").exists()) == (240, 0, False)
     for _ in range(2):  # starting again does not renew the budget
-        short = quorum(*args)
-        assert (short.code, "over budget" in short.err, "bps" in short.out) == (1, True, False)
+        short = quorum(*args, "--budget-usd=0.004")
+        assert (short.code, "over budget" in short.out, "bps" in short.out) == (1, True, False)
         assert 0 < 0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens <= 4000
 
-    command(tmp_path, stub)
-    book, span, stopping = load_book(tmp_path / "book.yaml"), Span(tmp_path / "archive", None, None), threading.Event()
-    plan = plan_of(book, read_history(book, span, lambda _: None), "one", CUTOFF_NS, Design(30, 30, 1))
+    book, span = load_book(tmp_path / "book.yaml"), Span(tmp_path / "archive", None, None)
+    history = read_history(book, span, lambda _: None)
+    plan, larger = (plan_of(book, history, "one", CUTOFF_NS, Design(count, 30, 1)) for count in (30, 31))
 
-    def interrupt(prompt: str) -> str:
-        stopping.set()
-        return answer_to(prompt)
+    @contextmanager
+    def watch(stopping: threading.Event) -> Iterator[Callable[[object], None]]:
+        def interrupt(prompt: str) -> str:
+            stopping.set()
+            return answer_to(prompt)
 
-    stub.answer = interrupt
-    with pytest.raises(InterruptedRecordingError):
-        ask(book, [plan], span, tmp_path / "c", lambda _: None, stopping)
+        stub.answer = interrupt
+        yield lambda _: None
+
+    with closing(Store(tmp_path / "out")) as store, pytest.raises(KeyboardInterrupt):
+        Asker(store, tmp_path / "c", Decimal(1), watch).ask_these(book, list(plan.requests()))
     first, again = quorum(*args), quorum(*args)
-    assert (first.code, stub.calls) == (0, 240)
-    assert again.out.startswith("The data can't tell")
+    shared, then = (sum(case.move.at < DAY + 35 * NS_PER_MIN for case in each.before.cases) for each in (plan, larger))
+    assert (first.code, stub.calls) == (0, 240 + backtest["questions"] - shared)
+    assert "The data can't tell" in again.out
     assert first.out.endswith(again.out)
-    assert json.loads(quorum(*args[:-1], "31", "--estimate", "--json").out)[0]["questions"] == 8
+    assert json.loads(quorum(*args[:-1], "31", "--estimate", "--json").out)[-1]["questions"] == 8 + shared - then
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mask", [False, True])
 def test_a_recording_answers_one_arm(tmp_path: Path, stub: StubModel, mask: bool) -> None:
     args = command(tmp_path, stub, analysts={"models": ["one"], "every_min": 15, "mask": mask})
-    assert quorum("models", "record", *args[2:5]).code == 0
+    assert quorum("models", "record", *args[1:4]).code == 0
     result = quorum(*args, "--cutoff", "one=2030-01-01", "--questions", "30", "--estimate", "--json")
-    assert json.loads(result.out)[0]["questions"] == 90
+    assert json.loads(result.out)[-1]["questions"] == 90
     assert "only its recall is tested" in result.err
 
 

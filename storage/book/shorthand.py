@@ -1,0 +1,44 @@
+"""Turns the value of `--model`, such as `ollama:qwen3:8b`, into an entry of a book's `models`."""
+
+from __future__ import annotations
+
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+from quorum.connectors.voters import VOTERS
+from quorum.schemas.book.voters import HOSTED
+from quorum.schemas.errors import BookError
+
+SERVERS = {"ollama": 11434, "llama-server": 8080, "lmstudio": 1234, "vllm": 8000}
+"""Default ports of the servers that run a model on the user's own machine."""
+FILES = {".py": ("python", "code"), ".gguf": ("local", "weights")}
+"""Kind of voter, and the setting that names its file."""
+PATIENT_S = 600
+"""A deadline within which a model on a CPU can load and answer, in seconds."""
+_FORM = re.compile(r"(?P<provider>[a-z-]+):(?P<id>[^@\s]\S*?)(?:@(?P<endpoint>https?://\S+))?")
+
+
+def model_named(option: str, folder: Path) -> tuple[str, dict[str, Any]]:
+    """Return a model's name, and its settings for a book in `folder`. Raises BookError if the option names no model."""
+    if option in VOTERS:
+        return option, {"kind": option}
+    if (found := _FORM.fullmatch(option)) and (provider := found["provider"]) in (*HOSTED, *SERVERS):
+        settings: dict[str, Any] = {"kind": provider, "model_id": found["id"]}
+        if provider in SERVERS:
+            settings |= {"kind": "openai", "endpoint": f"http://127.0.0.1:{SERVERS[provider]}/v1"}
+            settings |= {"usd_per_million_prompt_tokens": 0, "usd_per_million_reply_tokens": 0}
+        return _name(found["id"]), settings | ({"endpoint": found["endpoint"]} if found["endpoint"] else {})
+    if (path := Path(option)).suffix in FILES:
+        kind, setting = FILES[path.suffix]
+        return _name(path.stem), {"kind": kind, setting: os.path.relpath(path.resolve(), folder.resolve())}
+    raise BookError(
+        f"--model {option}: write PROVIDER:MODEL with one of {', '.join((*SERVERS, *HOSTED))}; or name a .py or .gguf"
+        f" file, or one of {', '.join(VOTERS)}"
+    )
+
+
+def _name(text: str) -> str:
+    """Return a name that can be part of a setting's path."""
+    return re.sub(r"[^a-z0-9_]+", "-", text.rpartition("/")[2].lower()).strip("-")[-64:] or "model"

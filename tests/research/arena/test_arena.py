@@ -1,0 +1,168 @@
+"""`quorum arena` ranks planted voters as it must, pays for each answer once, and hides no failure."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Sequence
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import yaml
+
+from benchmarks.arena import closes_of, write_book
+from benchmarks.stubmodel import answer_to, stub_model
+from quorum.schemas.base import NS_PER_DAY
+from quorum.storage.book.shorthand import model_named
+from tests.cli.commands import quorum, refusal
+from tests.replay.archives import BTC, DAY, archive, bar
+
+CLOSES = np.round(100 * np.cumprod(1 + 0.01 * np.random.default_rng(1).standard_normal(100)), 2).tolist()
+VOTER = f"""
+CLOSES = {[*CLOSES, 0]}
+def vote(q):
+    k = (q.price.observed_at - {DAY}) // {NS_PER_DAY} - 1
+    rises = CLOSES[k + 1] > CLOSES[k]
+    return dict(action="BUY" if %s else "SELL", confidence=1, reasoning="")
+"""
+
+
+class InProcess:
+    """A pool that spares the start of a process."""
+
+    def run(self, work: Callable[[object], object], tasks: Sequence[object]) -> Iterator[tuple[int, object]]:
+        return enumerate(map(work, tasks))
+
+    def close(self) -> None:
+        pass
+
+
+@pytest.fixture(autouse=True)
+def book(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("quorum.cli.backtest.matrix.pool_of", lambda *_: InProcess())
+    bars = []
+    for k, (before, close) in enumerate(zip([100, *CLOSES], CLOSES, strict=False)):
+        at, prices = DAY + (k + 1) * NS_PER_DAY, {"open": before, "high": max(before, close), "low": min(before, close)}
+        bars.append(bar(BTC, 0, close, k, occurred_at=at, observed_at=at, interval_ns=NS_PER_DAY, volume=1e9, **prices))
+    archive(tmp_path / "daily", bars=bars)
+    settings = {
+        "name": "b",
+        "defaults": "recommended",
+        "archive": "daily",
+        "instruments": [{"id": BTC, "shortable": True}],
+        "features": {"bar_s": 86_400, "ema_fast": 2, "ema_slow": 12},
+        "strategy": {"rule": "none"},
+        "models": {"trend": {"kind": "trend"}},
+        "analysts": {"models": ["trend"]},
+        "consensus": {"agree": 1},
+    }
+    Path("b.yaml").write_text(yaml.safe_dump(settings))
+
+
+def voters(**buys_if: str) -> list[str]:
+    for name, condition in buys_if.items():
+        Path(f"{name}.py").write_text(VOTER % condition)
+    return [f"--model={name}.py" for name in buys_if]
+
+
+def arena(*args: str, book: str = "b.yaml", code: int = 0) -> tuple[dict[str, Any], dict[str, Any]]:
+    result = quorum("arena", book, "--json", *args)
+    assert result.code == code, result
+    board = json.loads(result.out)
+    return board, {each["name"]: each for each in board["standings"]}
+
+
+@pytest.mark.slow
+def test_only_the_voter_that_knows_tomorrow_has_skill() -> None:
+    board, rows = arena("--samples=2", *voters(oracle="rises", bull="True"))
+    assert (rows["oracle"]["ranks"][0], rows["oracle"]["accuracy_pct"]["value"]) == (1, 100)
+    assert [rows[name]["finding"] for name in ("oracle", "bull", "coin")] == ["skill", "could be luck", "could be luck"]
+    assert rows["bull"]["accuracy_pct"] == rows["buy and hold"]["accuracy_pct"]
+    assert len(set(rows["coin"]["sample_returns_pct"])) == 2
+    assert any("All samples voted alike for oracle, bull" in each for each in board["caveats"])
+    assert board["conclusion"] in Path("runs/b-arena/arena.html").read_text()
+
+    alone = json.loads(quorum("replay", "b.yaml", "--json", "--no-report").out)
+    assert rows["trend"]["return_pct"]["value"] == pytest.approx(alone["metrics"]["total_return_pct"], abs=1e-3)
+    assert arena("--samples=1")[0]["trials"] == board["trials"] == 5  # leaving the others out forgets nothing
+
+
+@pytest.mark.slow
+def test_each_sample_and_prompt_is_a_call_that_is_priced_and_paid_for_once() -> None:
+    with stub_model() as stub:
+        stub.answer = lambda prompt: answer_to(f"{prompt}{stub.calls}")
+        args = f"--model=openai:gpt-4o-mini@{stub.url}", "--prompt=numbers", "--samples=2", "--to=2017-07-24"
+        costs = json.loads(quorum("arena", "b.yaml", *args, "--estimate", "--json").out)
+        assert [each["model"] for each in costs] == ["gpt-4o-mini", "gpt-4o-mini + numbers"]
+        assert "--budget-usd" in refusal("arena", "b.yaml", *args, "--json")
+        assert (stub.calls, Path("runs").exists()) == (0, False)
+        for _ in range(2):  # a resume does not renew the budget
+            short, _ = arena(*args, "--budget-usd=0.003", code=1)
+            assert 0 < Decimal(short["spent_usd"]) <= Decimal("0.003")
+            assert "gpt-4o-mini + numbers" in short["excluded"]
+        board, rows = arena(*args, "--budget-usd=1")
+        assert arena(*args)[0] == board
+    assert stub.calls == sum(each["questions"] for each in costs) == 2 * len(stub.seen)
+    billed = (0.15 * stub.prompt_tokens + 0.6 * stub.reply_tokens) / 1e6
+    assert float(board["spent_usd"]) == pytest.approx(billed)
+    assert 2 * sum(float(rows[each["model"]]["cost_usd"]) for each in costs) == pytest.approx(billed, abs=1e-5)
+    assert (rows["consensus"]["failure_pct"], rows["consensus"]["finding"]) == (0, "too few days")
+
+
+@pytest.mark.slow
+def test_failures_are_counted_and_nobody_wins_by_silence() -> None:
+    entered = voters(flaky="1 / (k % 10)", down="1 / 0")
+    board, rows = arena("--samples=1", "--set=consensus.fallback=trend", *entered, code=1)
+    assert rows["flaky"]["failure_pct"] == pytest.approx(10, abs=1)
+    assert set(board["excluded"]) == {"down", "consensus"}
+    assert any("ZeroDivisionError" in each for each in board["caveats"])
+
+
+@pytest.mark.slow
+def test_stockbench(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
+    data = shared_data("stockbench")
+    assert quorum("import", data / "prices.parquet", "--instrument", "{symbol}/USD@us").code == 0
+    only = "--set=analysts.models=[oracle]", "--set=consensus.agree=1"
+    board, rows = arena("--protocol=stockbench", "--samples=1", *only, book=str(write_book(data, tmp_path)))
+    closes = closes_of(data)[2]
+    assert (board["start"], board["end"], board["days"]) == ("2025-03-03", "2025-06-30", 83)
+    assert rows["buy and hold"]["return_pct"]["value"] == pytest.approx(
+        100 * np.mean(closes[-1] / closes[0] - 1), abs=0.01
+    )
+    assert (next(iter(rows)), rows["oracle"]["accuracy_pct"]["value"]) == ("oracle", 100)
+    assert (rows["oracle"]["finding"], rows["coin"]["finding"]) == ("skill", "could be luck")
+
+
+@pytest.mark.parametrize(
+    ("option", "reason"),
+    [
+        ("--model=gpt", "PROVIDER:MODEL"),
+        ("--model=ollama:", "PROVIDER:MODEL"),
+        ("--model=ollama:trend", "another model has that name"),
+        ("--model=none.py", "none.py"),
+        ("--prompt=numbers", "built-in voters"),
+        ("--protocol=stockbenh", "did you mean stockbench"),
+        ("--cutoff=trend=2020-01-01", "no hosted, local or Python model 'trend'"),
+        ("--budget-usd=nan", "must be a number"),
+        ("--from=2030-01-01", "no market data"),
+    ],
+)
+def test_bad_input_is_refused(option: str, reason: str) -> None:
+    assert reason in refusal("arena", "b.yaml", option)
+
+
+@pytest.mark.parametrize(
+    ("option", "name", "model_id", "endpoint"),
+    [
+        ("ollama:llama3.2:3b", "llama3-2-3b", "llama3.2:3b", "http://127.0.0.1:11434/v1"),
+        ("vllm:Qwen/Qwen3-8B@https://gpu:1/v1", "qwen3-8b", "Qwen/Qwen3-8B", "https://gpu:1/v1"),
+        ("llama-server:a.gguf", "a-gguf", "a.gguf", "http://127.0.0.1:8080/v1"),
+        ("bedrock:amazon.nova-lite-v1:0", "amazon-nova-lite-v1-0", "amazon.nova-lite-v1:0", None),
+    ],
+)
+def test_names_of_models(option: str, name: str, model_id: str, endpoint: str | None) -> None:
+    found, settings = model_named(option, Path())
+    assert (found, settings["model_id"], settings.get("endpoint")) == (name, model_id, endpoint)

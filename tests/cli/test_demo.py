@@ -10,10 +10,12 @@ import pyarrow.parquet as pq
 import pytest
 from typer.testing import CliRunner, Result
 
+from benchmarks.stubmodel import stub_model
 from examples import make_sample
 from quorum.cli.main import app
 from quorum.schemas.errors import QuorumError
 from quorum.storage.book.files import load_book
+from tests.cli.commands import quorum, refusal
 
 EXAMPLES = Path(make_sample.__file__).parent
 
@@ -45,6 +47,25 @@ def test_the_demo_shows_its_flash_crash_and_fake_news(tmp_path: Path) -> None:
     (calm_trips, calm_flags), (trips, flags) = defences(), defences("--flash-crash", "--fake-news")
     assert calm_trips == 0 < trips
     assert flags > calm_flags + 10
+
+
+@pytest.mark.slow
+def test_a_model_decides_without_a_book_and_is_asked_once(tmp_path: Path) -> None:
+    with stub_model() as stub:
+        stub.answer = lambda _: json.dumps({"action": "SELL", "confidence": 0.9, "reasoning": "It falls."})
+        args = "demo", f"--out={tmp_path}", "--days=4", f"--model=ollama:qwen3:8b@{stub.url}"
+        first, calls = quorum(*args), stub.calls
+        assert f"the first of {calls} questions.\nSELL with confidence 0.9" in first.out
+        assert '"side":"sell"' in (tmp_path / "run" / "log" / "orders.jsonl").read_text()
+        arena = shlex.split(first.out.splitlines()[-2], comments=True)[1:]
+        assert quorum(*arena, "--workers=1", "--out", tmp_path / "arena").code == 0
+        assert (quorum(*args).code, quorum("audit", tmp_path / "run").code, stub.calls) == (0, 0, calls)
+
+        paid = quorum(*args, f"--model=openai:gpt-4o-mini@{stub.url}")
+        assert (paid.code, "will likely cost" in paid.err, "--yes" in paid.err, stub.calls) == (2, True, True, calls)
+    down = quorum(*args, "--seed=2")
+    assert (down.code, down.err.count("\n"), f"server at {stub.url} is running" in down.err) == (1, 1, True)
+    assert "PROVIDER:MODEL" in refusal(*args, "--model=qwen3")
 
 
 def test_the_demo_log_depends_only_on_its_seed(tmp_path: Path) -> None:

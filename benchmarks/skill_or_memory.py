@@ -1,4 +1,4 @@
-"""Counts how often `quorum models memory-test` is right about planted models, each on many synthetic markets.
+"""Counts how often `quorum arena --cutoff` is right about planted models, each on many synthetic markets.
 
 The models read only the rendered prompt. Hourly returns have momentum, so skill is possible, and are twice as large
 before the cut-off as after it. Run `python -m benchmarks.skill_or_memory [MARKETS]`.
@@ -85,7 +85,7 @@ def coin(prompt: str) -> int:
 
 def skilled(prompt: str) -> int:
     """Follow the last return."""
-    found = re.search(r"last question: (\S+)", prompt)
+    found = re.search(r"(\S+) % since the last question", prompt)
     return int(np.sign(float(found[1]))) if found else 0
 
 
@@ -122,7 +122,7 @@ def conclusions(seed: int) -> dict[str, Conclusion]:
         "always BUY": lambda _: 1,
     }
     plan = plan_of(BOOK, history, "m", CUTOFF, Design(200, 60, 60))
-    prompts = {each.id: "\n".join(render(each)) for each in plan.requests()}
+    prompts = {each.id: "\n".join(render(each)[:2]) for each in plan.requests()}
     return {
         name: conclude(measure(plan, {id: model(prompt) for id, prompt in prompts.items()}))
         for name, model in models.items()

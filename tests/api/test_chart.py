@@ -19,6 +19,7 @@ from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.decisions import PositionWanted
+from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
 from tests.api.serving import serving
 from tests.cli.commands import quorum
@@ -142,3 +143,8 @@ def test_the_round_trips_of_a_growing_log_equal_those_of_the_replay(run: Path) -
 def test_extremes_cover_each_row_once_and_repeat_the_last_in_a_gap() -> None:
     values = np.array([9.0, 1, 5, 7, 2, 3, 8])
     assert extremes(np.maximum, values, 0, np.array([0, 3, 3, 3, 5, 5])).tolist() == [9, 7, 7, 7, 3, 3]
+
+
+def test_a_book_that_has_seen_no_price_has_an_empty_chart(run: Path) -> None:
+    chart = drawn(Timeline(RunDir(run).book()))
+    assert (chart.candles.close, chart.lines, chart.markers) == ([], [], [])

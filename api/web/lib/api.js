@@ -35,10 +35,10 @@ export function get(path, parameters, timeoutMs = TIMEOUT_MS) {
 /** Like `get`, but return the very same object as before while it is younger than `maxAgeMs`. */
 export async function recent(path, parameters, maxAgeMs = 60_000) {
   const key = apiUrl(path, parameters);
-  if (Date.now() - cache.get(key)?.at < maxAgeMs) return cache.get(key).value;
-  const value = await get(path, parameters);
+  const isFresh = Date.now() - cache.get(key)?.at < maxAgeMs;
+  const { value, at } = isFresh ? cache.get(key) : { value: await get(path, parameters), at: Date.now() };
   cache.delete(key);
-  cache.set(key, { at: Date.now(), value });
+  cache.set(key, { at, value });
   if (cache.size > MAX_CACHED) cache.delete(cache.keys().next().value);
   return value;
 }

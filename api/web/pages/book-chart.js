@@ -4,6 +4,7 @@ import { bookPath, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { go, refresh } from "../lib/route.js";
+import { alarm, card } from "../parts/basics.js";
 import { chosenOf, instrumentsCard, readTrades, tradeCard, tradesCard } from "../parts/trades.js";
 import { tradingChart, viewOf } from "../parts/trading-chart.js";
 import { moveTo } from "./book-slider.js";
@@ -37,8 +38,13 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
   const [first, at, last] = [first_at, state.at, last_at].map((ns) => ns / format.NS_PER_S);
   const [start, end] = viewOf(route, first, at, last)?.map((seconds) => BigInt(seconds) * BigInt(format.NS_PER_S)) ?? [];
   const wanted = { instrument: route.instrument, start: end && start + 1n, end, candles: CANDLES, margins: true };
-  const [listed, newest] = await Promise.all([read("round-trips"), isPast ? read("state") : { state }]);
-  const trades = (listed.trades ??= readTrades(listed.csv));
+  // The page of a live book has its kill switch, so it neither waits long for the trades nor fails with them.
+  const hasTrades = !isLive(route.book) || await isReady(`trades ${route.book}`, () => read("round-trips"));
+  const [listed, newest] = await Promise.all([
+    hasTrades ? read("round-trips").catch(({ message }) => ({ instead: alarm(message) })) : { instead: pending("Reading…") },
+    isPast ? read("state") : { state },
+  ]);
+  const trades = (listed.trades ??= readTrades(listed.csv ?? ""));
   const trade = chosenOf(trades);
   const orders = trade ? [...trade.entries.slice(0, MAX_ORDERS), ...trade.exits.slice(-MAX_ORDERS)] : [];
   const indicators = await isReady(`indicators ${route.book}`, () => read("chart", { ...wanted, indicators: true }));
@@ -61,6 +67,7 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
       entries: chains.flatMap(({ causes, effects }) => [...causes, ...effects]),
       prompts: chains.flatMap(({ prompts }) => prompts),
     }),
-    tables: [tradesCard(trades, book), instrumentsCard(trades, book, unrealised)],
+    tables: () => // built last, so that they show what has been typed meanwhile
+      (listed.instead ? card("Trades", listed.instead) : [tradesCard(trades, book), instrumentsCard(trades, book, unrealised)]),
   };
 }

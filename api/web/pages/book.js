@@ -67,7 +67,7 @@ export async function bookPage(route) {
           whyNotCard(whyNot, isListed), votesCard(listed), pendingCard(state),
         ]),
       ),
-      tables,
+      tables(),
       logCard(entries, group, moment),
     ),
     results && resultCards(results),

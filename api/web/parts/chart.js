@@ -110,20 +110,21 @@ class TimeChart extends HTMLElement {
   /** Zoom or pan as a key does. */
   move(key) {
     const [[from, to], [left, right]] = [this.#range(), KEYS[key]];
-    const [width, last] = [to - from + 1, this.#times.length - 1];
-    const [lo, hi] = [from + Math.round(left * width), to + Math.round(right * width)];
-    const shift = Math.max(0, -lo) - Math.max(0, hi - last);
-    if (key === "-" || hi - lo + 1 >= MIN_POINTS) this.#report([Math.max(0, lo + shift), Math.min(last, hi + shift)]);
+    const [lo, hi] = [from + Math.round(left * (to - from + 1)), to + Math.round(right * (to - from + 1))];
+    if (key === "-" || hi - lo + 1 >= MIN_POINTS) this.#report([lo, hi]);
   }
 
-  /** Return the indices of the first and the last point in view. */
+  /** Return the indices of the first and the last point in view. During a gesture they may lie outside the data. */
   #range() {
-    const { from = 0, to = Infinity } = this.#chart.timeScale().getVisibleLogicalRange() ?? {};
-    return [from, to].map((index) => Math.max(0, Math.min(this.#times.length - 1, Math.round(index))));
+    const { from = 0, to = this.#times.length - 1 } = this.#chart.timeScale().getVisibleLogicalRange() ?? {};
+    return [from, to].map(Math.round);
   }
 
+  /** Propose a view, moved back into the data. */
   #report([from, to]) {
-    this.#content.onview([this.#times[from], this.#times[to] + this.#drawn.step]);
+    const shift = Math.max(0, -from) - Math.max(0, to + 1 - this.#times.length);
+    const [first, last] = [this.#times[Math.max(0, from + shift)], this.#times[to + shift] ?? this.#times.at(-1)];
+    this.#content.onview([first, last + this.#drawn.step]);
   }
 
   /** End a gesture. It only proposes a view: what is drawn always follows from the content, and so from the URL. */

@@ -117,7 +117,7 @@ class Timeline:
     def _insert(self, event: Event) -> None:
         self._by_id[TOPIC_OF[type(event)]][event.id] = event
         for events in (self.events, self._by_type[type(event)]):
-            if events and log_order(event) < log_order(events[-1]):
+            if events and event.seq <= events[-1].seq and log_order(event) < log_order(events[-1]):
                 insort(events, event, key=log_order)
             else:
                 events.append(event)

@@ -2,6 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
+import { urlWith } from "../lib/route.js";
 import { badge, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
 import { whyLink } from "../parts/events.js";
 import { vote } from "../parts/evidence.js";
@@ -10,10 +11,17 @@ const BLOCKING = new Set(["halt", "breaker", "data", "risk", "venue"]);
 const MAX_MISSES = 3;
 const MAX_PENDING = 8;
 
-export function positionsCard({ instruments, orders, cash, changed_limits }) {
+/** Show the `listed` instruments with their orders, and any other open position as a row. */
+export function positionsCard({ instruments, orders, cash, changed_limits }, listed) {
+  const others = instruments.filter((held) => Number(held.quantity) && !listed.includes(held));
   const changed = Object.entries(changed_limits).map(([limit, value]) => `${limit} ${value}`).join(", ");
   return card(["Positions and orders", caption("Cash ", format.fixed(cash))],
-    instruments.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument))),
+    listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument))),
+    others.length > 0 && table("Other positions", others, {
+      "Also held": ({ instrument }) => h("a", { href: urlWith({ instrument }) }, name(instrument)),
+      Quantity: (held) => format.exact(held.quantity),
+      Unrealized: (held) => gain(held.unrealised_pnl),
+    }),
     changed && caption("Limits changed by operators: ", changed),
   );
 }

@@ -63,7 +63,7 @@ export async function bookPage(route) {
         chart,
         h("div.beside.stack", { tabindex: 0 }, trade || [
           isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
-          positionsCard(listed), results && figures(book, state, null),
+          positionsCard(state, listed.instruments), results && figures(book, state, null),
           whyNotCard(whyNot, isListed), votesCard(listed), pendingCard(state),
         ]),
       ),

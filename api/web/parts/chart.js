@@ -133,7 +133,7 @@ class TimeChart extends HTMLElement {
     clearTimeout(this.#gesture.timer);
     this.#gesture.timer = setTimeout(() => {
       const hasMoved = String(this.#gesture.range) !== String(this.#range());
-      this.#gesture = null;
+      this.#gesture = this.#drawn.place = null;
       if (hasMoved) this.#report(this.#range());
       else this.#draw();
     }, ms);
@@ -142,7 +142,7 @@ class TimeChart extends HTMLElement {
   #theme = (name) => (this.#colours[name] ??= getComputedStyle(this).getPropertyValue(`--${name}`));
 
   #draw() {
-    const { data, variant, plot, view, step } = this.#content;
+    const { data, variant, plot, view, step, cursor } = this.#content;
     if (data !== this.#drawn.data || variant !== this.#drawn.variant) {
       this.#panes = plot(data);
       const all = this.#panes.flatMap((pane) => pane.series);
@@ -152,6 +152,8 @@ class TimeChart extends HTMLElement {
       this.#times = [...new Set(all.flatMap((each) => each.points.map(({ time }) => time)))].sort((a, b) => a - b);
       this.#drawn = { data, variant, form, step };
     }
+    if (this.#drawn.place === String([view, cursor])) return; // a click elsewhere on the page repaints nothing
+    this.#drawn.place = String([view, cursor]);
     const [from, to] = view ? [indexAt(this.#times, view[0] - step) + 1, indexAt(this.#times, view[1] - 1)] : [0, Infinity];
     this.#chart.applyOptions({ timeScale: { timeVisible: !(step >= 86400) } });
     this.#chart.timeScale().setVisibleLogicalRange({ from, to: Math.max(from, Math.min(to, this.#times.length - 1)) });
@@ -218,19 +220,19 @@ class TimeChart extends HTMLElement {
     const { series, boxes = [], marks = [] } = this.#panes[index];
     const scale = this.#chart.timeScale();
     const [origin, spacing] = [scale.logicalToCoordinate(0), scale.logicalToCoordinate(1) - scale.logicalToCoordinate(0)];
-    const x = (time) => Math.round(8 * (origin + spacing * indexAt(this.#times, time))) / 8;
+    const x = (time, shift = 0) => Math.round(8 * (origin + spacing * (indexAt(this.#times, time) + shift))) / 8;
     const y = (price) => Math.round(this.#series[index][0].priceToCoordinate(price));
     const targets = (this.#targets[index] = []);
     context.font = `600 10px ${this.#chart.options().layout.fontFamily}`;
+    context.lineWidth = 1.25;
+    context.setLineDash([4, 3]);
     for (const item of boxes) {
       const { from = -Infinity, to, colour, alpha = 1, label, isPath } = item;
-      const edge = isPath ? 0 : spacing / 2;
-      const [left, right] = [x(from) - edge, x(to ?? Infinity) + edge].map(Math.round);
+      const edge = isPath ? 0 : 0.5;
+      const [left, right] = [x(from, -edge), x(to ?? Infinity, edge)].map(Math.round);
       if (right < 0 || left > width) continue;
       const [top, bottom] = item.top == null ? [0, height] : [y(item.top), y(item.bottom)];
       Object.assign(context, { fillStyle: this.#theme(colour), strokeStyle: this.#theme(colour), globalAlpha: alpha });
-      context.setLineDash([4, 3]);
-      context.lineWidth = 1.25;
       if (isPath) context.stroke(new Path2D(`M${left} ${top + 0.5}L${right} ${bottom + 0.5}`));
       else context.fillRect(left, top, Math.max(1, right - left), bottom - top || 1.5);
       context.globalAlpha = 1;
@@ -241,6 +243,7 @@ class TimeChart extends HTMLElement {
     const onPoints = series.flatMap((each) => (each.markers || []).map((marker) =>
       ({ ...marker, price: each.points.findLast(({ time, value }) => time <= marker.time && value != null)?.value })));
     const inView = [...marks, ...onPoints].filter(({ time }) => x(time) >= 0 && x(time) <= width);
+    Object.assign(context, { fillStyle: this.#theme("card"), textAlign: "center" });
     for (const alike of Map.groupBy(inView, ({ shape, offset }) => shape + offset).values()) {
       const [path, room] = [new Path2D(SHAPES[alike[0].shape]), width / alike.length / 3];
       for (const item of alike) {
@@ -251,13 +254,12 @@ class TimeChart extends HTMLElement {
         context.fillStyle = this.#theme(item.colour);
         context.fill(path);
         context.restore();
-        Object.assign(context, { fillStyle: this.#theme("card"), textAlign: "center" });
         if (item.letter && size > 6) context.fillText(item.letter, left, top + 3.5);
         if (item.text) targets.push({ item, left: left - size, right: left + size, top: top - 7, bottom: top + 7 });
       }
     }
     if (this.#content.cursor != null) {
-      const left = Math.round(x(this.#content.cursor) + spacing / 2);
+      const left = Math.round(x(this.#content.cursor, 0.5));
       context.fillStyle = `${this.#theme("card")}90`;
       context.fillRect(left, 0, width - left, height);
       context.fillStyle = this.#theme("past");

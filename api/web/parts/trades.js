@@ -127,6 +127,7 @@ export function tradeCard(trade, trades, book, { entries, prompts }) {
 
 /** Build the table of what each instrument has earned. `unrealised` maps instruments to their open results. */
 export function instrumentsCard(trades, { instruments, cash }, unrealised) {
+  if (instruments.length < 2 || !trades.length) return null;
   const rows = [...Map.groupBy(trades, ({ instrument }) => instrument)].map(([id, own]) => {
     const pnl = own.reduce((sum, { gross, fees, funding }) => sum + gross - fees - funding, Number(unrealised[id] ?? 0));
     return { id, pnl, trades: own.length, won: own.filter(FILTERS.get("winners")).length, last: own.at(-1) };
@@ -145,7 +146,7 @@ export function instrumentsCard(trades, { instruments, cash }, unrealised) {
     Result: { value: ({ pnl }) => pnl, show: (pnl) => gain(pnl) },
     Contribution: { value: ({ pnl }) => (100 * pnl) / cash, show: (x, { pnl }) => [beam(pnl), gain(x, format.signedPercent)] },
   };
-  return instruments.length > 1 && rows.length > 0 && card(
+  return card(
     ["Instruments", caption("After costs, with open positions. Contributions are in percent of the starting cash.")],
     dataTable({ id: "instruments", label: "Results by instrument", rows, columns, sort: "-Result", size: 10, onpick }),
   );

@@ -123,10 +123,11 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
   const { time_s, open, high, low, close, volume } = candles;
   const { view, isLog, shows, trades, chosen } = shown;
   const rowAt = (time) => Math.max(0, indexAt(time_s, time));
-  const marks = markers.map(({ time_s: time, sentence, count, ...marker }) => {
-    const style = markOf(marker);
-    const price = style.at && (candles[style.at][rowAt(time)] ?? close[rowAt(time)]);
-    return { ...marker, ...style, time, price, text: sentence + (count > 1 ? ` (and ${count - 1} more)` : "") };
+  const marks = markers.map(({ time_s: time, kind, event, seq, order, sentence, count }) => {
+    const { layer, shape, colour, offset, letter, at } = markOf({ kind });
+    const price = at && (candles[at][rowAt(time)] ?? close[rowAt(time)]);
+    const text = sentence + (count > 1 ? ` (and ${count - 1} more)` : "");
+    return { layer, shape, colour, offset, letter, time, price, text, event, seq, order };
   });
   const areas = boxes.map(({ kind, name, start_s: from, end_s: to, top, bottom }) => {
     const isOrder = BOXES[kind].layer === "stops";

@@ -25,7 +25,8 @@ from quorum.agents.series.graph import table_graph, with_settings
 from quorum.agents.series.loading import rule_in
 from quorum.formats import span
 from quorum.priority import give_way
-from quorum.reports.pages.chart import Box, Chart, Line, Shares, extremes
+from quorum.reports.candles import Shares
+from quorum.reports.pages.chart import Box, Chart, Line, extremes
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book

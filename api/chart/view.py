@@ -9,18 +9,8 @@ import numpy as np
 
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.triggers import level_of
-from quorum.reports.pages.chart import (
-    HALTS,
-    Box,
-    Candles,
-    Chart,
-    Shares,
-    candle_of,
-    equity_of,
-    interval_for,
-    markers_of,
-    weights_of,
-)
+from quorum.reports.candles import Candles, Shares, candle_of
+from quorum.reports.pages.chart import HALTS, Box, Chart, equity_of, interval_for, markers_of, weights_of
 from quorum.reports.timeline.market import Prices
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import MARKET, NS_PER_S, Event, base_of
@@ -98,8 +88,10 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
 def _levels(timeline: Timeline, orders: list[OrderRequested], interval_s: int, shares: Shares) -> Iterator[Box]:
     ticks = {each.id: each.tick_size for each in timeline.book.instruments}
     for order in sorted(orders, key=log_order):
-        fill = next((each for each in timeline.answers_to(order.protects) if isinstance(each, OrderFilled)), None)
-        if (level := level_of(order, fill and fill.price, ticks.get(order.instrument))) is not None:
+        entry = next(
+            (each.price for each in timeline.answers_to(order.protects) if isinstance(each, OrderFilled)), None
+        )
+        if (level := level_of(order, entry, ticks.get(order.instrument))) is not None:
             ends = (
                 candle_of(each.observed_at, interval_s) for each in timeline.answers_to(order.id) if ends_order(each)
             )

@@ -17,7 +17,7 @@ from quorum.api.sources import Sources
 from quorum.api.trading.account import DETAILS, account_of, order_of
 from quorum.api.trading.views import Account, Order
 from quorum.api.wire import BookId, Caller, Commands, Json, Opened, Reason, RetryKey, Served, needs, returns
-from quorum.reports.pages.chart import Candles, Shares
+from quorum.reports.candles import Candles, Shares
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import NotFoundError, QuorumError

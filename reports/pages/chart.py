@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from math import fsum, prod
-from typing import TypeVar, cast
+from math import fsum
+from typing import cast
 
 import msgspec
 import numpy as np
 
-from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
+from quorum.agents.common.periods import WEEK_S
 from quorum.agents.frame import Floats, Ints
+from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.actions import ActionApplied
@@ -21,9 +22,6 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.rundir import Prices, RunDir
 
-T = TypeVar("T", int, Ints)
-Curve = tuple[Ints, Floats]
-"""Times in ns, ascending, and values."""
 INTERVALS_S = (1, 5, 15, 60, 300, 900, 1_800, 3_600, 7_200, 14_400, 43_200, 86_400, WEEK_S, 4 * WEEK_S)
 HALTS = BreakerReset, BookResumed, BreakerTripped, BookPaused, KillSwitchPulled
 """Later ones are drawn over earlier ones."""
@@ -31,37 +29,6 @@ MAX_SAMPLES = 60_000
 """Most sampled prices of all instruments together."""
 NAMED_WEIGHTS = 8
 """Number of instruments whose weights get a color of their own."""
-
-
-class Candles(msgspec.Struct, frozen=True):
-    """Candles as columns. Intervals without market data are left out, and a report has only closes."""
-
-    time_s: list[int] = []
-    close: list[float] = []
-    open: list[float] = []
-    high: list[float] = []
-    low: list[float] = []
-    volume: list[float] = []
-
-
-class Shares(msgspec.Struct, frozen=True):
-    """Restates an instrument's prices in the shares of one day, so that a split is no jump."""
-
-    splits: list[tuple[int, float]]
-    """Time in ns, and new shares per old one."""
-    unit: float
-    """What the splits up to that day have made of one share."""
-
-    @classmethod
-    def of(cls, actions: Iterable[ActionApplied], instrument: str, at: int) -> Shares:
-        """Count in the shares of a time."""
-        own = (each for each in actions if each.key == instrument and each.action == "split")
-        splits = [(each.observed_at, each.new_shares / each.old_shares) for each in own]
-        return cls(splits, prod(ratio for since, ratio in splits if since < at))
-
-    def factor(self, at: int | Ints) -> Floats:
-        """Return what the prices of these times are multiplied by."""
-        return np.asarray(prod(np.where(at > since, ratio, 1.0) for since, ratio in self.splits) / self.unit)
 
 
 class Marker(msgspec.Struct):
@@ -151,12 +118,6 @@ def interval_for(span_ns: int, most: int, bar_s: int) -> int:
     needed_s = -(-span_ns // (most * NS_PER_S))
     lengths = (each for each in (bar_s, *INTERVALS_S) if each % bar_s == 0 and each >= needed_s)
     return next(lengths, -(-needed_s // bar_s) * bar_s)
-
-
-def candle_of(at: T, interval_s: int) -> T:
-    """Return the start, in s, of the candle of a time in ns. What a bar's close causes belongs to that bar."""
-    origin_s = 0 if interval_s % WEEK_S else FIRST_MONDAY_S
-    return (at - (1 + origin_s * NS_PER_S)) // (interval_s * NS_PER_S) * interval_s + origin_s
 
 
 def markers_of(events: Iterable[Event], interval_s: int) -> list[Marker]:

@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Frame, Ints, Published
 from quorum.priority import give_way
-from quorum.reports.pages.chart import Candles, Shares, candle_of
+from quorum.reports.candles import Candles, Shares, candle_of
 from quorum.schemas.base import Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame, Ints
 from quorum.priority import give_way
-from quorum.reports.pages.chart import Curve
+from quorum.reports.candles import Curve
 from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.valuation import Valuation, decoded_book

@@ -14,7 +14,8 @@ from msgspec.structs import replace
 from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
-from quorum.reports.pages.chart import Chart, candle_of, extremes
+from quorum.reports.candles import candle_of
+from quorum.reports.pages.chart import Chart, extremes
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S

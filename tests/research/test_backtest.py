@@ -219,7 +219,7 @@ def test_bad_input_is_refused_before_anything_is_written(arguments: dict[str, An
 def test_the_chart_marks_the_trades_of_the_chosen_instrument() -> None:
     run = quorum.replay(EXAMPLES / "pair.yaml", **SHORT)
     second = run.summary.instruments[1]
-    marked = [y for trace in run.plot(second).data if trace.visible and "entry" in (trace.name or "") for y in trace.y]
+    marked = [y for trace in run.plot(second).data if "entry" in (trace.name or "") for y in trace.y]
     entries = [trip["entry_price"] for trip in run.trades.to_pylist() if trip["instrument"] == second]
     assert sorted(marked) == pytest.approx(sorted(entries))
     assert 0 < len(entries) < len(run.trades)

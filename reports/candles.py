@@ -1,0 +1,56 @@
+"""Candles, the intervals that they cover, and their prices across splits."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from math import prod
+from typing import TypeVar
+
+import msgspec
+import numpy as np
+
+from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
+from quorum.agents.frame import Floats, Ints
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.actions import ActionApplied
+
+T = TypeVar("T", int, Ints)
+Curve = tuple[Ints, Floats]
+"""Times in ns, ascending, and values."""
+
+
+class Candles(msgspec.Struct, frozen=True):
+    """Candles as columns. Intervals without market data are left out, and a report has only closes."""
+
+    time_s: list[int] = []
+    close: list[float] = []
+    open: list[float] = []
+    high: list[float] = []
+    low: list[float] = []
+    volume: list[float] = []
+
+
+class Shares(msgspec.Struct, frozen=True):
+    """Restates an instrument's prices in the shares of one day, so that a split is no jump."""
+
+    splits: list[tuple[int, float]]
+    """Time in ns, and new shares per old one."""
+    unit: float
+    """What the splits up to that day have made of one share."""
+
+    @classmethod
+    def of(cls, actions: Iterable[ActionApplied], instrument: str, at: int) -> Shares:
+        """Count in the shares of a time."""
+        own = (each for each in actions if each.key == instrument and each.action == "split")
+        splits = [(each.observed_at, each.new_shares / each.old_shares) for each in own]
+        return cls(splits, prod(ratio for since, ratio in splits if since < at))
+
+    def factor(self, at: int | Ints) -> Floats:
+        """Return what the prices of these times are multiplied by."""
+        return np.asarray(prod(np.where(at > since, ratio, 1.0) for since, ratio in self.splits) / self.unit)
+
+
+def candle_of(at: T, interval_s: int) -> T:
+    """Return the start, in s, of the candle of a time in ns. What a bar's close causes belongs to that bar."""
+    origin_s = 0 if interval_s % WEEK_S else FIRST_MONDAY_S
+    return (at - (1 + origin_s * NS_PER_S)) // (interval_s * NS_PER_S) * interval_s + origin_s

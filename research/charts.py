@@ -42,7 +42,7 @@ def run_chart(results: Results, instrument: str) -> Figure:
     ):
         x, y = figures.downsample(*curve, MAX_POINTS)
         traces.append({"name": name, "x": x.astype("datetime64[ns]"), "y": y, "yaxis": axis, "line": {"color": color}})
-    ends = defaultdict(list)
+    ends = defaultdict[str, list[tuple[int, float, str]]](list)
     for _, trip, why_entered, why_exited in numbered_trades(results.trading, results.reasons):
         if trip.instrument == instrument:
             ends[trip.side].append((trip.opened_at, float(trip.entry_price), escape(why_entered)))

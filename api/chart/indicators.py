@@ -224,7 +224,7 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
     else:
         listed = (FIELDS | ZONES).get(kind, "") if value.definition is getattr(ta, kind, None) else ""
         record = getattr(value.definition, "defaults", {}).get("last")
-        fields = {key: getattr(value, key) for key in listed.split() or getattr(record, "_fields", ())}
+        fields = {key: getattr(value, key) for key in listed.split() or getattr(record, "_fields", [])}
         label, is_zone = _label(value), bool(listed) and kind in ZONES
         yield name if name and not is_zone and len(label) > MAX_LABEL else label, Drawn(fields or {"": value}, is_zone)
 

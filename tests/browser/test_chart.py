@@ -6,7 +6,7 @@ import csv
 import json
 import math
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -118,7 +118,7 @@ def test_after_any_actions_the_chart_equals_a_fresh_load_of_its_url(tab: Page, t
     def drag() -> None:
         chart.drag_to(chart, source_position={"x": 300, "y": 60}, target_position={"x": 520, "y": 60}, steps=4)
 
-    actions = {
+    actions: dict[str, Callable[[], object]] = {
         "zoom": lambda: press(tab, "Zoom in"),
         "scroll": scroll,
         "drag": drag,

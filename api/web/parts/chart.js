@@ -273,10 +273,11 @@ class TimeChart extends HTMLElement {
       left <= point.x && point.x <= right && top <= point.y && point.y <= bottom)?.item;
   }
 
-  /** Write each pane's values at the pointer, or else at the right edge, and say what the pointer is on. */
+  /** Write each pane's values at the pointer, or else at the cursor or the right edge, and say what the pointer is on. */
   #annotate(pointer = {}) {
     this.#drawn.pointer = pointer;
-    const [index, item] = [pointer.time ? pointer.logical : this.#range()[1], this.#under(pointer)];
+    const [[first, last], moment] = [this.#range(), indexAt(this.#times, this.#content.cursor ?? Infinity)];
+    const [index, item] = [pointer.time ? pointer.logical : Math.max(first, Math.min(last, moment)), this.#under(pointer)];
     const reading = ([name, text, colour]) => h("span", name, " ", h("b", { ".style": `--tone: var(--${colour})` }, text));
     this.classList.toggle("pointing", Boolean(item));
     patch(this.#overlay, this.#panes.map((pane, n) => {

@@ -91,7 +91,7 @@ export function tradingChart({ data, view = data.view, period, instruments, trad
       "Drag to move, scroll to zoom, click a mark for its reasons. ",
       crowded.length > 0 && h("b", `Zoom in to see ${crowded.map(short).join(", ")}. `),
       data.shares.splits.length > 0 && "Prices are adjusted for splits. ",
-      data.shares.unit !== 1 && lines.some(({ pane }) => pane) && "The panes show what the rule saw: the first shares. ",
+      data.shares.unit !== 1 && lines.some(({ pane }) => pane) && "Indicators below them count in the first shares, as the rule did. ",
       prose(data.notes.join(" ")), " ", note,
     ),
   );

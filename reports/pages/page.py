@@ -25,7 +25,6 @@ from jinja2.bccache import Bucket
 from markupsafe import Markup, escape
 
 from quorum import formats
-from quorum.connectors.models.prompts import render
 from quorum.reports.explain.describe import describe
 from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
@@ -187,7 +186,7 @@ def _policy(*scripts: bytes) -> str:
     )
 
 
-def _evidence(results: Results) -> dict[str, object]:
+def _evidence(results: Results) -> list[dict[str, object]]:
     """Return the events behind the first, the last and the largest round trips, as the API's `why` lists them."""
     run, reasons, trips = results.run, results.reasons, [*results.trading.closed, *results.trading.open()]
     largest = nlargest(TRADES_EXPLAINED, trips, key=lambda trip: abs(trip.net))
@@ -205,12 +204,8 @@ def _evidence(results: Results) -> dict[str, object]:
     ]
     questions = run.pick("verdict-requests", {asked_id(each.cause) for each in answers}, QuestionAsked).values()
     fills = (each.event for each in results.fills if each.order in orders)
-    events = *orders.values(), *approvals, *proposals, *signals.values(), *answers, *fills
-    prompts = ((each.question, render(each)) for each in questions)
-    return {
-        "entries": [{"event": each, "sentence": describe(each)} for each in events],
-        "prompts": [{"question": id, "system": each.system, "user": each.user} for id, each in prompts],
-    }
+    events = *orders.values(), *approvals, *proposals, *signals.values(), *answers, *questions, *fills
+    return [{"event": each, "sentence": describe(each)} for each in events]
 
 
 def _context(results: Results) -> dict[str, Any]:

@@ -151,12 +151,12 @@ def test_content_security_policy_allows_only_the_pages_own_scripts(page: Page) -
 
 def test_every_trade_shows_its_votes_evidence_and_limits(root: Path, page: Page) -> None:
     data = chart(page)
-    events = {each["event"]["id"]: each["event"] for each in data["evidence"]["entries"]}
+    events = {each["event"]["id"]: each["event"] for each in data["evidence"]}
     for trade in csv.DictReader(data["trades"].splitlines()):
         assert events.keys() >= {*trade["entry_order_ids"].split(), *trade["exit_order_ids"].split()}
     consensus = next(iter(reached(root)))
     assert events.keys() >= {consensus.id, consensus.votes[0].verdict}
-    assert consensus.question in {each["question"] for each in data["evidence"]["prompts"]}
+    assert consensus.question in {each["question"] for each in events.values() if each["type"] == "QuestionAsked"}
     assert "max_position_pct cut 14,200.00 to 10,000.00" in page.scripts[1]
 
 
@@ -236,7 +236,7 @@ def test_lists_all_of_many_trades_and_explains_the_largest(tmp_path: Path, monke
     data = chart(Page(tmp_path / "run/report.html"))
     trades, ids = (
         list(csv.DictReader(data["trades"].splitlines())),
-        {x["event"]["id"] for x in data["evidence"]["entries"]},
+        {x["event"]["id"] for x in data["evidence"]},
     )
     explained = [each for each in trades if each["entry_order_ids"].split()[0] in ids]
     assert len(explained) < len(trades) == (summary.metrics["trades"] or 0) + summary.open_trades

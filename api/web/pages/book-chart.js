@@ -50,7 +50,7 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
   const indicators = await isReady(`indicators ${route.book}`, () => read("chart", { ...wanted, indicators: true }));
   const [data, ...chains] = await Promise.all([
     read("chart", { ...wanted, indicators }),
-    ...orders.map((event) => read("why", { event }).catch(() => ({ causes: [], effects: [], prompts: [] }))),
+    ...orders.map((event) => read("why", { event }).catch(() => ({ causes: [], effects: [] }))),
   ]);
   const instruments = state.instruments.map((each) => each.instrument);
   const { currency, equity, pnl } = state;
@@ -63,10 +63,7 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
       note: !indicators && pending("Computing the indicators…"),
       onpick: (time, item) => (item?.event ? go({ why: item.event, entry: item.seq }) : moveTo(time + data.interval_s, true)),
     }),
-    trade: trade && tradeCard(trade, trades, book, {
-      entries: chains.flatMap(({ causes, effects }) => [...causes, ...effects]),
-      prompts: chains.flatMap(({ prompts }) => prompts),
-    }),
+    trade: trade && tradeCard(trade, trades, book, chains.flatMap(({ causes, effects }) => [...causes, ...effects])),
     tables: () => // built last, so that they show what has been typed meanwhile
       (listed.instead ? card("Trades", listed.instead) : [tradesCard(trades, book), instrumentsCard(trades, book, unrealised)]),
   };

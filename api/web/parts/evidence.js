@@ -39,6 +39,17 @@ const market = (part) => facts({
   ATR: format.price(part.atr),
 });
 
+/** Show the prices and texts of a question, and name its other parts. */
+export function shownIn({ prompt }) {
+  const others = new Set(prompt.filter(({ part, text }) => part !== "price" && !text).map(({ part }) => format.words(part)));
+  const source = (each) => (each.source ? [name(each.source), ", ", format.time(each.observed_at)] : []);
+  return h("div.group",
+    prompt.map((each) =>
+      (each.part === "price" ? [h("b", name(each.instrument)), market(each)] : each.text && quote(each.text, ...source(each)))),
+    others.size > 0 && caption("Also: ", [...others].join(", ").toLowerCase()),
+  );
+}
+
 const EVIDENCE = {
   TradeApproved: (event) => [
     event.clamps

@@ -5,7 +5,7 @@ import * as format from "../lib/format.js";
 import { adjust, current, go } from "../lib/route.js";
 import { button, caption, card, empty, facts, folded, gain, name, prose, select, side, time } from "./basics.js";
 import { whyLink } from "./events.js";
-import { evidence, vote } from "./evidence.js";
+import { evidence, shownIn, vote } from "./evidence.js";
 import { dataTable } from "./table.js";
 
 const BARS_AROUND = 40;
@@ -76,8 +76,8 @@ export function tradesCard(trades, book) {
   }));
 }
 
-/** Build the card of one trade. `entries` are `{ event, sentence }` around its orders, and `prompts` their questions. */
-export function tradeCard(trade, trades, book, { entries, prompts }) {
+/** Build the card of one trade. `entries` are `{ event, sentence }` around its orders. */
+export function tradeCard(trade, trades, book, entries) {
   const step = (label, sign, other) => button(sign, () => show(other, book), { "aria-label": label, disabled: !other });
   const find = (type, id) => entries.find(({ event }) => event.id === id && event.type.startsWith(type));
   const said = (entry) => entry && h("p", prose(entry.sentence));
@@ -87,14 +87,14 @@ export function tradeCard(trade, trades, book, { entries, prompts }) {
     const approval = !seen.has(order.approval) && seen.add(order.approval) && find("TradeApproved", order.approval);
     const proposal = approval && find("TradeProposed", approval.event.proposal);
     const signal = proposal && find("Consensus", proposal.event.consensus);
-    const prompt = signal && prompts.find(({ question }) => question === signal.event.question);
+    const asked = signal && entries.find(({ event }) => event.type === "QuestionAsked" && event.question === signal.event.question);
     const fills = entries.filter(({ event }) => event.type === "OrderFilled" && event.order === order.id);
     return [
       signal && [
         h("p", h("b", signal.sentence)),
         signal.event.votes.map((each) => h("div", vote(each), evidence(find("VerdictGiven", each.verdict)?.event ?? {}))),
       ],
-      prompt && folded("What the models were shown", h("pre", prompt.system), h("pre", prompt.user)),
+      asked && folded("What the models were shown", shownIn(asked.event)),
       proposal && h("p", prose(proposal.event.reason)),
       approval && folded(approval.event.clamps ? "Risk reduced it" : "Risk approved it", said(approval), evidence(approval.event)),
       h("p", whyLink(order, sentence)),

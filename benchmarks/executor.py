@@ -25,6 +25,7 @@ def main() -> int:
     parser.add_argument("--collars", action="store_true", help="send entries as limit orders at a price collar")
     parser.add_argument("--others", action="store_true", help="the owner uses the account, the venue changes rules")
     parser.add_argument("--ladders", action="store_true", help="trade rules that ask for every kind of order")
+    parser.add_argument("--partitions", action="store_true", help="executors that have lost the log keep placing stops")
     options = parser.parse_args()
     if options.ladders and (options.exits or options.collars):
         parser.error("--ladders chooses its own orders; leave out --exits and --collars")
@@ -34,7 +35,12 @@ def main() -> int:
     failed, started = 0, time.process_time()
     for seed in range(options.first, options.first + options.seeds):
         session = Session(
-            seed, exits=options.exits, collars=options.collars, others=options.others, ladders=options.ladders
+            seed,
+            exits=options.exits,
+            collars=options.collars,
+            others=options.others,
+            ladders=options.ladders,
+            partitions=options.partitions,
         )
         try:
             session.run()

@@ -82,6 +82,10 @@ class VenueError(QuorumError):
     """An exchange cannot be reached or does not answer a request. The message names the exchange."""
 
 
+class UnreadableError(VenueError):
+    """A venue has answered, and its adapter does not understand the answer. The message contains it."""
+
+
 class QueryError(QuorumError):
     """A query cannot be run. The message includes the database's error."""
 

@@ -43,6 +43,13 @@ class Market(Record, frozen=True, kw_only=True):
     Nothing can be asked about a delisted one."""
     in_flight_s: int = IN_FLIGHT_S
     """Time after which a request that was sent can no longer take effect, and an order that exists is visible."""
+    lookup_s: int = 0
+    """Interval at which the rate limit lets the account look up one resting entry; 0 if it has no room for that."""
+
+    @property
+    def has_harmless_stops(self) -> bool:
+        """Whether stops rest at the venue, and can only close what the account holds."""
+        return self.has_stops and (self.has_reduce_only or self.kind == "spot")
 
     def objection(self, placements: Sequence[Placement]) -> str:
         """Return why an order, or the two of an OCO pair, cannot be sent as they are; empty if they can."""

@@ -7,7 +7,8 @@
                and gives the one most urgent command
 
 No sequence of steps is stored, so there is none to resume after a crash. The caller makes the events durable before it
-carries out the command, and answers the command before the next tick. docs/executor.md has the bounds.
+carries out the command, and answers the command before the next tick. `unlogged.py` is the one exception, and
+docs/executor.md has the bounds.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
-from quorum.agents.common.money import CONTEXT, ZERO, plain
-from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades
+from quorum.agents.common.money import CONTEXT, ZERO
+from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades, unlogged
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -36,7 +37,6 @@ from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
-from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import Market, Quote, Refusal
 
 PAUSES_S = (0.25, 0.5, 1, 2, 4)
@@ -66,6 +66,7 @@ def restore(
                 log.take(state, event)
             else:
                 log.apply(state, event)
+    unlogged.suspect(state)
     return state
 
 
@@ -106,10 +107,10 @@ def _on_tick(state: State) -> list[m.Command]:
         if inst.unbooked:  # a trade may have waited long enough
             trades.book_trades(state, inst)
         if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
-            _settle(state, inst)
-            tasks += _changes(state, inst)
+            tasks += _duties(state, inst)
         if inst.is_listed:
             tasks += _questions(state, inst)
+    tasks += entries.lookups(state)
     ready = [task for task in tasks if _is_ready(state, task)]
     if not ready or state.now < state.pause.until:
         return []
@@ -117,6 +118,15 @@ def _on_tick(state: State) -> list[m.Command]:
     if isinstance(what, list):
         return [_place(state, what)]
     return [_cancel(state, what) if isinstance(what, Placed) else what]
+
+
+def _duties(state: State, inst: InstrumentState) -> Iterable[Task]:
+    if inst.is_listed and unlogged.is_catching_up(state, inst):
+        return ()
+    if state.cut_off_at:
+        return unlogged.tasks(state, inst)
+    _settle(state, inst)
+    return _changes(state, inst)
 
 
 def _settle(state: State, inst: InstrumentState) -> None:
@@ -156,6 +166,7 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
 
 
 def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
+    yield from (Task(Rank.PROTECT, lookup) for lookup in unlogged.lookups(state, inst))
     for placed in inst.live.values():
         if placed.find_at <= state.now:
             yield Task(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)
@@ -192,26 +203,15 @@ def _backoff(state: State, task: Task) -> Backoff:
 
 
 def _place(state: State, drafts: list[Draft]) -> m.Place:
-    """Record placements, each under a client order id that has never been used."""
+    """Record placements, each under a client order id that the venue has never taken."""
     names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
-    inst = state.instruments[drafts[0].order.request.instrument]
+    order = drafts[0].order
+    if state.cut_off_at:
+        names, order.is_unsought = [order.unlogged_id(state.book)], True
+    inst = state.instruments[order.request.instrument]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
-        request = draft.order.request
-        log.write(
-            state,
-            PlacementStarted,
-            name,
-            request.instrument,
-            cause=request.id,
-            order=request.id,
-            order_type=draft.order_type,
-            quantity=plain(draft.quantity),
-            time_in_force=draft.time_in_force,
-            send_by=min(state.now + SEND_WITHIN_NS, draft.order.place_by),
-            limit_price=draft.limit_price and plain(draft.limit_price),
-            trigger_price=draft.trigger_price and plain(draft.trigger_price),
-            partner="" if partner == name else partner,
-        )
+        send_by = min(state.now + SEND_WITHIN_NS, draft.order.place_by)
+        log.start(state, draft, name, send_by, "" if partner == name else partner)
     return m.Place(tuple(inst.live[name].placement for name in names))
 
 
@@ -238,6 +238,8 @@ def _on_answer(state: State, answer: m.Answer) -> None:
         placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
     is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
     if isinstance(result, m.Failure):
+        if result.unreadable:
+            markets.on_unreadable(state, m.instrument_of(command), result.unreadable)
         if isinstance(command, m.Place | m.ReadQuote):
             state.recheck_markets(RECONCILE_NS)
         if is_of_round:
@@ -256,7 +258,7 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.Place(placements):
             reports.on_placed(state, placements, result)
         case m.Find(placement):
-            reports.on_found(state, placement, result)
+            unlogged.on_found(state, placement, result)
         case m.Identify(instrument, venue_order):
             inst = state.instruments[instrument]
             inst.client_ids[venue_order], inst.attributed_at = result, state.now

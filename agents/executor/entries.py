@@ -13,7 +13,7 @@ from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, tota
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.triggers import has_reached, level_of
 from quorum.agents.executor.log import accept, end
-from quorum.agents.executor.messages import ReadQuote
+from quorum.agents.executor.messages import Find, ReadQuote
 from quorum.agents.executor.protection import KEPT, covers
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -26,6 +26,7 @@ from quorum.agents.executor.state import (
     State,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.execution import OPPOSED, OrderCanceled, OrderExpired, OrderRejected
 
 MARGIN = Decimal("1.002")
@@ -33,6 +34,7 @@ MARGIN = Decimal("1.002")
 COLLAR = Decimal("1.01")
 """A market buy with a `max_notional` pays at most this multiple of the ask. Venues refuse limits that are far away."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
+UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
 
 
@@ -45,6 +47,8 @@ def settle(state: State, inst: InstrumentState) -> None:
         if _is_against_owner(inst, order) and inst.placed(order):
             order.cancel_reason = order.cancel_reason or AGAINST_OWNER
         if inst.placed(order):
+            if state.now < inst.unreadable_until:  # its fill might go unnoticed
+                order.cancel_reason = order.cancel_reason or UNREADABLE
             continue
         if order.has_reached_venue if order.request.is_stop_entry else order.is_accepted:
             end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional")
@@ -66,6 +70,15 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     order = next((each for each in waiting if each.passed_at or not each.request.is_stop_entry), None)
     if order and not _must_wait(state, inst, order):
         yield from _send(state, inst, order)
+
+
+def lookups(state: State) -> Iterator[Task]:
+    """Yield lookups of the resting entries, which take turns, so that a fill gets its stop before the next poll."""
+    watched = (inst for inst in state.instruments.values() if inst.market.lookup_s and inst.is_reachable)
+    resting = [(inst, p) for inst in watched for p in inst.live.values() if p.order.role == "entry" and p.is_steady]
+    for inst, placed in resting:
+        if (every := inst.market.lookup_s * len(resting) * NS_PER_S) < POLL_NS:
+            yield Task(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every)
 
 
 def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
@@ -175,6 +188,8 @@ def _ban(state: State, inst: InstrumentState, order: Order) -> str:
     """Return why the venue or the account's owner leaves no room for an entry, or an empty string."""
     if inst.market.status != "trading":
         return f"the venue has {inst.market.status} the instrument"
+    if state.now < inst.unreadable_until:
+        return UNREADABLE
     for found in state.lasting:
         if found.halts or found.instrument == inst.market.instrument:
             return f"book and venue differ: {found.text}"

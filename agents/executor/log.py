@@ -15,6 +15,7 @@ from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
 from quorum.agents.executor.state import Difference, InstrumentState, Lot, Order, Placed, State
+from quorum.agents.executor.tasks import Draft
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
@@ -58,6 +59,26 @@ def write(state: State, kind: type[Event], event_id: str, key: str, at: int = 0,
     event = kind(id=event_id, key=key, book=state.book, occurred_at=min(at or now, now), observed_at=now, **fields)
     state.outbox.append(event)
     apply(state, event)
+
+
+def start(state: State, draft: Draft, name: str, send_by: int, partner: str = "") -> None:
+    """Record a placement under the client order id `name`."""
+    request = draft.order.request
+    write(
+        state,
+        PlacementStarted,
+        name,
+        request.instrument,
+        cause=request.id,
+        order=request.id,
+        order_type=draft.order_type,
+        quantity=plain(draft.quantity),
+        time_in_force=draft.time_in_force,
+        send_by=send_by,
+        limit_price=draft.limit_price and plain(draft.limit_price),
+        trigger_price=draft.trigger_price and plain(draft.trigger_price),
+        partner=partner,
+    )
 
 
 def accept(state: State, order: Order, venue_order: str = "") -> None:
@@ -251,7 +272,9 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         return
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
     placed.changes += 1
-    placed.order.has_reached_venue |= event.status in ("open", "ending")
+    if event.status in ("open", "ending"):
+        placed.order.has_reached_venue = True
+        placed.order.unlogged += event.placement == placed.order.unlogged_id(event.book)
     placed.order.last_reason = event.reason or placed.order.last_reason
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)

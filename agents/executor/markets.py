@@ -15,11 +15,13 @@ from quorum.agents.executor.log import end, report, write
 from quorum.agents.executor.messages import ReadMarkets
 from quorum.agents.executor.state import FILTERS_NS, RECONCILE_NS, Difference, InstrumentState, State
 from quorum.agents.executor.tasks import Rank, Task
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, PositionAdjusted
 from quorum.schemas.venue import Market
 
 LIMITS = ("lot_size", "tick_size", "min_quantity", "max_quantity", "min_notional")
+UNREADABLE_NS = 15 * NS_PER_MIN
 WRITE_OFF = "If it is gone for good, run `quorum control write-off`."
 
 
@@ -63,6 +65,16 @@ def on_markets(state: State, listed: Sequence[Market]) -> None:
         for order in inst.orders.values():
             order.failures = order.unplaced = order.retry_at = 0
     state.markets_read_at, state.markets_at = state.now, NEVER
+
+
+def on_unreadable(state: State, instrument: str, answer: str) -> None:
+    """Rule out entries after an answer that the adapter does not understand. One about the account concerns all."""
+    for key, inst in state.instruments.items():
+        if instrument in ("", key):
+            if inst.unreadable_until <= state.now:
+                advice = "Check the position at the venue. Stops stay; entries resume 15 minutes after the last one."
+                report(state, Difference("market", key, answer, advice, halts=False))
+            inst.unreadable_until = state.now + UNREADABLE_NS
 
 
 def trouble(state: State, inst: InstrumentState) -> Iterator[Difference]:

@@ -103,6 +103,9 @@ class Kill(Struct, frozen=True):
 class Failure(Struct, frozen=True):
     """The outcome of a command is unknown."""
 
+    unreadable: str = ""
+    """The venue's answer, if the adapter did not understand it."""
+
 
 class Answer(Struct, frozen=True):
     """The end of the last command. `result` is what the port returned, or a Failure."""

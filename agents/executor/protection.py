@@ -170,7 +170,7 @@ def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
         report(state, Difference("stop", inst.market.instrument, text, advice))
     if inst.watch(order, cover.trigger, state.now):
-        is_due |= not _rests(inst, cover) or inst.quoted_at - order.passed_at >= POLL_NS
+        is_due |= not rests(inst, cover) or inst.quoted_at - order.passed_at >= POLL_NS
     if is_due:
         inst.trigger(order)
 
@@ -253,7 +253,8 @@ def _tradable(inst: InstrumentState, quantity: Decimal, price: Decimal | None = 
     return ZERO if is_cheap or quantity < market.min_quantity else quantity
 
 
-def _rests(inst: InstrumentState, cover: Cover) -> bool:
+def rests(inst: InstrumentState, cover: Cover) -> bool:
+    """Return whether a stop or target is at the venue, except for what is too small to trade."""
     resting = total(placed.left for placed in inst.placed(cover.order) if placed.status in ("open", "ending"))
     return bool(resting) and not _tradable(inst, max(cover.quantity - resting, ZERO), cover.trigger)
 
@@ -290,10 +291,10 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         if closer and quantity and _has_room(inst, closer, quantity):
             yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
         for cover in (each for each in stops if inst.market.has_stops and not each.order.is_triggered):
-            yield from _rest(inst, cover, active)
+            yield from rest(inst, cover, active)
     yield from _rest_limits(state, inst, active, closer, quantity)
     if (held := _held_limits(state, inst)) or active:
-        every = POLL_NS if not held and all(_rests(inst, cover) for cover in active) else WATCH_NS
+        every = POLL_NS if not held and all(rests(inst, cover) for cover in active) else WATCH_NS
         yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
 
 
@@ -379,7 +380,7 @@ def _free(inst: InstrumentState, side: Side) -> Decimal:
     return inst.closable(side) - total(p.left for p in _closing(inst, side) if not _may_overlap(inst, p.order))
 
 
-def _rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
+def rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]

@@ -55,6 +55,7 @@ def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order = placed.order
     order.failures += placed.status == "sent" and order.role == "stop"
     order.unplaced += placed.status == "sent"
+    inst.is_contested |= placed.status == "open" and order.role == "stop"
     if order.role == "exit" and order.unplaced >= MAX_LOST and not inst.is_guarded:
         order.retry_at = state.now + RECONCILE_NS  # the stop returns meanwhile
     signal(state, placed, "absent", reason="the venue does not know the order")
@@ -68,7 +69,7 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
     If lookups fail, a second list without the order stands in for them, and the trades then show what it has filled.
     The owner's orders are ignored. One that only a lost part of the log explains may have traded once it is gone.
     """
-    inst.orders_at, forgotten = state.now + POLL_NS, []
+    inst.orders_at, inst.listed_turn, forgotten = state.now + POLL_NS, state.turn, []
     for placed in inst.live.values():
         if _should_be_listed(state, inst, placed):
             placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
@@ -81,6 +82,8 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         elif ours or sealed(state.book, listed.id) == listed.id:
             forgotten.append(listed)
             inst.client_ids[listed.venue_order] = listed.id
+    if any(each not in (inst.forgotten or ()) for each in forgotten):
+        inst.seek()
     if forgotten != inst.forgotten:
         inst.forgotten = forgotten
         _recount(state, inst)
@@ -128,6 +131,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         return
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
+        inst.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
         if placed.order.is_limit_exit and placed.is_immediate:  # the price has moved away, which is no failure
             placed.order.retry_at = state.now + WATCH_NS
         elif is_young:

@@ -62,6 +62,8 @@ class Order(Struct, eq=False):
     arrival: int
     filled: Decimal = ZERO
     placements: int = 0
+    unlogged: int = 0
+    """Number of its placements that reached the venue before the log; see `unlogged.py`."""
     is_accepted: bool = False
     has_reached_venue: bool = False
     is_ended: bool = False
@@ -81,6 +83,12 @@ class Order(Struct, eq=False):
     """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported: bool = False
     """Whether the operator has been told that its position is too small to close."""
+    is_unsought: bool = False
+    """Whether the venue may have an order with its `unlogged_id`."""
+
+    def unlogged_id(self, book: str) -> str:
+        """Return the client order id of its next placement without the log."""
+        return sealed(book, derived_id(self.request.id, "unlogged", self.unlogged))
 
     @property
     def left(self) -> Decimal:
@@ -216,6 +224,14 @@ class InstrumentState(Struct):
     traded_turn: int = 0
     """`State.turn` of the latest list of trades."""
     orders_at: int = 0
+    listed_turn: int = -1
+    """`State.turn` of the latest list of open orders."""
+    adopted_at: int = 0
+    """When an unlogged stop was last found."""
+    is_contested: bool = False
+    """Whether someone else has traded, canceled a stop or placed an order of the book's. Only `unlogged.py` asks."""
+    unreadable_until: int = 0
+    """Time up to which entries are rejected, because the adapter did not understand an answer."""
     held: Decimal = ZERO
     held_turn: int = 0
     """The account's holding, and the `State.turn` in which it was read."""
@@ -250,6 +266,15 @@ class InstrumentState(Struct):
     def doubt(self) -> None:
         """Have the trades read before anything relies on the position."""
         self.is_stale, self.is_counted, self.trades_at = True, False, 0
+
+    def seek(self) -> None:
+        """Have unlogged stops looked up."""
+        for order in self.orders.values():
+            order.is_unsought = order.role == "stop" and self.market.has_harmless_stops
+
+    def unsought(self) -> list[Order]:
+        """Return the stop orders to look up now. Before its entry has filled, none has been placed."""
+        return [o for o in self.orders.values() if o.is_unsought and (o.lot in self.lots or not o.request.protects)]
 
     def trigger(self, order: Order) -> None:
         """Have a stop or target close at market, whatever has failed so far."""
@@ -294,6 +319,15 @@ class InstrumentState(Struct):
     def is_guarded(self) -> bool:
         """Whether reduce-only keeps closing orders within the book's position, because the owner has none."""
         return self.market.has_reduce_only and not self.other
+
+    @property
+    def takes_unlogged_stops(self) -> bool:
+        """Whether a stop too many could neither open a position nor trade more than dust of the owner's."""
+        market = self.market
+        is_owners = abs(self.other) >= max(market.lot_size, market.min_quantity)
+        if market.kind == "spot" and self.last_price:  # fees in the coin leave dust after every round trip
+            is_owners &= self.other * self.last_price >= market.min_notional
+        return market.has_harmless_stops and market.status == "trading" and bool(self.opened_at) and not is_owners
 
     @property
     def has_unknown_closer(self) -> bool:
@@ -360,6 +394,8 @@ class State(Struct):
     """Number of answers so far. It orders answers that have the same time."""
     outbox: list[Event] = []
     is_read_only: bool = False
+    cut_off_at: int = 0
+    """In the copy that works without the log: since when. Otherwise 0."""
     entry_ban: str = ""
     """Why the worker allows no entries; empty if it does."""
     paused_at: int = 0

@@ -46,6 +46,8 @@ def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]
         elif _event_id(state, inst, "other", trade.id) in inst.booked:
             continue
         elif trade.at >= since and (trade.at > inst.opened_at or _placement_of(inst, trade)):
+            if name not in inst.unbooked and _placement_of(inst, trade) is None:
+                inst.seek()
             inst.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
     inst.traded_turn = state.turn
     book_trades(state, inst)
@@ -143,6 +145,7 @@ def _is_recent(state: State, inst: InstrumentState, seen: Sighting) -> bool:
 
 def _is_unattributed(state: State, inst: InstrumentState, seen: Sighting) -> bool:
     is_suspect = any(_may_own(state, each, seen) for each in _suspects(inst, seen))
+    is_suspect |= any(order.request.side == seen.trade.side for order in inst.unsought())
     return is_suspect or _needs_client_id(state, inst, seen) or _needs_count(state, inst, seen)
 
 
@@ -193,6 +196,7 @@ def _change(inst: InstrumentState, trade: TradeReport) -> Decimal:
 def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting) -> None:
     """Book a trade that no known placement made: as a fill what it has closed, and the rest as the owner's."""
     trade, client_id = seen.trade, inst.client_ids.get(seen.trade.venue_order, "")
+    inst.is_contested = True
     if sealed(state.book, client_id) == client_id:
         taken = min(trade.quantity, inst.closable(trade.side))
         text = f"trade {trade.id} ({trade.side} {plain(trade.quantity)}) is the book's, but its order is not in the log"

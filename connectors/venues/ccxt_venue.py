@@ -62,7 +62,8 @@ class CcxtVenue(Venue):
     """They need a named adapter, because ccxt unifies neither margin modes nor the sign of funding."""
     HAS_STOPS: ClassVar[bool] = False
     IN_FLIGHT_S: ClassVar[int] = IN_FLIGHT_S
-    """As in `Market`."""
+    LOOKUP_S: ClassVar[int] = 0
+    """Both as in `Market`."""
     PAGING: ClassVar[tuple[int, int] | None] = None
     """The most rows and the longest span in ms that one request may ask for, if ccxt does not know them."""
     BURST_S: ClassVar[float] = 0.0
@@ -260,6 +261,7 @@ class CcxtVenue(Venue):
             multiplier=exact(listing["contractSize"] or 1),
             has_stops=self.HAS_STOPS,
             in_flight_s=self.IN_FLIGHT_S,
+            lookup_s=self.LOOKUP_S,
             has_reduce_only=not listing["spot"],
             status="suspended" if listing["active"] is False else "trading",
         )

@@ -1,23 +1,33 @@
 """Runs the executor's core against a venue, a clock and a log. The live worker and the simulation share it.
 
-The driver keeps one rule: the events of a step are durable before its command reaches the venue.
+The driver keeps one rule: the events of a step are durable before its command reaches the venue. Its standby places
+the stops that cannot wait for that.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Sequence
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from typing import Protocol
 
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import messages as m
+from quorum.agents.executor import unlogged
 from quorum.agents.executor.core import restore, step
-from quorum.agents.executor.state import Difference
+from quorum.agents.executor.state import Difference, State
 from quorum.connectors.venues.protocol import Venue
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.account import Account
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.venue import Refusal
+from quorum.streams.supervision import Part, Turns
 
+IDLE_S = 0.1
+PATIENCE_NS = NS_PER_S // 2
+"""Time without a step of the driver after which its standby starts. A commit usually takes milliseconds."""
 _logger = logging.getLogger(__name__)
 
 
@@ -31,42 +41,123 @@ class Log(Protocol):
         """Write events to `fills`, durably and in order. Raise if that fails or another executor has taken over."""
 
 
+class Standby(Part):
+    """Places stops from another thread while a driver waits for the log, or is being rebuilt from it."""
+
+    def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
+        self._venue, self._clock = venue, clock
+        self.turn = threading.Semaphore()
+        """Held by whoever calls the venue or changes the driver's state, and never while waiting for the log."""
+        self.unsent: Sequence[m.Command] = ()
+        """What the driver will send once the log has answered."""
+        self._state: State | None = None
+        self._copy: State | None = None
+        self._starts_at, self._has_acted = NEVER, False
+
+    @contextmanager
+    def relieved(self, state: State) -> Iterator[bool]:
+        """Leave the venue to a driver for a block. Yield whether a stop was placed or canceled since the last one."""
+        self._starts_at = NEVER
+        with self.turn:
+            has_acted, self._has_acted = self._has_acted, False
+            self._state, self._copy, self.unsent = state, None, ()
+            if has_acted:
+                unlogged.suspect(state)
+            yield has_acted
+            self._starts_at = self._clock() + PATIENCE_NS
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether it is looking after stops. A new process could not, until the log is back."""
+        return self._copy is not None
+
+    def turns(self) -> Turns:
+        while True:
+            yield 0 if self.work() else IDLE_S
+
+    def work(self) -> bool:
+        """Make the most urgent call to the venue if the driver is away. Return False if none is due."""
+        with self.turn:
+            if self._state is None or self._clock() < self._starts_at:
+                return False
+            self._copy = copy = self._copy or unlogged.cut_off(self._state, self.unsent)
+            if copy is None:
+                return False
+            commands = step(copy, m.Tick(self._clock()))[2]
+            for command in commands:
+                result = _attempt(copy.book, self._venue, command)
+                if isinstance(command, m.Place | m.Cancel):
+                    self._has_acted = True
+                    _logger.warning("%s: sent while the log does not answer: %s: %s", copy.book, command, result)
+                step(copy, _answer(self._clock(), command, result))
+            return bool(commands)
+
+
 class Driver:
     """The executor of one book at one venue. If a method raises, drop the driver and build a new one."""
 
-    def __init__(self, book: str, account: Account, venue: Venue, log: Log, clock: Callable[[], int]) -> None:
+    def __init__(
+        self,
+        book: str,
+        account: Account,
+        venue: Venue,
+        log: Log,
+        clock: Callable[[], int],
+        standby: Standby | None = None,
+    ) -> None:
         """Rebuild the state from the log. `clock` returns ns. Raises VenueError if the markets cannot be read."""
         self._venue, self._log, self._clock = venue, log, clock
-        self.state = restore(book, account, venue.instruments, venue.markets(), log.read())
+        self.standby = standby or Standby(venue, clock)
+        with self.standby.turn:
+            markets = venue.markets()
+        self.state = restore(book, account, venue.instruments, markets, log.read())
         self.failure, self.failed_at = "", 0
         """The last error of a call to the venue, and its time."""
 
     def submit(self, request: m.Request | m.Halt) -> None:
         """Take a record of `orders` or a halt, for `work` to act on. Repeats and other venues' orders are ignored."""
-        step(self.state, request)
+        with self.standby.turn:
+            step(self.state, request)
 
     def work(self) -> bool:
         """Make the most urgent call to the venue. Return False if none is due; call again within a second."""
-        commands = self._step(m.Tick(self._clock()))
+        with self.standby.relieved(self.state):
+            _, events, commands = step(self.state, m.Tick(self._clock()))
+            self.standby.unsent = commands
+        self._write(events)
         for command in commands:
-            try:
-                result = _call(self._venue, command)
-            except VenueError as error:
-                _logger.warning("%s: %s failed: %s", self.state.book, type(command).__name__, error)
-                if not self.state.is_known_to_fail(command):  # that has an alert of its own
-                    self.failure, self.failed_at = str(error), self._clock()
-                result = m.Failure()
-            self._step(m.Answer(self._clock(), command, result))
+            with self.standby.relieved(self.state) as is_outdated:
+                if is_outdated and isinstance(command, m.Place):
+                    result: object = Refusal(kind="late", reason="stops have changed while the log did not answer")
+                else:
+                    result = _attempt(self.state.book, self._venue, command)
+                if isinstance(result, VenueError) and not self.state.is_known_to_fail(command):  # that has its alert
+                    self.failure, self.failed_at = str(result), self._clock()
+                events = step(self.state, _answer(self._clock(), command, result))[1]
+            self._write(events)
         return bool(commands)
 
-    def _step(self, given: m.Input) -> list[m.Command]:
-        self.state, events, commands = step(self.state, given)
+    def _write(self, events: Sequence[Event]) -> None:
         if events:
             self._log.append(events)
         for event in events:
             if isinstance(event, DifferenceFound):
                 _logger.warning("%s: %s. %s", event.key, event.text, event.advice)
-        return commands
+
+
+def _attempt(book: str, venue: Venue, command: m.Command) -> object:
+    """Return the result of a call, or its VenueError."""
+    try:
+        return _call(venue, command)
+    except VenueError as error:
+        _logger.warning("%s: %s failed: %s", book, type(command).__name__, error)
+        return error
+
+
+def _answer(now: int, command: m.Command, result: object) -> m.Answer:
+    if isinstance(result, VenueError):
+        result = m.Failure(str(result) if isinstance(result, UnreadableError) else "")
+    return m.Answer(now, command, result)
 
 
 def compare(

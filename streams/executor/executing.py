@@ -33,7 +33,7 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.schemas.venue import Market
 from quorum.streams.eventlog import EventLog
 from quorum.streams.executor.checks import check_access, check_instrument, disagreement
-from quorum.streams.executor.driver import Driver, Log
+from quorum.streams.executor.driver import IDLE_S, Driver, Log, Standby
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import POLL_S, Registry
 from quorum.streams.monitoring.health import Health
@@ -43,7 +43,6 @@ from quorum.streams.shutdown import end_process
 from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_failure, until_stopped
 
 PART = "venue"
-IDLE_S = 0.1
 REPORT_S = 5.0
 HUNG_S = 300
 """Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
@@ -136,6 +135,7 @@ class Executing(Part):
         self._clock = clock
         self._event_log, self._book, self._name, self._venue, self._health = event_log, book, name, venue, health
         self._registry = Registry(event_log)
+        self._standby = Standby(venue, clock)
         self._id = secrets.token_hex(8)
         """Tells this process's reports from those of others."""
         self._problem = "starting"
@@ -154,12 +154,13 @@ class Executing(Part):
         Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
         command does not end a working executor.
         """
-        with closing(self._registry) as registry:
+        with closing(self._registry) as registry, Threads() as threads:
             if not await_book(registry, self._book.name, stopping):
                 return
             if reason := disagreement(self._book, self._name, registry):
                 raise BookError(reason)
             Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
+            threads.start("standby", self._standby.run)
             work, only = partial(super().run, stopping), (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
@@ -175,6 +176,8 @@ class Executing(Part):
 
     def _on_failure(self, reason: str) -> None:
         self._problem = reason
+        if self._standby.is_needed:  # the failures start anew, so that no liveness probe ends the process
+            self._health.gone(PART)
 
     def turns(self) -> Turns:
         """Fence off earlier executors, rebuild the state from the log, and execute until the book is retired."""
@@ -182,7 +185,7 @@ class Executing(Part):
         book = self._book.name
         fenced = self._take_over()
         self._report(fenced, self._problem)
-        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock)
+        driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock, self._standby)
         self._health.running(PART)
         with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts, until_stopped():
             self._follow_settings(driver)
@@ -228,7 +231,8 @@ class Executing(Part):
         for subject, _, text in findings:
             log.warning("%s: %s", subject, text)
         try:
-            self._venue.prepare(instrument)
+            with self._standby.turn:
+                self._venue.prepare(instrument)
         except VenueError as error:
             return f"leverage and margin mode cannot be set: {error}"
         return next((each.text for each in findings if each.verdict == "unsafe"), "")

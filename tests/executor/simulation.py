@@ -25,13 +25,13 @@ from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.placements import PlacementChanged
 from quorum.schemas.venue import OrderReport, Placement, Refusal
-from quorum.streams.executor.driver import Driver
+from quorum.streams.executor.driver import Driver, Standby
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import FAULTS, Call, Fault, Faults
 from tests.executor.invariants import OUTSIDERS, check_agreement, check_ownership, is_foreign, is_protected, owned
 from tests.executor.others import Owner, change_rules
-from tests.executor.world import ACCOUNT, KINDS, PLENTY, Clock, KilledError, World, market_of
+from tests.executor.world import ACCOUNT, KINDS, MAX_CALLS_AT_ONCE, PLENTY, Clock, KilledError, World, market_of
 from tests.simulation.hostile import random_exits
 from tests.simulation.ladders import random_rule
 
@@ -74,11 +74,19 @@ class _FreezingVenue(DirectVenue):
 
 class Session:
     def __init__(
-        self, seed: int, *, exits: bool = False, collars: bool = False, others: bool = False, ladders: bool = False
+        self,
+        seed: int,
+        *,
+        exits: bool = False,
+        collars: bool = False,
+        others: bool = False,
+        ladders: bool = False,
+        partitions: bool = False,
     ) -> None:
         """With `exits`, votes open the positions, and the desk manages them. `collars` limit the entries. With
         `others`, the owner uses the account too, or the venue changes its rules, or both. With `ladders`, a rule asks
-        for every kind of order, and may remove its stops in a quarter of the sessions.
+        for every kind of order, and may remove its stops in a quarter of the sessions. With `partitions`, an executor
+        that dies has only lost the log, and its standby works on beside its successors.
         """
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
@@ -126,6 +134,7 @@ class Session:
         """When the venue last did not trade an instrument."""
         self.read_until = dict.fromkeys(self.world.markets, 0)
         """Up to when an executor had time to read an instrument's trades."""
+        self.has_partitions, self.standbys = partitions, list[Standby]()
         self.troubled_at = 0
         self.bare: dict[str, list[tuple[int, Decimal]]] = {}
         """Times at which a position had a size that its stops have not covered since."""
@@ -269,6 +278,8 @@ class Session:
     def _pass_a_second(self) -> None:
         world, random, struck = self.world, self.random, self.wire.struck.total()
         self._move()
+        if self.has_partitions:
+            self._run_standbys()
         if self.owner_rate and random.random() < self.owner_rate:
             self.owner.act()
         if self._strikes("kills", 0.01):
@@ -291,6 +302,16 @@ class Session:
         if self.keeps_stops and not self.has_outsiders:
             self._check_stops()
         self.clock.advance(1)
+
+    def _run_standbys(self) -> None:
+        living, self.world.driver = self.world.driver, None  # a standby does not freeze
+        if living and living.standby not in self.standbys:
+            self.standbys = [*self.standbys[-2:], living.standby]
+        before = len(self.engine.orders)
+        for standby in self.standbys[: -1 if living else None]:
+            assert not all(standby.work() for _ in range(MAX_CALLS_AT_ONCE)), "the standby floods the venue"
+        self.counts["unlogged stops"] += len(self.engine.orders) - before
+        self.world.driver = living
 
     def _advance_schedules(self) -> None:
         world = self.world

@@ -75,6 +75,7 @@ class Topics:
 
     def append(self, events: Sequence[Event]) -> None:
         world = self.world
+        world.stall(events)
         for event in events:
             if self.is_fenced or world.dies_before(event):
                 raise KilledError
@@ -100,6 +101,8 @@ class World:
         self.decisions: list[Event] = []
         self.dies_before: Callable[[Event], bool] = lambda _: False
         self.dies_after: Callable[[Event], bool] = lambda _: False
+        self.stall: Callable[[Sequence[Event]], object] = lambda _: None
+        """What happens while the executor waits for the log."""
         self.driver: Driver | None = None
         self._submitted = self._journaled = self._seq = 0
         instruments = [

@@ -17,6 +17,7 @@ import yaml
 from confluent_kafka import Producer
 from msgspec.structs import replace
 
+from deploy.kafka.broker import Broker
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, ReplacedError
@@ -28,6 +29,7 @@ from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka import transactions
+from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
@@ -36,6 +38,7 @@ from quorum.testkit.shadow import run_shadow, shadow_of
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.connectors.venues.rig import PRICE, SPOT
+from tests.executor.invariants import check_placements
 from tests.integration.venues import as_desk, trading
 from tests.patience import PATIENCE_S, wait_for
 from tests.schemas.samples import sparse
@@ -210,6 +213,33 @@ def test_resumes_if_fenced_without_a_successor_and_keeps_its_own_limits(
         FencedLog(kafka, "real", "test")
         wait_for(lambda: "lost" in str(topics.newest_report(kafka, "real", "test")))
         wait_for(lambda: not health.readyz()[0])
+
+
+@pytest.mark.nightly
+def test_a_fill_gets_its_stop_while_kafka_is_down(make_broker: Callable[..., Broker]) -> None:
+    broker, health = make_broker(), Health("test")
+    kafka = Kafka(bootstrap=broker.bootstrap)
+    create_topics(kafka)
+    engine = Engine([replace(SPOT, lookup_s=1)], {"USDT": BOOK.cash})
+    engine.set_price(SPOT.instrument, PRICE)
+    as_desk(kafka, BOOK, BookChanged)
+    with _running(VenueExecutor(kafka, BOOK, "test", DirectVenue(engine), health, SteadyClock()).run):
+        stop = {"side": "sell", "role": "stop", "order_type": "stop", "trigger_price": PRICE - 100}
+        as_desk(kafka, BOOK, OrderRequested, reduce_only=True, **stop)
+        as_desk(kafka, BOOK, OrderRequested, order_type="limit", limit_price=PRICE - 1)
+        wait_for(lambda: "status='open'" in str(history(kafka, "real").events))
+        broker.kill()
+        with engine.lock:
+            engine.fill(engine.orders[1])
+        wait_for(lambda: bool(engine.resting))
+        print(f"without a stop for {(engine.orders[2].updated_at - engine.fills[0].at) / 1e9:.2f} s")
+        with engine.lock:
+            engine.set_price(SPOT.instrument, PRICE - 101)
+        broker.start()
+        wait_for(lambda: _fills(kafka) == ["buy", "sell"])
+    events = history(kafka, "real").events
+    check_placements(events, events, engine)
+    assert (len(engine.orders), any(isinstance(each, DifferenceFound) for each in events)) == (2, False)
 
 
 def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: Kafka, venue: DirectVenue) -> None:

@@ -72,16 +72,15 @@ BUGS = {
         "streams.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
-        "        if self.unlogged and not commands:\n"
+        "        if self.unlogged and not self.standby.unsent:\n"
         "            self._log.append(self.unlogged)\n"
         "            self.unlogged = []\n",
     ),
     "timeout-means-refused": Bug(
         "venue",
         "streams.executor.driver",
-        "result = m.Failure()",
-        "from quorum.schemas.venue import Refusal\n"
-        "                result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure()",
+        "result = m.Failure(",
+        "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(",
     ),
     "no-fencing-at-venue": Bug(
         "venue", "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'

@@ -56,7 +56,10 @@ def simulated(broker: Broker, more: Mapping[Any, object]) -> Iterator[None]:
         time: clock,
         time.time_ns: clock.time_ns,
         threading: SimpleNamespace(
-            Thread=partial(threads.Thread, kernel), Event=partial(threads.Event, kernel), Lock=threading.Lock
+            Thread=partial(threads.Thread, kernel),
+            Event=partial(threads.Event, kernel),
+            Lock=threading.Lock,
+            Semaphore=partial(threads.Semaphore, kernel),
         ),
         SimpleQueue: partial(threads.Queue, kernel),
         ThreadPoolExecutor: partial(threads.Pool, kernel),

@@ -80,6 +80,24 @@ class Event(_Watched):
         return self._is_set
 
 
+class Semaphore(_Watched):
+    _is_held = False
+
+    def __enter__(self) -> None:
+        if self._is_held:
+            self._kernel.wait(self._is_free)
+        self._is_held = True
+
+    def __exit__(self, *_: object) -> None:
+        self._is_held = False
+        self._changed()
+
+    def _is_free(self) -> bool:
+        if self._is_held:
+            self._watchers[self._kernel.task] = None
+        return not self._is_held
+
+
 class Queue(_Watched):
     def __init__(self, kernel: Kernel) -> None:
         super().__init__(kernel)

@@ -1,0 +1,136 @@
+"""Stops that are placed while the log cannot be written, and how they get into it afterwards.
+
+The log is what fences a second executor. Without it, a copy of the state places and resizes stops, only where one too
+many cannot open a position, and only until it sees that someone else looks after the instrument. Its events are thrown
+away. The ids of its stops follow from the book's stop order and are used without gaps, so whoever has the log finds
+them all by asking for the next one until the venue knows none.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from copy import deepcopy
+
+from msgspec.structs import replace
+
+from quorum.agents.common.money import to_tick
+from quorum.agents.common.triggers import level_of
+from quorum.agents.executor import log, protection, reports
+from quorum.agents.executor.messages import Command, Find, Place, ReadOrders, ReadTrades
+from quorum.agents.executor.state import (
+    MAX_FAILURES,
+    OVERLAP_NS,
+    POLL_NS,
+    SEND_WITHIN_NS,
+    Backoff,
+    InstrumentState,
+    State,
+)
+from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.schemas.venue import OrderReport, Placement
+
+# Without the log
+
+
+def cut_off(state: State, unsent: Sequence[Command]) -> State | None:
+    """Return the copy that works without the log, or None if no stop can be lacking. `unsent` wait for the log."""
+    if not any(inst.takes_unlogged_stops and _may_lack_stop(inst) for inst in state.instruments.values()):
+        return None
+    copy = deepcopy(state)
+    copy.cut_off_at = state.now
+    copy.turn += 1  # no earlier answer counts as the latest
+    for placement in (each for command in unsent if isinstance(command, Place) for each in command.placements):
+        del copy.instruments[placement.instrument].live[placement.id]
+    for inst in copy.instruments.values():
+        inst.is_contested = False
+    suspect(copy)
+    return copy
+
+
+def _may_lack_stop(inst: InstrumentState) -> bool:
+    stops = (cover for cover in protection.covers(inst) if cover.order.role == "stop")
+    is_moving = any(placed.order.role == "entry" or not placed.is_steady for placed in inst.live.values())
+    return is_moving or not all(protection.rests(inst, cover) for cover in stops)
+
+
+def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
+    """Yield the steps that bring each stop to its quantity. Just before each, open orders and trades are read."""
+    if not inst.takes_unlogged_stops or inst.unsought():
+        return
+    inst.is_contested |= any(not inst.known(order.id) for order in inst.forgotten or ())
+    if inst.is_contested or inst.is_stale or inst.unbooked or inst.actions or inst.releases or not inst.may_close:
+        return
+    is_closing = any(order.is_market_exit or order.is_triggered or order.passed_at for order in inst.orders.values())
+    if is_closing and state.now <= state.cut_off_at + SEND_WITHIN_NS:  # or no exit would get past a log that is slow
+        return
+    protection.keep_stops(inst)
+    for cover in protection.covers(inst):
+        stop = cover.order
+        if stop.role == "stop" and stop.unlogged_id(state.book) not in inst.live:
+            yield from (Task(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing)
+            for task in protection.rest(inst, cover, []):
+                yield task._replace(what=_next_look(state, inst) or task.what)
+
+
+def _next_look(state: State, inst: InstrumentState) -> Command | None:
+    """Return the read that may show another executor's order. Trades come last, since it may fill in between."""
+    if inst.listed_turn == state.turn:
+        return ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
+    return None if inst.listed_turn + 1 == inst.traded_turn == state.turn else ReadOrders(inst.market.instrument)
+
+
+# Finding them
+
+
+def suspect(state: State) -> None:
+    """Have the venue asked about whatever may have been done without the log."""
+    for inst in state.instruments.values():
+        inst.seek()
+        inst.doubt()
+        inst.orders_at = 0
+
+
+def lookups(state: State, inst: InstrumentState) -> Iterator[Find]:
+    """Yield a lookup of the next unlogged id for each stop order that may have one at the venue."""
+    for order in inst.unsought():
+        request, tick = order.request, inst.market.tick_size
+        lot = inst.lots.get(order.lot)
+        yield Find(
+            Placement(
+                id=order.unlogged_id(state.book),
+                instrument=request.instrument,
+                side=request.side,
+                order_type="stop",
+                quantity=request.quantity,
+                trigger_price=to_tick(level_of(request, lot.first_price if lot else None, tick) or tick, tick),
+                send_by=request.observed_at,  # adapters search the venue's history from here on
+            )
+        )
+
+
+def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
+    """Record an unlogged stop that a lookup has found. It is then a placement like any other."""
+    inst = state.instruments[placement.instrument]
+    for order in [each for each in inst.unsought() if each.unlogged_id(state.book) == placement.id]:
+        order.is_unsought = listed is not None
+        if listed is not None and not inst.known(placement.id):
+            draft = Draft(order, "stop", listed.quantity or placement.quantity, trigger_price=placement.trigger_price)
+            log.start(state, draft, placement.id, placement.send_by)
+            inst.forgotten = inst.forgotten and [each for each in inst.forgotten if each.id != placement.id]
+            inst.adopted_at = state.now
+            inst.doubt()
+            for placed in inst.live.values():  # it may have replaced one of them
+                placed.find_at = 0
+        if listed is not None and listed.status == "rejected":  # its id is used up, unlike that of a refused request
+            listed = replace(listed, status="expired")
+    if inst.known(placement.id):
+        reports.on_found(state, placement, listed)
+
+
+def is_catching_up(state: State, inst: InstrumentState) -> bool:
+    """Return whether to change nothing yet: a stop would be placed twice, or canceled before its fill is booked."""
+    backoffs = (state.backoffs.get((Find, order.unlogged_id(state.book)), Backoff()) for order in inst.unsought())
+    return any(each.failures < MAX_FAILURES for each in backoffs) or (
+        state.now < inst.adopted_at + POLL_NS
+        and (inst.is_stale or bool(inst.unbooked) or not all(placed.find_at for placed in inst.live.values()))
+    )

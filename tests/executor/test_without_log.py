@@ -1,0 +1,177 @@
+"""Stops while the log does not answer, with one executor and with one on each side of a partition. Time is virtual."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from decimal import Decimal
+
+import pytest
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.venue import OrderReport, Placement, Refusal
+from quorum.streams.executor.driver import Standby
+from quorum.testkit.venue.faults import Fault
+from tests.agents.builders import BTC
+from tests.executor.invariants import check_lives, check_placements
+from tests.executor.simulation import Session
+from tests.executor.test_duties import Case
+from tests.executor.world import MAX_CALLS_AT_ONCE
+
+D = Decimal
+
+
+@pytest.fixture(params=["spot", "spot with OCO", "perpetual"])
+def case(request: pytest.FixtureRequest) -> Case:
+    case = Case(request.param)
+    case.engine.unique_ids = "none"
+    return case
+
+
+def cut_off(case: Case) -> Standby:
+    """Rest an entry with a stop 9 below its first fill, and take the log from the executor."""
+    case.exit("stop", role="stop", order_type="stop", trigger_distance=D(9), protects="entry")
+    case.order(limit_price=D(99))
+    assert case.driver
+    standby, case.driver = case.driver.standby, None
+    return standby
+
+
+def stand_by(case: Case, standby: Standby, seconds: int = 12) -> None:
+    for _ in range(seconds):
+        case.advance(1)
+        assert not all(standby.work() for _ in range(MAX_CALLS_AT_ONCE))
+
+
+def fill(case: Case, quantity: str = "2") -> None:
+    case.engine.fill(case.engine.orders[1], D(quantity))
+
+
+def assert_logged(case: Case) -> None:
+    case.run(30)
+    check_lives(case.orders, case.fills)
+    check_placements(case.orders, case.fills, case.engine)
+    assert not case.differences()
+
+
+@pytest.mark.parametrize("is_hit", [False, True])
+def test_a_stop_follows_every_fill_and_is_logged_afterwards(case: Case, is_hit: bool) -> None:
+    standby = cut_off(case)
+    for _ in range(8):
+        fill(case, "0.25")
+        stand_by(case, standby)
+        assert (sum(left for left, _ in case.stops()), {at for _, at in case.stops()}) == (case.held(), {90})
+        assert len(case.stops()) <= 4
+    if is_hit:
+        case.engine.set_price(BTC, D(89))
+    stand_by(case, standby, 600)
+    placed, stops = len(case.engine.orders), case.stops()
+    case.restart()
+    assert_logged(case)
+    assert (len(case.engine.orders), case.stops()) == (placed, stops)
+    assert sum(each.quantity for each in case.written(OrderFilled) if each.order == "stop") == 2 * is_hit
+
+
+@pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility", "rate_limit"])
+def test_a_fault_leaves_one_stop_and_no_gap_in_the_ids(case: Case, fault: Fault) -> None:
+    standby = cut_off(case)
+    case.faults.inject(fault, "place")
+    fill(case)
+    stand_by(case, standby, 30)
+    assert case.stops() == [(2, 90)]
+    case.restart()
+    assert_logged(case)
+    assert len(case.engine.orders) == 2
+
+
+def test_a_stop_that_waited_for_the_log_is_not_sent_as_well(case: Case) -> None:
+    def stall(events: Sequence[Event]) -> None:
+        if any(isinstance(each, PlacementStarted) and each.order == "stop" for each in events) and case.driver:
+            stand_by(case, case.driver.standby, 1)
+            assert case.stops() == [(2, 90)]
+
+    case.stall = stall
+    assert_logged(case.long())
+    assert len(case.engine.orders) == 2
+
+
+def test_a_log_that_is_only_slow_lets_entries_and_exits_pass(case: Case) -> None:
+    assert case.driver
+    standby = case.driver.standby
+    case.stall = lambda _: stand_by(case, standby, 2)
+    case.long().exit()
+    assert_logged(case)
+    assert [each.placement.order_type for each in case.engine.orders.values()] == ["market", "stop", "market"]
+
+
+def test_the_stop_returns_if_the_log_fails_before_its_exit(case: Case) -> None:
+    case.long()
+    assert case.driver
+    standby = case.driver.standby
+    case.dies_before = lambda event: isinstance(event, PlacementStarted)
+    case.exit()
+    stand_by(case, standby, 6)
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])
+
+
+@pytest.mark.parametrize(("kind", "coins"), [("margin", 0), ("future with OCO", 0), ("spot", 5)])
+def test_nothing_is_placed_where_a_second_stop_could_trade_too_much(kind: str, coins: int) -> None:
+    case = Case(kind, coins, other_holdings={BTC: D(coins)})
+    standby = cut_off(case)
+    fill(case)
+    stand_by(case, standby)
+    assert not case.stops()
+
+
+def test_a_passed_stop_leads_to_no_market_order_and_is_placed_when_it_can_be(case: Case) -> None:
+    standby = cut_off(case)
+    case.engine.set_price(BTC, D(80))
+    stand_by(case, standby, 60)
+    assert len(case.engine.orders) == 1
+    case.engine.set_price(BTC, D(95))
+    stand_by(case, standby)
+    assert case.stops() == [(2, 90)]
+
+
+@pytest.mark.parametrize("first", ["cut off", "successor", "both"])
+@pytest.mark.parametrize("end", ["exit", "stop"])
+def test_executors_on_both_sides_of_a_partition_leave_one_stop(case: Case, first: str, end: str) -> None:
+    def race(placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
+        del vars(case.venue)["place"]
+        stand_by(case, standby, 1)
+        return case.venue.place(placements)
+
+    standby = cut_off(case)
+    case.restart()
+    case.run(1)
+    fill(case)
+    if first == "cut off":
+        stand_by(case, standby)
+    elif first == "both":
+        vars(case.venue)["place"] = race
+    for _ in range(3):
+        case.run(12)
+        stand_by(case, standby)
+    assert case.stops() == [(2, 90)]
+    case.exit() if end == "exit" else case.move(89)
+    stand_by(case, standby)
+    assert_logged(case)
+    assert (case.held(), case.stops()) == (D(0), [])
+
+
+def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
+    standby = cut_off(case)
+    fill(case)
+    stand_by(case, standby)
+    case.engine.cancel(*case.engine.open_orders())
+    stand_by(case, standby, 30)
+    assert not case.stops()
+
+
+@pytest.mark.slow
+def test_sessions_with_partitions() -> None:
+    sessions = [Session(seed, partitions=True) for seed in (*range(6), 15, 47, 62, 122)]
+    for session in sessions:
+        session.run()
+    assert any(session.counts["unlogged stops"] for session in sessions)

@@ -35,9 +35,13 @@ class Market(Record, frozen=True, kw_only=True):
     multiplier: Decimal = Decimal(1)
     maker_bps: Decimal | None = None
     taker_bps: Decimal | None = None
+    price_band: Decimal = Decimal("0.01")
+    """Share above the ask that a market buy's limit may be. Venues refuse limits that are far away."""
     has_stops: bool = True
     has_oco: bool = False
     has_reduce_only: bool = False
+    is_one_sided: bool = False
+    """Whether it refuses a stop while an order on the other side is open, as a possible wash trade."""
     status: Literal["trading", "suspended", "delisted"] = "trading"
     """A suspended market takes at most cancels; one that takes only closing orders is `trading`.
     Nothing can be asked about a delisted one."""

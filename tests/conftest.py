@@ -182,6 +182,7 @@ PROGRAMS = {
     "no browser: ": ("browser", "CHROMIUM"),
     NO_SEAWEEDFS: ("seaweedfs", "SEAWEEDFS"),
     "no model server: ": ("model servers", "LLAMA-SERVER OR OLLAMA"),
+    "not in QUORUM_CLONES": ("clones", "WHAT `python -m tests.clones` LISTS"),
     "needs bash": ("bash", "BASH"),
     "signs with ssh-keygen": ("ssh", "SSH-KEYGEN"),
 }

@@ -31,8 +31,6 @@ from quorum.schemas.events.execution import OPPOSED, OrderCanceled, OrderExpired
 
 MARGIN = Decimal("1.002")
 """A market entry is sized to stay within its notional if the price rises by this factor."""
-COLLAR = Decimal("1.01")
-"""A market buy with a `max_notional` pays at most this multiple of the ask. Venues refuse limits that are far away."""
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
 UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
@@ -44,11 +42,8 @@ def settle(state: State, inst: InstrumentState) -> None:
         for other in inst.orders.values():
             if other.is_triggered and other.lot == order.lot:
                 order.cancel_reason = order.cancel_reason or f"its {other.role} has triggered"
-        if _is_against_owner(inst, order) and inst.placed(order):
-            order.cancel_reason = order.cancel_reason or AGAINST_OWNER
         if inst.placed(order):
-            if state.now < inst.unreadable_until:  # its fill might go unnoticed
-                order.cancel_reason = order.cancel_reason or UNREADABLE
+            order.cancel_reason = order.cancel_reason or _why_withdrawn(state, inst, order)
             continue
         if order.has_reached_venue if order.request.is_stop_entry else order.is_accepted:
             end(state, order, OrderCanceled, order.last_reason or "the rest would exceed max_notional")
@@ -59,6 +54,16 @@ def settle(state: State, inst: InstrumentState) -> None:
         elif order.request.is_stop_entry:
             accept(state, order)
             inst.watch(order, order.request.trigger_price or ZERO, state.now)
+
+
+def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
+    """Return why an entry must leave the venue, or an empty string."""
+    if state.now < inst.unreadable_until:  # its fill might go unnoticed
+        return UNREADABLE
+    is_in_the_way = inst.market.is_one_sided and any(placed.is_steady for placed in inst.placed(order))
+    if is_in_the_way and any(cover.order.role == "stop" for cover in covers(inst)):
+        return "the venue takes no stop while an entry is open"
+    return AGAINST_OWNER if _is_against_owner(inst, order) else ""
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
@@ -115,7 +120,7 @@ def _send(state: State, inst: InstrumentState, order: Order) -> Iterator[Task]:
 def _draft(inst: InstrumentState, order: Order, quantity: Decimal, price: Decimal, held: Decimal) -> Draft:
     request, market = order.request, inst.market
     if request.limit_price is None and request.side == "buy" and request.max_notional is not None:
-        most = min(request.max_notional / ((held + quantity) * market.multiplier), price * COLLAR)
+        most = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
         return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
     draft = Draft(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
     return draft._replace(time_in_force="post_only") if request.post_only else draft

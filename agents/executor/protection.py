@@ -3,7 +3,7 @@
 The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
-moves, and when the venue keeps failing to cancel the stop or to take the exit.
+moves or may be lost, and when the venue keeps failing to cancel the stop or to take the exit.
 
 So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
 immediate-or-cancel order whenever the price is at its limit.
@@ -385,6 +385,8 @@ def rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[T
     stop = cover.order
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
+    if inst.is_guarded and len(inst.lots) == 1:  # one that may be lost is not waited for; if it turns up, one goes
+        leaving += [p for p in slices if p.order is stop and p.status == "sent" and p.found_at > p.changed_at][:1]
     slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)
     if lacking >= ZERO and not (lacking := floor_to_step(lacking, inst.market.lot_size)):

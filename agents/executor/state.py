@@ -274,7 +274,8 @@ class InstrumentState(Struct):
 
     def unsought(self) -> list[Order]:
         """Return the stop orders to look up now. Before its entry has filled, none has been placed."""
-        return [o for o in self.orders.values() if o.is_unsought and (o.lot in self.lots or not o.request.protects)]
+        stops = (order for order in self.orders.values() if order.is_unsought)
+        return [stop for stop in stops if stop.lot in self.lots or stop.placements or not stop.request.protects]
 
     def trigger(self, order: Order) -> None:
         """Have a stop or target close at market, whatever has failed so far."""

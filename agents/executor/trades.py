@@ -237,6 +237,8 @@ def _book(state: State, inst: InstrumentState, name: str, trade: TradeReport, pl
     inst.quoted_at = 0  # a price from before this trade must trigger nothing
     if placed:
         placed.order.failures = 0
+        if placed.is_immediate and not inst.position:  # a predecessor may have put back the stop that made room
+            inst.seek()
     if not rate:
         text = f"trade {trade.id} cost {trade.fee} {trade.fee_currency}, which has no price and was booked as 0"
         advice = f"Have the venue charge fees in {inst.market.quote}."

@@ -95,6 +95,8 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Find]:
     for order in inst.unsought():
         request, tick = order.request, inst.market.tick_size
         lot = inst.lots.get(order.lot)
+        earlier = (each.placement.trigger_price for each in inst.past.values() if each.order is order)
+        level = level_of(request, lot.first_price if lot else None, tick) or next(filter(None, earlier), tick)
         yield Find(
             Placement(
                 id=order.unlogged_id(state.book),
@@ -102,7 +104,7 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Find]:
                 side=request.side,
                 order_type="stop",
                 quantity=request.quantity,
-                trigger_price=to_tick(level_of(request, lot.first_price if lot else None, tick) or tick, tick),
+                trigger_price=to_tick(level, tick),
                 send_by=request.observed_at,  # adapters search the venue's history from here on
             )
         )

@@ -54,8 +54,10 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
 
 
 def confirm_real_money(book: Book, options: AccountOptions) -> None:
-    """Raise QuorumError unless the operator has typed the book's name."""
+    """Raise QuorumError unless the operator has typed the book's name, or the account is at a testnet."""
     typed, account = options.confirm, book.accounts[options.venue]
+    if account.testnet:
+        return
     if not typed and sys.stdin.isatty():
         typer.echo(
             f"{book.name} will trade REAL MONEY in the account {account.name}{options.url and f' at {options.url}'}.\n"

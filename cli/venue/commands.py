@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import typer
 
+from quorum.cli.venue.certify import certify, list_venues
 from quorum.cli.venue.conformance import conformance
 from quorum.cli.venue.inspecting import check, reconcile
 from quorum.cli.venue.simulate import simulate
 
 commands = typer.Typer(help="Simulate a venue; check an account or your own executor.", rich_markup_mode=None)
-for command in (simulate, check, reconcile, conformance):
+commands.command("list")(list_venues)
+for command in (simulate, check, certify, reconcile, conformance):
     commands.command()(command)

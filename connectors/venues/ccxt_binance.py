@@ -25,6 +25,7 @@ RECV_WINDOW_MS = 10_000
 class _Binance(CcxtVenue):
     BURST_S = 15.0  # limits are per minute
     LOOKUP_S = 1
+    TESTNET = "enable_demo_trading"
     IN_FLIGHT_S = 20  # `recvWindow` plus the 10 s that Binance waits for its matching engine
     REFUSALS: ClassVar[Mapping[str, str]] = {
         "relationship of the prices": "would_trigger",
@@ -33,6 +34,8 @@ class _Binance(CcxtVenue):
     }
 
     def _permissions(self, to_trade: str) -> Access:
+        if self._is_testnet:
+            return super()._access()
         try:
             key = self.exchange.sapiGetAccountApiRestrictions()
         except ccxt.BaseError:
@@ -135,14 +138,13 @@ class BinanceFuturesVenue(_Binance):
             problems.append("the account is in multi-assets mode; choose single-asset mode in the futures preferences")
         return replace(self._permissions("enableFutures"), problems=tuple(problems))
 
-    def prepare(self, instrument: Instrument) -> None:
+    def _prepare(self, instrument: Instrument) -> None:
         """Change only what differs: Binance refuses to set the margin mode while a stop rests."""
-        with self._connected():
-            (current,) = self.exchange.fapiPrivateGetSymbolConfig({"symbol": self._listings[instrument.id]["id"]})
-            if not current["marginType"].lower().startswith(instrument.margin_mode):
-                self.exchange.set_margin_mode(instrument.margin_mode, self._symbol(instrument.id))
-            if int(current["leverage"]) != instrument.leverage:
-                self.exchange.set_leverage(instrument.leverage, self._symbol(instrument.id))
+        (current,) = self.exchange.fapiPrivateGetSymbolConfig({"symbol": self._listings[instrument.id]["id"]})
+        if not current["marginType"].lower().startswith(instrument.margin_mode):
+            self.exchange.set_margin_mode(instrument.margin_mode, self._symbol(instrument.id))
+        if int(current["leverage"]) != instrument.leverage:
+            self.exchange.set_leverage(instrument.leverage, self._symbol(instrument.id))
 
     def _cancel(self, placement: Placement, venue_order: str) -> None:
         if placement.trigger_price:

@@ -15,20 +15,24 @@ from decimal import Decimal
 from functools import partial
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import parse_qsl, urlsplit
 
 import ccxt
 
 from quorum.connectors.retries import retry_delay_s
 from quorum.connectors.venues.credentials import Credentials
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.venue import Placement, Refusal
 
 TIMEOUT_MS = 10_000
 MAX_REASON_CHARS = 300
+MAX_ANSWER_CHARS = 2_000
 _BUSY = (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ccxt.InvalidNonce, ccxt.OnMaintenance)
 _ORIGIN = re.compile(r"^\w+://[^/]*")
 _SIGNED = re.compile(r"\?\S+|(?i:sign\w*)=\S+")
+_PRIVATE = re.compile(r"(?i)signature|.*(uid|userid|key|secret)|ips?|account_?(number|alias)|address|label|note")
+"""Names of what a recording leaves out."""
 
 
 class _LateError(Exception):
@@ -72,6 +76,9 @@ class Client:
         self._is_urgent = False
         self.status: int | None = None
         """HTTP status of the last request; None if it got no response."""
+        self.answer = ""
+        """The body of the last response, unless its status was an error."""
+        self.note: Callable[[dict[str, Any]], None] | None = None
 
     @contextmanager
     def urgently(self) -> Iterator[None]:
@@ -114,6 +121,18 @@ class Client:
             return Refusal(kind="would_trigger" if has_trigger else "would_take", reason=reason)
         return Refusal(kind="funds" if isinstance(error, ccxt.InsufficientFunds) else "invalid", reason=reason)
 
+    def focus(self, row: Mapping[str, object]) -> None:
+        """Quote only this row of the answer in an error. An alert has no room for a page."""
+        self.answer = str({name: value for name, value in row.items() if value not in ("", None)})
+
+    def failure(self, error: Exception) -> VenueError:
+        """Return an UnreadableError if an answer has broken a parser or has an unknown code, else a VenueError."""
+        is_known = isinstance(error, (ccxt.BaseError, VenueError))
+        if not self.answer or (is_known and type(error) not in (ccxt.BadResponse, ccxt.ExchangeError)):
+            return VenueError(self.describe(error))
+        answer = " ".join(self._credentials.scrub(self.answer).split())[:MAX_ANSWER_CHARS]
+        return UnreadableError(f"an answer is not understood ({self.describe(error)[:100]}): {answer}")
+
     def describe(self, error: Exception) -> str:
         """Return an error in one line, without keys and signatures."""
         if isinstance(error, VenueError):
@@ -142,8 +161,9 @@ class Client:
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests
-        self.status = None
-        is_order = self._admit(method, f"{url} {more.get('data')} {more.get('files')}")
+        self.status, self.answer = None, ""
+        is_read = url.endswith("/info")  # Hyperliquid posts its queries
+        is_order = self._admit("GET" if is_read else method, f"{url} {more.get('data')} {more.get('files')}")
         if self._clock() < self._barred_until:  # Binance bans clients that keep asking
             raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
         if is_order and not self._statuses:
@@ -151,7 +171,13 @@ class Client:
         if self._url:
             url = f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}"
         response = self._transmit(method, url, allow_redirects=False, **more)
-        self.status = response.status_code
+        body = response.content.decode(errors="replace")
+        self.status, self.answer = response.status_code, body if response.ok else ""
+        if self.note:
+            address = urlsplit(url)
+            sent = self._public((more.get("data") or b"").decode() or address.query, lambda form: dict(parse_qsl(form)))
+            answer = self._public(body, lambda _: None)
+            self.note({"request": f"{method} {address.path}", "params": sent, "status": self.status, "answer": answer})
         if wait_s := retry_delay_s(response.headers, self._clock()):
             self._barred_until = self._clock() + int(wait_s * NS_PER_S)
         if response.ok and (response.is_redirect or not _is_json(response.content, may_be_empty=method == "DELETE")):
@@ -159,6 +185,15 @@ class Client:
         if is_order:
             self._statuses[-1] = response.status_code
         return response
+
+    def _public(self, text: str, otherwise: Callable[[str], object]) -> object:
+        """Return JSON, or what `otherwise` makes of another text, without what would open or identify the account."""
+        text = text if _is_json(text.encode(), may_be_empty=False) else json.dumps(otherwise(text))
+        return json.loads(
+            self._credentials.scrub(text),
+            parse_float=str,
+            object_hook=lambda row: {name: "***" if _PRIVATE.fullmatch(name) else row[name] for name in row},
+        )
 
     def _admit(self, method: str, request: str) -> bool:
         """Return whether a request carries the order or follows it. Raise if it must not be sent."""

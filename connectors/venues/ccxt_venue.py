@@ -1,6 +1,7 @@
 """Any ccxt exchange as a `Venue`, through ccxt's unified methods.
 
 A named exchange is a subclass. It sets the constants, and overrides underscored methods where those do not suffice.
+Start a new one from `ccxt_table.py`.
 
 This class assumes little. It rests no stops, since exchanges differ in how a triggered stop can be traced, and it looks
 orders up in the order lists, since many `fetch_order` methods ignore the client id and answer "not found".
@@ -68,6 +69,8 @@ class CcxtVenue(Venue):
     """The most rows and the longest span in ms that one request may ask for, if ccxt does not know them."""
     BURST_S: ClassVar[float] = 0.0
     """Seconds' worth of the rate limit that may be used at once."""
+    TESTNET: ClassVar[str] = ""
+    """ccxt's method that switches to play money, if there is one that we have checked."""
 
     def __init__(
         self,
@@ -79,9 +82,12 @@ class CcxtVenue(Venue):
     ) -> None:
         self.instruments, self._clock = instruments, clock
         is_spot = all(instrument.kind == "spot" for instrument in instruments)
+        self._is_spot, self._is_testnet = is_spot, account.testnet
         options = {"defaultType": "spot" if is_spot else "swap", **self.OPTIONS}
         self._client = Client(account.exchange, credentials, url, options, self.BURST_S, clock)
         self.exchange = self._client.exchange
+        if account.testnet:
+            getattr(self.exchange, self.TESTNET)(True)  # noqa: FBT003
         self._configure()
         self._listings: dict[str, Row] = {}
         self._markets: dict[str, Market] = {}
@@ -92,7 +98,7 @@ class CcxtVenue(Venue):
         if not is_spot and any(instrument.kind == "spot" for instrument in instruments):
             raise VenueError(f"{account.exchange}: spot and derivatives have separate wallets; use an account for each")
         if not (is_spot or self.HAS_DERIVATIVES):
-            raise VenueError(f"{account.exchange}: only spot is supported here; trade perpetuals at binanceusdm")
+            raise VenueError(f"{account.exchange}: only spot is supported here; see `quorum venue list`")
         if not self._can_find():
             raise VenueError(
                 f"{account.exchange}: ccxt cannot look up its orders and trades by client id, so a lost response could"
@@ -102,7 +108,13 @@ class CcxtVenue(Venue):
     def access(self) -> Access:
         self._skew_ms = None
         with self._connected():
-            return self._access()
+            access = self._access()
+            return replace(access, can_withdraw=bool(access.can_withdraw)) if self._is_testnet else access
+
+    def prepare(self, instrument: Instrument) -> None:
+        if not self._is_spot:
+            with self._connected():
+                self._prepare(instrument)
 
     def markets(self) -> list[Market]:
         with self._connected(reload=True):
@@ -184,12 +196,17 @@ class CcxtVenue(Venue):
                         limits[names[row["symbol"]]] = limit
             return Holdings(balances=balances, positions=positions, locked=locked, liquidation_prices=limits)
 
+    def record(self, note: Callable[[Row], None]) -> None:
+        """Pass every further request and its answer to `note`, without headers, keys and signatures."""
+        self._client.note = note
+
     def close(self) -> None:
         self.exchange.session.close()
 
     @contextmanager
     def _connected(self, *, reload: bool = False) -> Iterator[None]:
         """Set the clock and load the markets if necessary, and turn any error into a VenueError."""
+        self._client.answer = ""
         try:
             if self._skew_ms is None and self.exchange.has.get("fetchTime"):
                 # Measured after the response, so that our timestamps are never ahead of the exchange's clock.
@@ -213,10 +230,17 @@ class CcxtVenue(Venue):
     def _configure(self) -> None:
         """Adjust ccxt where it has no option."""
 
+    def _prepare(self, instrument: Instrument) -> None:
+        """Set a derivative's leverage and margin mode."""
+
+    def _now_ms(self) -> int:
+        """Return the time by the exchange's clock."""
+        return self._clock() // NS_PER_MS + (self._skew_ms or 0)
+
     def _failure(self, error: Exception) -> VenueError:
         if isinstance(error, (ccxt.InvalidNonce, ccxt.AuthenticationError)):
             self._skew_ms = None
-        return VenueError(self._client.describe(error))
+        return self._client.failure(error)
 
     def _symbol(self, instrument: str) -> str:
         return str(self._listings[instrument]["symbol"])
@@ -268,7 +292,7 @@ class CcxtVenue(Venue):
 
     def _with_fees(self, market: Market) -> Market:
         """Add the account's own fee rates if the exchange tells them."""
-        return replace(market, **self._fees(market.instrument))
+        return replace(market, **self._fees(market.instrument)) if self.exchange.has.get("fetchTradingFee") else market
 
     def _fetch_fees(self, instrument: str) -> dict[str, Decimal]:
         with suppress(ccxt.BaseError, ArithmeticError):  # trading does not need them
@@ -279,7 +303,7 @@ class CcxtVenue(Venue):
     def _quote(self, instrument: str) -> Quote:
         book = self.exchange.fetch_order_book(self._symbol(instrument))
         bids, asks = ([exact(level[0]) for level in book[side]] for side in ("bids", "asks"))
-        return Quote(instrument=instrument, bid=max(bids), ask=min(asks))
+        return Quote(instrument=instrument, bid=max(bids, default=Decimal(0)), ask=min(asks, default=Decimal(0)))
 
     def _params(self, placement: Placement) -> Row:
         params: Row = {"clientOrderId": placement.id}
@@ -355,7 +379,7 @@ class CcxtVenue(Venue):
             min(feature.get("limit") or 50, 1000),
             (feature.get("untilDays") or 7) * DAY_MS,
         )
-        now_ms = self._clock() // NS_PER_MS + (self._skew_ms or 0)
+        now_ms = self._now_ms()
 
         def read(start: int, end: int) -> list[Row]:
             params = {"until": end} if end < now_ms else {}
@@ -376,7 +400,9 @@ class CcxtVenue(Venue):
         fees = [fee for fee in row["fees"] or [row["fee"] or {}] if exact(fee.get("cost") or 0)]
         currency, *others = {fee["currency"] or market.quote for fee in fees} or {market.quote}
         if others or not (row["id"] and row["order"]):
-            raise VenueError(f"{instrument}: trade {row['id']} has no id, no order, or fees in several currencies")
+            raise ccxt.BadResponse(
+                f"{instrument}: trade {row['id']} has no id, no order, or fees in several currencies"
+            )
         pair, minute_ms = f"{currency}/{market.quote}", row["timestamp"] // MINUTE_MS * MINUTE_MS
         return TradeReport(
             id=row["id"],

@@ -39,7 +39,7 @@ class Credentials(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     def scrub(self, text: str) -> str:
         """Return a venue's message without the keys, which some venues quote."""
         for secret in self.secrets:
-            text = text.replace(secret, "***")
+            text = text.replace(secret, "***").replace(secret.lower(), "***")  # an address has either case
         return text
 
 

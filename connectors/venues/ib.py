@@ -81,6 +81,8 @@ class IbVenue(Venue):
             raise VenueError(f"{missing[0]} has no contract at IB; add it to `contracts` of its account")
         self._account, self.instruments, self._clock = account, instruments, clock
         self._number = credentials.key
+        if account.testnet and self._number and not self._number.startswith(PAPER_PREFIX):
+            raise VenueError(f"ib: `testnet` needs a paper account, whose number begins with {PAPER_PREFIX}")
         self._free_id = 0
         """Outlasts a lost connection, whose last order TWS may not have counted yet."""
         self._tws = Tws(host, port, self._client_id)

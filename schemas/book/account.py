@@ -60,6 +60,8 @@ class Account(Section, frozen=True, kw_only=True):
     """For kind `ccxt`: its id of the exchange, such as `binance` or `binanceusdm`."""
     profile: Word = ""
     """Name that tells several accounts at one exchange apart. Each has its own keys."""
+    testnet: bool = False
+    """Trade play money at the venue's testnet, demo or paper account. It has its own keys."""
     max_order_notional: Capital
     """Maximum notional of an entry, in the book's currency."""
     max_position_notional: Capital
@@ -76,8 +78,9 @@ class Account(Section, frozen=True, kw_only=True):
 
     @property
     def name(self) -> str:
-        """Identifies the account among those of all books: `binance`, `binance_savings`, `ib`."""
-        return "_".join(filter(None, (self.exchange if self.kind == "ccxt" else self.kind, self.profile)))
+        """Identifies the account among those of all books: `binance`, `binance_savings`, `okx_testnet`, `ib`."""
+        venue = self.exchange if self.kind == "ccxt" else self.kind
+        return "_".join(filter(None, (venue, self.profile, self.testnet and "testnet")))
 
     def tightened(self, other: Account) -> Account:
         """Return this account with the lower of both accounts' limits."""

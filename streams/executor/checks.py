@@ -142,4 +142,4 @@ def disagreement(file: Book, name: str, registry: Registry) -> str:
 def _terms(book: Book, name: str) -> object:
     account = book.accounts.get(name)
     instruments = {each.id: replace(each, closing=False) for each in instruments_at(book, name)}
-    return account and (account.name, account.contracts), book.currency, instruments
+    return account and (account.name, account.testnet, account.contracts), book.currency, instruments

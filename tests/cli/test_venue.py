@@ -137,7 +137,7 @@ def test_reads_keys_from_a_secret_and_never_quotes_it(monkeypatch: pytest.Monkey
     assert "hush" not in str(refused.value)
 
 
-@pytest.mark.parametrize("path", ADAPTERS.values())
+@pytest.mark.parametrize("path", [each.adapter for each in ADAPTERS.values()])
 def test_every_adapter_exists(path: str) -> None:
     assert resolve_name(f"quorum.connectors.venues.{path}")
 

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
-import os
 import re
-import subprocess
 import zipfile
 from collections.abc import Callable
 from datetime import UTC, datetime
@@ -20,6 +18,7 @@ from quorum.connectors.backfill.stocks import ALPACA_KEYS, Stock, fetch_stock
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import summary_of, write_book
+from tests.clones import recorded
 
 yfinance, alpaca = (pytest.importorskip(name, reason="run `make crosscheck`") for name in ("yfinance", "alpaca.data"))
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning:yfinance")  # its own use of pandas
@@ -103,16 +102,7 @@ def test_alpaca_also_tells_a_delisting(tmp_path: Path, monkeypatch: pytest.Monke
 
 # Answers that others have recorded
 
-CLONES = {"gadicc/node-yahoo-finance2": "c9dbcb6f7dea", "alpacahq/alpaca-py": "bd1fa9ea2fc3"}
 YEARS = datetime(2019, 1, 1, tzinfo=UTC), datetime(2025, 1, 1, tzinfo=UTC)
-
-
-def recorded(repository: str, path: str) -> str:
-    clone = Path(os.environ.get("QUORUM_CLONES", ".."), repository.partition("/")[2])
-    if not clone.is_dir():
-        pytest.skip(f"clone {repository} from GitHub into the folder that QUORUM_CLONES names")
-    command = ["git", "-C", str(clone), "show", f"{CLONES[repository]}:{path}"]
-    return subprocess.check_output(command, text=True)
 
 
 @pytest.fixture

@@ -100,6 +100,17 @@ def test_a_stop_grows_with_its_entry_at_its_distance_from_the_first_fill(kind: s
     assert case.stops() == [(D("0.4"), 93), (D("0.4"), 93), (D("0.8"), 93)]
 
 
+@pytest.mark.parametrize("fault", ["lost_before", "delayed"])
+def test_a_reduce_only_stop_without_an_answer_is_not_waited_for(fault: Any) -> None:
+    case = Case("perpetual")
+    case.order()
+    case.faults.inject(fault, "place")
+    case.stop()
+    for seconds in (1, 30):
+        case.run(seconds)
+        assert (case.stops(), case.differences()) == ([(2, 90)], [])
+
+
 @every_kind
 def test_a_target_cancels_the_rest_of_its_entry(kind: str) -> None:
     case = Case(kind)

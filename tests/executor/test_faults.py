@@ -174,7 +174,9 @@ def test_a_cancel_loses_to_a_fill(rig: Rig, world: World) -> None:
 
 
 def test_a_fee_in_the_coin_leaves_no_position(rig: Rig, world: World, request: pytest.FixtureRequest) -> None:
-    if request.node.callspec.id in ("binance", "any-ccxt"):  # the others charge fees in the quote currency
+    if request.node.callspec.id.endswith(
+        ("binance", "any-ccxt", "-spot")
+    ):  # the others charge fees in the quote currency
         rig.engine.fee_in = "received"
     world.want("long", max_quantity=2 + rig.market.lot_size, stop_price=4900.0)
     world.run(2)

@@ -171,7 +171,7 @@ def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
 
 @pytest.mark.slow
 def test_sessions_with_partitions() -> None:
-    sessions = [Session(seed, partitions=True) for seed in (*range(6), 15, 47, 62, 122)]
+    sessions = [Session(seed, partitions=True) for seed in (*range(6), 15, 47, 62, 122, 322, 367)]
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)

@@ -148,9 +148,9 @@ def ccxt_rig(
     engine = engine_of(market, **more)
     dialect = wire(engine, Faults(engine))
     instrument = Instrument(id=market.instrument)
-    if market.kind != "spot":
+    if market.kind == "perpetual":
         instrument = replace(instrument, kind=market.kind, leverage=5, margin_mode="isolated")
-    keys = Credentials(dialect.key, dialect.secret)
+    keys = Credentials(dialect.key, dialect.secret, "passphrase")
     with (
         serve(lambda request: dialect.answer(request)) as url,  # noqa: PLW0108 - tests replace `answer`
         closing(adapter(account_at(exchange), [instrument], keys, url, engine.clock)) as venue,

@@ -4,24 +4,32 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from decimal import Decimal
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
+from quorum.connectors.venues.ccxt_alpaca import AlpacaVenue
 from quorum.connectors.venues.ccxt_binance import BinanceFuturesVenue, BinanceVenue
+from quorum.connectors.venues.ccxt_bybit import BybitVenue
 from quorum.connectors.venues.ccxt_coinbase import CoinbaseVenue
+from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
 from quorum.connectors.venues.ccxt_kraken import KrakenVenue
+from quorum.connectors.venues.ccxt_okx import OkxVenue
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.testkit.venue.binance.futures import BinanceFutures
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.coinbase import Coinbase
 from quorum.testkit.venue.kraken import Kraken
+from tests.connectors.venues.dialects import Alpaca, Bybit, Hyperliquid, Okx
 from tests.connectors.venues.rig import (
     CFD,
     DOLLAR_SPOT,
     FUTURE,
     PERPETUAL,
     SPOT,
+    STOCK,
     Rig,
     ccxt_rig,
     direct_rig,
@@ -29,6 +37,8 @@ from tests.connectors.venues.rig import (
     metatrader_rig,
 )
 
+_USDC = {"quote": "USDC", "tick_size": Decimal("0.1")}
+_hyperliquid = partial(ccxt_rig, "hyperliquid", HyperliquidVenue, Hyperliquid)
 RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "direct-spot": partial(direct_rig, SPOT),
     "direct-perpetual": partial(direct_rig, PERPETUAL),
@@ -37,10 +47,17 @@ RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "any-ccxt": partial(ccxt_rig, "binance", CcxtVenue, BinanceSpot, SPOT),
     "kraken": partial(ccxt_rig, "kraken", KrakenVenue, Kraken, DOLLAR_SPOT),
     "coinbase": partial(ccxt_rig, "coinbase", CoinbaseVenue, Coinbase, DOLLAR_SPOT),
+    "bybit": partial(ccxt_rig, "bybit", BybitVenue, Bybit, PERPETUAL),
+    "bybit-spot": partial(ccxt_rig, "bybit", BybitVenue, Bybit, SPOT),
+    "okx": partial(ccxt_rig, "okx", OkxVenue, Okx, PERPETUAL),
+    "okx-spot": partial(ccxt_rig, "okx", OkxVenue, Okx, SPOT),
+    "hyperliquid": partial(_hyperliquid, replace(PERPETUAL, instrument="BTC/USDC:USDC@test", **_USDC)),
+    "hyperliquid-spot": partial(_hyperliquid, replace(SPOT, instrument="BTC/USDC@test", **_USDC)),
+    "alpaca": partial(ccxt_rig, "alpaca", AlpacaVenue, Alpaca, replace(STOCK, maker_bps=None, taker_bps=None)),
     "ib": partial(ib_rig, FUTURE),
     "metatrader": partial(metatrader_rig, CFD),
 }
-TIERED = {name: pytest.param(name, marks=pytest.mark.slow) for name in RIGS} | {
-    name: pytest.param(name) for name in ("direct-spot", "direct-perpetual", "binance")
-}
+TIERED = {
+    name: pytest.param(name, marks=pytest.mark.nightly if "-spot" in name else pytest.mark.slow) for name in RIGS
+} | {name: pytest.param(name) for name in ("direct-spot", "direct-perpetual", "binance")}
 """The rigs' names as parameters. Only one of those with a server runs in the quick tier."""

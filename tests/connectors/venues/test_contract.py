@@ -7,7 +7,10 @@ from contextlib import suppress
 from decimal import Decimal
 
 import pytest
+from msgspec.structs import replace
 
+from quorum.connectors.venues.ccxt_alpaca import AlpacaVenue
+from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.faults import Fault
@@ -27,7 +30,9 @@ def test_reading_the_account_places_nothing(rig: Rig) -> None:
     for name in ("instrument", "kind", "quote", "lot_size", "tick_size", "multiplier"):
         assert getattr(market, name) == getattr(rig.market, name)
     assert market.taker_bps in (None, rig.market.taker_bps)
-    assert rig.venue.quote(rig.instrument) == rig.engine.quotes[rig.instrument]
+    quote = rig.engine.quotes[rig.instrument]
+    is_last_trade = isinstance(rig.venue, AlpacaVenue)
+    assert rig.venue.quote(rig.instrument) == (replace(quote, ask=quote.bid) if is_last_trade else quote)
     assert not rig.venue.access().can_withdraw
     assert rig.venue.holdings().positions == {rig.instrument: 0}
     assert (rig.venue.open_orders(rig.instrument), rig.venue.find(rig.order()), rig.engine.orders) == ([], None, {})
@@ -153,4 +158,7 @@ def test_trades_keep_their_ids_and_include_other_peoples(rig: Rig) -> None:
         assert set(rig.venue.trades(rig.instrument, start)) == trades
         assert rig.faults.struck[fault] == 1
     rig.engine.pay_funding(rig.instrument, Decimal("0.0001"))
-    assert rig.venue.funding(rig.instrument, start) == rig.engine.payments
+    payments = rig.engine.payments
+    if isinstance(rig.venue, HyperliquidVenue):  # its payments have only a time
+        payments = [replace(each, id=str(each.at // 10**6)) for each in payments]
+    assert rig.venue.funding(rig.instrument, start) == payments

@@ -1,0 +1,82 @@
+"""Measure how long a fill goes without its stop, by venue and fault: `python -m benchmarks.stop_gap [VENUE ...]`.
+
+The real executor and client libraries run against the test venue, on a simulated clock. Each request takes 50 ms, and
+no rate limit applies. A resting entry fills just after the executor has looked, which is the worst moment. The fault
+strikes the request that places the stop. Without the log, the worse of two fills counts: the one that finds the log
+gone, and one ten minutes later.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Callable
+from decimal import Decimal
+from typing import Any
+
+from quorum.schemas.base import NS_PER_S
+from quorum.streams.executor.driver import IDLE_S
+from tests.connectors.venues.rigs import RIGS
+from tests.executor.invariants import check_agreement, is_protected
+from tests.executor.world import KilledError, World
+
+CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before")
+REQUEST_S, GIVE_UP_S = 0.05, 300
+
+
+def gap_s(name: str, case: Any) -> float | None:
+    """Return the seconds from a fill to its stop, or None if none comes."""
+    with RIGS[name]() as rig:
+        engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
+        world.run(1)
+        driver, market, run = world.driver, world.markets[world.key], rig.faults.run
+        if driver is None or not market.has_stops:
+            return None
+
+        def slowly(*arguments: Any) -> object:  # noqa: ANN401
+            rig.wait(REQUEST_S)
+            return run(*arguments)
+
+        def work() -> bool:
+            try:
+                return (world.driver or driver.standby).work()
+            except KilledError:
+                world.driver = None
+                return False
+
+        def until(work: Callable[[], bool], is_done: Callable[[], bool]) -> bool:
+            deadline = engine.clock() + GIVE_UP_S * NS_PER_S
+            while not is_done() and engine.clock() < deadline:
+                rig.wait(0 if work() else IDLE_S)
+            return is_done()
+
+        vars(rig.faults)["run"] = slowly
+        limit = None if case == "market" else 4950.0
+        world.want("long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=limit)
+        world.execute()
+        world.dies_before, gaps = lambda _: case == "no log", list[float]()
+        for quantity in (1, 1) if case == "no log" else (2,):
+            rig.wait(600 if gaps else 0)
+            while work():
+                pass
+            until(lambda: False, lambda: not limit or work())
+            if limit:
+                engine.fill(engine.orders[1], Decimal(quantity))
+            if case in CASES[3:]:
+                rig.faults.inject(case, "place")
+            if not until(work, lambda: bool(engine.fills) and is_protected(world, world.key)):
+                return None
+            gaps.append((engine.orders[len(engine.orders)].at - engine.fills[-1].at) / NS_PER_S)
+        world.dies_before = lambda _: False
+        world.restart()
+        world.run(30, 10)
+        check_agreement(world)
+        return max(gaps)
+
+
+if __name__ == "__main__":
+    logging.disable(logging.WARNING)
+    print(f"{'seconds':17}", *(f"{case:>11}" for case in CASES))
+    for venue in sys.argv[1:] or [name for name in RIGS if not name.startswith("direct")]:
+        row = (gap_s(venue, case) for case in CASES)
+        print(f"{venue:17}", *(f"{'no stop':>11}" if each is None else f"{each:11.1f}" for each in row), flush=True)

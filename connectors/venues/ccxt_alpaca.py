@@ -1,0 +1,108 @@
+"""Alpaca's US stocks, in whole shares. ccxt itself lists only its coins, and sends no stop without a limit."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from decimal import Decimal
+from functools import partial
+from typing import ClassVar
+
+import ccxt
+
+from quorum.connectors.venues.ccxt_table import Call, TableVenue
+from quorum.connectors.venues.ccxt_venue import Row
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import Access, Market
+
+_ORDER: Row = {"symbol": "$symbol", "client_order_id": "$id", "side": "$side", "qty": "$quantity", "type": "$type"}
+_ORDER |= {"limit_price": "$limit", "stop_price": "$trigger", "time_in_force": "$time_in_force"}
+_FILLS = {"activity_type": "FILL", "after": "$after", "direction": "asc", "page_size": 100}
+
+
+class AlpacaVenue(TableVenue):
+    """A brokerage account: `exchange: alpaca`. Instruments are named by their ticker."""
+
+    BURST_S = 15.0  # limits are per minute
+    HAS_DERIVATIVES = False
+    TESTNET = "set_sandbox_mode"
+    CALLS: ClassVar = {
+        "place": Call("traderPrivatePostV2Orders", _ORDER),
+        "place stop": Call("traderPrivatePostV2Orders", _ORDER | {"type": "stop"}),
+        "cancel": Call("traderPrivateDeleteV2OrdersOrderId", {"order_id": "$number"}),
+        "find": Call("byClientOrderId", {"client_order_id": "$id"}),
+        "order": Call("traderPrivateGetV2OrdersOrderId", {"order_id": "$number"}),
+        "open": Call("traderPrivateGetV2Orders", {"status": "open", "symbols": "$symbol", "limit": 500}),
+        "trades": Call("traderPrivateGetV2AccountActivitiesActivityType", _FILLS, "", ("page_token", "id", 100)),
+        # The free feed has only IEX's quotes, which can be wide enough to trigger a stop.
+        "quote": Call("marketPrivateGetV2StocksSymbolTradesLatest", {"symbol": "$symbol"}),
+        "balances": Call("traderPrivateGetV2Account", {}),
+        "positions": Call("traderPrivateGetV2Positions", {}),
+        "asset": Call("traderPrivateGetV2AssetsSymbolOrAssetId", {"symbol_or_asset_id": "$symbol"}),
+    }
+    FIELDS: ClassVar = {
+        "any": {"symbol": "symbol"},
+        "placed": {"number": "id"},
+        "order": {"id": "client_order_id", "number": "id", "side": "side", "status": "status"}
+        | {"quantity": "qty|", "filled": "filled_qty"},
+        "trade": {"id": "id", "number": "order_id", "side": "side", "quantity": "qty", "price": "price"}
+        | {"type": "type", "at": "transaction_time"},
+        "quote": {"bid": "trade.p", "ask": "trade.p"},
+        "balance": {"currency": "currency", "total": "cash"},
+        "position": {"quantity": "qty", "side": "side"},
+    }
+    WORDS: ClassVar = {"post_only": None}
+    MEANINGS: ClassVar = {
+        "buy": ["buy", "long"],
+        "sell": ["sell", "sell_short", "short"],
+        "open": [
+            *("new", "accepted", "pending_new", "accepted_for_bidding", "held", "partially_filled", "stopped"),
+            *("done_for_day", "calculated", "pending_cancel", "pending_replace"),
+        ],  # not `replaced` or `suspended`: a person must look at such a stop
+        "filled": ["filled"],
+        "canceled": ["canceled"],
+        "expired": ["expired"],
+        "rejected": ["rejected"],
+        "trade": ["fill", "partial_fill"],
+    }
+    ERRORS: ClassVar = {
+        "order (is )?not found|order is already in|order is not cancelable": ccxt.OrderNotFound,
+        "asset not found": ccxt.BadSymbol,
+        "client_order_id must be unique": ccxt.DuplicateOrderId,
+        "stop price must be (less|greater) than": ccxt.OrderImmediatelyFillable,
+        "insufficient (qty|buying power|day trading)": ccxt.InsufficientFunds,
+        r'"code": ?40310\d+': ccxt.InvalidOrder,
+    }
+
+    def _configure(self) -> None:
+        request = self.exchange.request
+        self.exchange.byClientOrderId = partial(request, "v2/orders:by_client_order_id", ["trader", "private"], "GET")
+        if any("/" in each.id for each in self.instruments):
+            raise VenueError("alpaca: only stocks are supported; name them by their ticker, such as SPY@alpaca")
+
+    def _access(self) -> Access:
+        (account,) = self._rows("balances")
+        is_blocked = any(account[flag] for flag in ("account_blocked", "trading_blocked", "trade_suspended_by_user"))
+        return Access(can_trade=not is_blocked, can_withdraw=None, clock_skew_ms=self._skew_ms)
+
+    def _load_markets(self) -> None:
+        self._listings = {each.id: {"id": each.id.partition("@")[0]} for each in self.instruments}
+        markets = {}
+        for name in self._listings:
+            with suppress(ccxt.BadSymbol):
+                markets[name] = self._market(name, self._rows("asset", name)[0])
+        self._markets, self._is_loaded = markets, True
+
+    def _market(self, instrument: str, listing: Row) -> Market:
+        if listing["class"] != "us_equity":
+            raise VenueError(f"{instrument}: only stocks are supported at Alpaca")
+        return Market(
+            instrument=instrument,
+            kind="margin",
+            base=listing["symbol"],
+            quote="USD",
+            lot_size=Decimal(1),
+            tick_size=Decimal("0.01"),
+            lookup_s=self.LOOKUP_S,
+            is_one_sided=True,
+            status="trading" if listing["tradable"] else "suspended",
+        )

@@ -1,0 +1,120 @@
+"""Bybit's unified account, API v5. A stop is a conditional order, and keeps its ids when it triggers."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+import ccxt
+from msgspec.structs import replace
+
+from quorum.connectors.venues.ccxt_client import exact
+from quorum.connectors.venues.ccxt_table import NARROW_BAND, Call, TableVenue
+from quorum.connectors.venues.ccxt_venue import DAY_MS, Row
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import Access, Market, Placement
+
+_MARKET: Row = {"category": "$category", "symbol": "$symbol"}
+_NAMED = _MARKET | {"orderLinkId": "$id"}
+_ORDER = _NAMED | {"side": "$side", "orderType": "$type", "qty": "$quantity", "price": "$limit"}
+_ORDER |= {"timeInForce": "$time_in_force", "reduceOnly": "$reduce_only", "triggerPrice": "$trigger"}
+_STOP = _ORDER | {"triggerDirection": "$direction", "triggerBy": "LastPrice", "closeOnTrigger": True}
+_SPOT = _ORDER | {"marketUnit": "baseCoin"}  # or a market buy's quantity is an amount of money
+_LOCKING = {"orderFilter": "tpslOrder"}
+_HISTORY = _MARKET | {"startTime": "$since", "limit": 100}
+_LIST, _PAGE = "result.list", ("cursor", "result.nextPageCursor", 0)
+_MARGIN_MODES = {"cross": "REGULAR_MARGIN", "isolated": "ISOLATED_MARGIN"}
+
+
+class BybitVenue(TableVenue):
+    """Spot or linear perpetuals in one-way mode: `exchange: bybit`."""
+
+    BURST_S = 1.0
+    IN_FLIGHT_S = 30  # a request expires after 5 s, and is then processed asynchronously
+    SPAN_MS = 7 * DAY_MS
+    TESTNET = "enable_demo_trading"
+    CALLS: ClassVar = {
+        "place": Call("privatePostV5OrderCreate", _ORDER),
+        "place spot": Call("privatePostV5OrderCreate", _SPOT),
+        "place stop": Call("privatePostV5OrderCreate", _STOP),
+        "place stop spot": Call("privatePostV5OrderCreate", _SPOT | _LOCKING),
+        "cancel": Call("privatePostV5OrderCancel", _NAMED),
+        "cancel stop spot": Call("privatePostV5OrderCancel", _NAMED | _LOCKING),
+        "find": Call("privateGetV5OrderRealtime", _NAMED, _LIST),
+        "find ended": Call("privateGetV5OrderHistory", _NAMED, _LIST),
+        "order": Call("privateGetV5OrderHistory", _MARKET | {"orderId": "$number"}, _LIST),
+        "open": Call("privateGetV5OrderRealtime", _MARKET | {"limit": 50}, _LIST, _PAGE),
+        "trades": Call("privateGetV5ExecutionList", _HISTORY, _LIST, _PAGE),
+        "funding": Call("privateGetV5ExecutionList", _HISTORY | {"execType": "Funding"}, _LIST, _PAGE),
+        "quote": Call("publicGetV5MarketTickers", _MARKET, _LIST),
+        "balances": Call("privateGetV5AccountWalletBalance", {"accountType": "UNIFIED"}, f"{_LIST}.0.coin"),
+        "positions": Call("privateGetV5PositionList", _MARKET, _LIST),
+        "leverage": Call("privatePostV5PositionSetLeverage", _MARKET | {"buyLeverage": "$to", "sellLeverage": "$to"}),
+    }
+    FIELDS: ClassVar = {
+        "any": {"symbol": "symbol"},
+        "placed": {"number": "result.orderId"},
+        "order": {"id": "orderLinkId|", "number": "orderId", "side": "side", "status": "orderStatus"}
+        | {"quantity": "qty", "filled": "cumExecQty", "reason": "rejectReason|"},
+        "trade": {"id": "execId", "number": "orderId", "side": "side", "quantity": "execQty", "price": "execPrice"}
+        | {"fee": "execFee", "currency": "feeCurrency|", "liquidity": "isMaker", "type": "execType", "at": "execTime"},
+        "funding": {"id": "execId", "paid": "execFee", "at": "execTime"},
+        "quote": {"bid": "bid1Price", "ask": "ask1Price"},
+        "balance": {"currency": "coin", "total": "walletBalance -spotBorrow|", "locked": "locked|"},
+        "position": {"quantity": "size", "side": "side", "liquidation": "liqPrice|"},
+    }
+    WORDS: ClassVar = {"perpetual": "linear", "gtc": "GTC", "ioc": "IOC", "post_only": "PostOnly"} | {
+        word: word.title() for word in ("buy", "sell", "market", "limit")
+    }
+    MEANINGS: ClassVar = {
+        "buy": ["Buy"],
+        "sell": ["Sell"],
+        "open": ["New", "PartiallyFilled", "Untriggered", "Triggered"],
+        "filled": ["Filled"],
+        "canceled": ["Cancelled", "PartiallyFilledCanceled", "Deactivated"],
+        "rejected": ["Rejected"],
+        "maker": [True],
+        "trade": ["Trade", "AdlTrade", "BustTrade", "Delivery", "BlockTrade"],
+        "funding": ["Funding", "Settle"],
+    }
+    ERRORS: ClassVar = {
+        r'(?i)time ?out|timed out|(server|internal|system) error|"retCode":(170001|170146|170147|170149)\b': ccxt.RequestTimeout,
+        r'"retCode":(110001|110008|110010|170139|170142|170143|170213)\b': ccxt.OrderNotFound,
+        r'"retCode":(110072|170141)\b': ccxt.DuplicateOrderId,
+        r'"retCode":(110092|110093|170218)\b|expect (Rising|Falling)': ccxt.OrderImmediatelyFillable,
+        r'"retCode":110094\b': ccxt.InvalidOrder,
+    }
+
+    def _configure(self) -> None:
+        self.exchange.has["fetchCurrencies"] = False
+        self.exchange.options["fetchMarkets"] = {"types": ["spot" if self._is_spot else "linear"]}
+
+    def _access(self) -> Access:
+        if self._is_testnet:  # demo accounts lack the endpoint
+            return super()._access()
+        key = self.exchange.privateGetV5UserQueryApi()["result"]
+        rights = key["permissions"]
+        return Access(
+            can_trade=not int(key["readOnly"]) and bool(rights["Spot" if self._is_spot else "ContractTrade"]),
+            can_withdraw=any(map(rights.get, ("FiatP2P", "FiatBitPay"))) or bool(rights["Wallet"]),
+            clock_skew_ms=self._skew_ms,
+            problems=() if int(key["uta"]) else ("the account is not a unified trading account; upgrade it at Bybit",),
+        )
+
+    def _prepare(self, instrument: Instrument) -> None:
+        """Leave the margin mode alone: it applies to the whole account."""
+        if self.exchange.privateGetV5AccountInfo()["result"]["marginMode"] != _MARGIN_MODES[instrument.margin_mode]:
+            raise VenueError(f"the account does not use {instrument.margin_mode} margin; choose it at Bybit")
+        position = self._rows("positions", instrument.id)[0]
+        if int(position["positionIdx"]):
+            raise VenueError(f"{instrument.id} is in hedge mode; choose one-way mode at Bybit")
+        if exact(position["leverage"]) != instrument.leverage:
+            self._rows("leverage", instrument.id, to=str(instrument.leverage))
+
+    def _market(self, instrument: str, listing: Row) -> Market:
+        sizes = listing["info"]["lotSizeFilter"]
+        most = sizes.get("maxMktOrderQty") or sizes.get("maxMarketOrderQty") or 0
+        return replace(super()._market(instrument, listing), max_quantity=exact(most), price_band=NARROW_BAND)
+
+    def _values(self, instrument: str, order: Placement | None) -> Row:
+        return super()._values(instrument, order) | {"direction": order and {"buy": 1, "sell": 2}[order.side]}

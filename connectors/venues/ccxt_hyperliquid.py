@@ -1,0 +1,181 @@
+"""Hyperliquid. The key is the account's address, and the secret is the private key of an API wallet ("agent").
+
+Actions are built here, because ccxt's `create_order` would sign the account up for its builder fee and referral code.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from decimal import ROUND_CEILING, ROUND_FLOOR, Decimal
+from typing import Any, ClassVar
+
+import ccxt
+from msgspec.structs import replace
+
+from quorum.connectors.venues.ccxt_client import exact
+from quorum.connectors.venues.ccxt_table import Call, TableVenue
+from quorum.connectors.venues.ccxt_venue import Row
+from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import SecretError
+from quorum.schemas.venue import Access, Market, OrderReport, Placement
+
+DIGITS = 5
+"""Significant digits of a price. Whole numbers may have more."""
+SLIPPAGE = Decimal("0.08")
+"""Every order needs a limit. That of a market order or a stop is this far away, as on Hyperliquid's website."""
+_ACT = "privatePostExchange"
+_PAGE = "startTime", "time", 500
+
+
+def _info(kind: str, rows: str = "", **params: str) -> Call:
+    return Call("publicPostInfo", {"type": kind, "user": "$user", **params}, rows)
+
+
+def _order(kind: Row) -> Call:
+    """Return the call for a kind of order. The signature depends on the order of the keys."""
+    order = {"a": "$asset", "b": "$side", "p": "$limit", "s": "$quantity", "r": "$reduce_only", "t": kind, "c": "$id"}
+    action = {"type": "order", "orders": [order], "grouping": "na"}
+    return Call(_ACT, {"action": action, "expiresAfter": "$send_by"}, "response.data.statuses")
+
+
+class HyperliquidVenue(TableVenue):
+    """Spot or the main perpetuals, in a main account: `exchange: hyperliquid`."""
+
+    BURST_S = 30.0  # limits are per minute
+    IN_FLIGHT_S = 20  # an order carries its `send_by`
+    TESTNET = "set_sandbox_mode"
+    CALLS: ClassVar = {
+        "place": _order({"limit": {"tif": "$time_in_force"}}),
+        "place stop": _order({"trigger": {"isMarket": True, "triggerPx": "$trigger", "tpsl": "sl"}}),
+        "cancel": Call(_ACT, {"action": {"type": "cancelByCloid", "cancels": [{"asset": "$asset", "cloid": "$id"}]}}),
+        "find": _info("orderStatus", "order", oid="$id"),
+        "order": _info("orderStatus", "order", oid="$number"),
+        "open": _info("frontendOpenOrders"),
+        "trades": _info("userFillsByTime", startTime="$since")._replace(page=_PAGE),
+        "funding": _info("userFunding", startTime="$since")._replace(page=_PAGE),
+        "quote": Call("publicPostInfo", {"type": "l2Book", "coin": "$symbol"}),
+        "balances": _info("clearinghouseState"),
+        "balances spot": _info("spotClearinghouseState", "balances"),
+        "positions": _info("clearinghouseState", "assetPositions"),
+        "agents": _info("extraAgents"),
+        "role": _info("userRole"),
+        "mode": _info("userAbstraction"),
+        "leverage": Call(
+            _ACT, {"action": {"type": "updateLeverage", "asset": "$asset", "isCross": "$cross", "leverage": "$to"}}
+        ),
+    }
+    FIELDS: ClassVar = {
+        "any": {"symbol": "coin|order.coin|position.coin|delta.coin"},
+        "placed": {"number": "resting.oid|filled.oid"},
+        "order": {"id": "cloid|", "number": "oid", "side": "side", "status": "status", "reason": "reason"}
+        | {"quantity": "origSz", "filled": "origSz -sz"},
+        "trade": {"id": "tid", "number": "oid", "side": "side", "quantity": "sz", "price": "px"}
+        | {"fee": "fee", "currency": "feeToken|", "liquidity": "crossed", "at": "time"},
+        "funding": {"id": "time", "paid": "-delta.usdc", "at": "time"},
+        "quote": {"bid": "levels.0.0.px", "ask": "levels.1.0.px"},
+        "balance": {"currency": "coin", "total": "total", "locked": "hold"},
+        "position": {"quantity": "position.szi", "liquidation": "position.liquidationPx|"},
+    }
+    WORDS: ClassVar = {"buy": True, "sell": False, "gtc": "Gtc", "ioc": "Ioc", "post_only": "Alo"}
+    MEANINGS: ClassVar = {
+        "buy": ["B"],
+        "sell": ["A"],
+        "open": ["open", "triggered"],
+        "filled": ["filled"],
+        "canceled": ["canceled", "Canceled", "scheduledCancel"],
+        "rejected": ["rejected", "Rejected"],
+        "maker": [False],
+    }
+    ERRORS: ClassVar = {
+        "would have immediately matched": ccxt.OrderImmediatelyFillable,
+        "already expired|Invalid nonce": ccxt.InvalidNonce,
+        "Order has invalid price|must have minimum value": ccxt.InvalidOrder,
+    }
+
+    def _configure(self) -> None:
+        exchange = self.exchange
+        if not re.fullmatch("0x[0-9a-f]{40} (0x)?[0-9a-f]{64}", f"{exchange.apiKey} {exchange.secret}".lower()):
+            raise SecretError("hyperliquid: the key must be the account's address, the secret an API wallet's key")
+        exchange.walletAddress, exchange.privateKey = exchange.apiKey.lower(), exchange.secret
+        self._agent = exchange.eth_get_address_from_private_key(exchange.secret).lower()
+        if self._agent == exchange.walletAddress:
+            raise SecretError("hyperliquid: this is the account's own key, which can withdraw; create an API wallet")
+        exchange.has |= {"fetchCurrencies": False, "fetchTradingFee": False}
+        exchange.options["fetchMarkets"] = {"types": ["spot" if self._is_spot else "swap"]}
+        exchange.rateLimit *= 2  # lists weigh 20, and ccxt counts 10
+
+    def _access(self) -> Access:
+        until = {each["address"].lower(): each["validUntil"] for each in self._rows("agents")}.get(self._agent, 0)
+        is_agent = until is None or int(until) > self._now_ms()
+        is_shared = not self._is_spot and str(self._rows("mode")[0]).strip('"') not in ("default", "disabled")
+        problems = {
+            "the secret is not that of a named, unexpired API wallet of this address; create one": not is_agent,
+            "the address is not a main account's; use one": self._rows("role")[0]["role"] != "user",
+            "spot and perpetuals share their balance; turn off unified account and portfolio margin": is_shared,
+        }
+        return Access(
+            can_trade=is_agent or None,
+            can_withdraw=False,
+            clock_skew_ms=self._skew_ms,
+            problems=tuple(filter(problems.get, problems)),
+        )
+
+    def _prepare(self, instrument: Instrument) -> None:
+        self._rows("leverage", instrument.id, cross=instrument.margin_mode == "cross", to=instrument.leverage)
+
+    def _market(self, instrument: str, listing: Row) -> Market:
+        if listing["spot"] and self._currency(listing["baseName"]) != listing["base"]:
+            raise ccxt.BadSymbol(f"{instrument} stands for two tokens")
+        return replace(super()._market(instrument, listing), has_stops=not listing["spot"])
+
+    def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
+        """Give the order a limit. Where ticks are coarser than at the market, a limit gets stricter, a stop nearer."""
+        (order,) = placements
+        is_buy, tick = order.side == "buy", self._markets[order.instrument].tick_size
+
+        def valid(price: Decimal) -> Decimal:
+            step = max(tick, Decimal(1).scaleb(min(price.adjusted() + 1 - DIGITS, 0)))
+            return price.quantize(step.normalize(), ROUND_FLOOR if is_buy else ROUND_CEILING)
+
+        if (limit := order.limit_price) is None:
+            price = order.trigger_price or getattr(self._quote(order.instrument), "ask" if is_buy else "bid")
+            order, limit = replace(order, time_in_force="ioc"), price * (1 + (SLIPPAGE if is_buy else -SLIPPAGE))
+        trigger = order.trigger_price and valid(order.trigger_price)
+        return super()._place([replace(order, limit_price=valid(limit), trigger_price=trigger)])
+
+    def _report(self, instrument: str, row: Row) -> OrderReport:
+        order, status = (row["order"], row["status"]) if "order" in row else (row, "open")
+        kind = re.sub(r"^\w+(?=(Canceled|Rejected)$)", "", status)  # such as marginCanceled
+        return super()._report(instrument, order | {"status": kind, "reason": status})
+
+    def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:
+        if self._is_spot:
+            return super()._balances()
+        (state,) = self._rows("balances")
+        unrealized = sum(exact(each["position"]["unrealizedPnl"]) for each in state["assetPositions"])
+        return {"USDC": exact(state["marginSummary"]["accountValue"]) - unrealized}, {}
+
+    def _currency(self, name: str) -> str:
+        """Follow ccxt, which calls the token UBTC "BTC". Another token may really have that name."""
+        renamed = self.exchange.options["spotCurrencyMapping"]
+        return f"{name} token" if name in renamed.values() else super()._currency(renamed.get(name, name))
+
+    def _values(self, instrument: str, order: Placement | None) -> Row:
+        values = super()._values(instrument, order) | {"user": self.exchange.walletAddress}
+        if listing := self._listings.get(instrument):
+            values |= {"asset": int(listing["baseId"]), "symbol": listing["id" if listing["spot"] else "baseName"]}
+        if order:
+            send_by = order.send_by // NS_PER_MS + (self._skew_ms or 0)
+            values |= {"id": f"0x{order.id}", "reduce_only": bool(values["reduce_only"]), "send_by": send_by}
+        return values
+
+    def _ask(self, method: str, params: Any) -> Any:  # noqa: ANN401 - JSON
+        if params.get("oid", "").isdecimal():
+            params |= {"oid": int(params["oid"])}
+        if method == _ACT:
+            nonce = self.exchange.incrementing_nonce()
+            signature = self.exchange.sign_l1_action(params["action"], nonce, None, params.get("expiresAfter"))
+            params |= {"nonce": nonce, "signature": signature}
+        return super()._ask(method, params)

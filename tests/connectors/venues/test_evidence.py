@@ -1,0 +1,373 @@
+"""The adapters of Bybit, OKX, Hyperliquid and Alpaca against what others wrote down. `-s` prints the counts.
+
+Hyperliquid's SDK and the comments in ccxt's source hold real answers. The rest are mostly examples from the venues'
+documentation, so they show shapes, not sessions.
+"""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from decimal import Decimal
+from typing import Any
+from unittest.mock import Mock
+
+import ccxt
+import pytest
+import yaml
+from msgspec import Raw
+
+from quorum.connectors.venues.ccxt_venue import CcxtVenue
+from quorum.schemas.errors import VenueError
+from quorum.schemas.venue import Refusal
+from quorum.testkit.venue.server import Response, Row
+from tests.clones import recorded
+from tests.connectors.venues.rigs import RIGS
+
+pytestmark = pytest.mark.slow
+D = Decimal
+SOURCES = {
+    "bybit": ("bybit-exchange/docs", "docs/v5/"),
+    "okx": ("JKorf/OKX.Net", "OKX.Net.UnitTests/Endpoints/UnifiedApi/"),
+    "sdk": ("hyperliquid-dex/hyperliquid-python-sdk", "tests/cassettes/info_test/"),
+    "net": ("JKorf/HyperLiquid.Net", "HyperLiquid.Net.UnitTests/Endpoints/"),
+    "alpaca": ("alpacahq/alpaca-docs", "data/webapi/entities/"),
+    "py": ("alpacahq/alpaca-py", "tests/"),
+    "nautilus": ("nautechsystems/nautilus_trader", "crates/adapters/"),
+}
+Open = Callable[[str], Any]
+
+
+@pytest.fixture
+def opened() -> Iterator[Open]:
+    def open_rig(name: str) -> Any:
+        rig = stack.enter_context(RIGS[name]())
+        rig.venue.markets()
+        rig.dialect.answer = Mock(wraps=rig.dialect.answer)
+        return rig
+
+    with ExitStack() as stack:
+        yield open_rig
+
+
+def text_of(where: str) -> str:
+    """Return the answers in a file, or in the files of a folder whose names match a pattern."""
+    source, _, path = where.partition(":")
+    if source == "ccxt":
+        return "\n".join(re.findall(r"(?m)^ +#(.*)", inspect.getsource(inspect.getmodule(getattr(ccxt, path)))))  # type: ignore[arg-type]
+    repository, root = SOURCES[source]
+    folder, _, pattern = (root + path).rpartition("/")
+    names = [name for name in recorded(repository, folder).splitlines()[2:] if re.match(pattern, name)]
+    texts = [recorded(repository, f"{folder}/{name}").split("Response Example")[-1] for name in names]
+    if source == "sdk":
+        texts = [yaml.load(text, yaml.CSafeLoader)["interactions"][-1]["response"]["body"]["string"] for text in texts]
+    assert texts, where
+    return "\n".join(texts)
+
+
+def documents(where: str) -> Iterator[Any]:
+    """Yield every JSON object and list in a source, the outer before the inner."""
+    text, decoder = re.sub(r",(?=\s*[]}])", "", re.sub(r"\s(//|#) .*", "", text_of(where))), json.JSONDecoder()
+    for start in re.finditer(r'(\[\s*)?\{\s*"', text):
+        for at in dict.fromkeys((start.start(), text.index("{", start.start()))):
+            with suppress(ValueError):
+                yield decoder.raw_decode(text, at)[0]
+
+
+# Orders and trades
+
+MARKS = {
+    "bybit": (["orderStatus", "cumExecQty"], ["execId", "orderId"]),
+    "okx": (["ordType", "state", "instId"], ["billId", "fillPx"]),
+    "hyperliquid": (["origSz", "limitPx"], ["oid", "px"]),
+    "alpaca": (["client_order_id", "status"], ["order_id", "transaction_time"]),
+}
+"""Keys by which an order and a trade are recognized."""
+ROWS = [
+    ("bybit", ["ccxt:bybit"], {"execType": 2}),  # of a classic account, and of a stream
+    ("bybit", ["bybit:order/(open-order|order-list|execution)", "nautilus:bybit/test_data/http_get_(order|exec)"], {}),
+    ("okx", ["ccxt:okx"], {"InvalidOperation": 1, "VenueError": 1, "algoClOrdId": 1}),  # a typo; 2 triggered stops
+    (
+        "okx",
+        ["okx:Trading/Get", "nautilus:okx/test_data/http_(get_orders|transaction)"],
+        {"not ours": 3, "VenueError": 1},
+    ),
+    ("hyperliquid", ["ccxt:hyperliquid"], {}),
+    (
+        "hyperliquid",
+        ["sdk:.*(orders|by_time)", "net:Spot/Trading/Get", "nautilus:hyperliquid/test_data/http_user"],
+        {"tid": 500, "not ours": 1},  # trades had no ids in May 2023
+    ),
+    ("alpaca", ["ccxt:alpaca"], {}),
+    ("alpaca", ["alpaca:order-v2|account-trade", "py:trading/trading_client/", "py:broker/broker_client/"], {}),
+]
+"""With the number of rows that the adapter refuses, by its reason. A triggered stop at OKX needs a second answer."""
+
+
+@pytest.mark.parametrize(("name", "sources", "refused"), ROWS)
+def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, sources: Any, refused: Any) -> None:
+    rig, reasons, read = opened(name), Counter[str](), 0
+    venue, key = rig.venue, rig.instrument
+    venue._opening_price, venue._rows = Mock(return_value=None), Mock(return_value=[])
+    rows = {str(row): row for where in sources for row in documents(where) if isinstance(row, dict)}
+    for row in rows.values():
+        is_order, is_trade = (row.keys() >= set(marks) for marks in MARKS[name])
+        if row.get("builderFee") or (row.get("tgtCcy"), row.get("ordType")) == ("quote_ccy", "market"):
+            reasons["not ours"] += 1  # we send no such orders, and read their fee or size unlike ccxt
+            continue
+        try:
+            if is_order or "statusTimestamp" in row:
+                ours, theirs = venue._report(key, row), venue.exchange.parse_order(row)
+                assert ours.venue_order == theirs["id"] or row["algoId"]
+                assert (ours.side, ours.filled) == (theirs["side"], D(theirs["filled"] or 0))
+                assert theirs["amount"] is None or ours.quantity == D(theirs["amount"])
+                assert (ours.status == "open") == (
+                    theirs["status"] not in ("closed", "canceled", "rejected", "expired")
+                )
+            elif is_trade and (ours := venue._fill(key, row)):
+                theirs = venue.exchange.parse_trade(row)
+                assert (ours.venue_order, ours.side) == (theirs["order"], theirs["side"])
+                assert (ours.quantity, ours.price) == (D(theirs["amount"]), D(theirs["price"]))
+                assert (ours.at // 10**6, ours.fee) == (theirs["timestamp"], D(theirs["fee"]["cost"] or 0)), row
+            elif is_trade:
+                assert venue._payment(key, row).amount == D(row["execFee"])
+            else:
+                continue
+            read += 1
+        except (KeyError, VenueError, ArithmeticError) as error:
+            reasons[error.args[0] if isinstance(error, KeyError) else type(error).__name__] += 1
+    print(
+        f"\n{name}, {sources[0].partition(':')[0]}: {read} of {read + reasons.total()} rows; refused: {dict(reasons)}"
+    )
+    assert read
+    assert reasons == refused
+
+
+# Whole answers
+
+ANSWERS = [
+    ("bybit", "bybit:order/open-order", "ETHUSDT", "orders", "test-000005 buy 0.10 open"),
+    ("bybit", "bybit:order/execution", "ETHPERP", "trades", "buy 0.1 1190.15 0.071409 USDT"),
+    ("bybit", "bybit:position/position.mdx", "BTCUSD", "position", "-300"),
+    ("bybit", "bybit:market/tickers", "BTCUSD", "quote", "103401.00 109152.80"),
+    ("bybit", "bybit:account/wallet-balance", "", "balances", "BTC 0"),
+    ("bybit", "bybit:user/apikey-info", "", "access", "False True"),
+    ("bybit", "bybit:market/instrument", "", "market", "0.001 0.10 1"),
+    ("bybit", "bybit:order/create-order", "", "placed", "1321003749386327552"),
+    ("okx-spot", "okx:Trading/GetUserTradesA", "BTC-USDT", "trades", "buy 0.00192834 51858 0.00000192834 BTC"),
+    ("okx", "okx:Trading/GetAlgoOrderHistory", "BTC-USDT", "orders", " buy 10 open"),
+    ("okx", "okx:Trading/PlaceAlgoOrder", "", "placed", "12345689"),
+    ("okx", "okx:Account/GetAccountPositions", "ETH-USD-210430", "position", "1"),
+    ("okx", "okx:Account/GetAccountBalance", "", "balances", "USDT 4850.435693622894"),
+    ("okx", "okx:Account/GetAccountConfiguration", "", "access", "True True"),
+    ("okx", "okx:ExchangeData/GetTicker.txt", "", "quote", "8888.88 9999.99"),
+    ("okx", "nautilus:okx/test_data/http_get_instruments_swap", "", "market", "0.01 0.1 0.01"),
+    ("hyperliquid", "sdk:test_get_frontend", "INJ", "orders", " sell 12.5 open"),
+    ("hyperliquid", "sdk:test_get_user_state", "BTC", "position", "-0.00785"),
+    ("hyperliquid", "sdk:test_user_funding_history_with_", "APE", "funding", "-0.145796"),
+    ("hyperliquid", "sdk:test_get_l2", "DYDX", "quote", "2.111 2.1124"),
+    ("hyperliquid", "net:Futures/Account/GetAccountInfo", "", "balances", "USDC 83.313638"),
+    ("hyperliquid", "net:Futures/ExchangeData/GetExchangeInfoAnd", "", "market", "0.00001 0.1 1"),
+    ("hyperliquid", "net:Spot/Trading/PlaceOrder", "", "placed", "77738308"),
+    ("hyperliquid-spot", "net:Spot/Account/GetBalances", "", "balances", "USDC 2.77363"),
+    (
+        "hyperliquid-spot",
+        "nautilus:hyperliquid/test_data/http_user",
+        "@156",
+        "trades",
+        "buy 1.267 160.32 0.00088689 SOL",
+    ),
+    ("alpaca", "alpaca:account-v2", "", "balances", "USD -23140.2"),
+    ("alpaca", "alpaca:account-v2", "", "access", "True None"),
+    ("alpaca", "alpaca:position.yaml", "AAPL ", "position", "5"),  # the space is the example's
+    ("alpaca", "alpaca:asset-v2", "", "market", "1 0.01 1"),
+    ("alpaca", "alpaca:account-trade", "LPCN", "trades", "buy 1 1.63 0 USD"),
+]
+
+
+@pytest.mark.parametrize(("name", "where", "symbol", "call", "expected"), ANSWERS)
+def test_an_answer_is_read(opened: Open, name: str, where: str, symbol: str, call: str, expected: str) -> None:
+    answer, rig = next(documents(where)), opened(name)
+    venue, key, now = rig.venue, rig.instrument, rig.engine.now()
+    last_page = {"retCode": 0, "result": {"list": []}}
+    rig.dialect.answer = lambda request: Response(200, last_page if "cursor" in request.params else answer)
+    venue._listings[key] |= {"id": symbol, "baseName": symbol} if symbol else {}
+    if call == "position":
+        venue._balances = lambda: ({}, {})
+    ask, shown = {
+        "orders": (lambda: venue.open_orders(key)[0], "{0.id} {0.side} {0.quantity} {0.status}"),
+        "trades": (lambda: venue.trades(key, now)[0], "{0.side} {0.quantity} {0.price} {0.fee} {0.fee_currency}"),
+        "funding": (lambda: venue.funding(key, now)[0], "{0.amount}"),
+        "position": (lambda: venue.holdings().positions[key], "{0}"),
+        "balances": (lambda: next(iter(venue._balances()[0].items())), "{0[0]} {0[1]}"),
+        "quote": (lambda: venue.quote(key), "{0.bid} {0.ask}"),
+        "access": (venue._access, "{0.can_trade} {0.can_withdraw}"),
+        "market": (lambda: venue.markets()[0], "{0.lot_size} {0.tick_size} {0.multiplier}"),
+        "placed": (lambda: venue.place([rig.order(limit=4000)])[0], "{0.venue_order}"),
+    }[call]
+    assert shown.format(ask()) == expected
+
+
+# Requests
+
+ORDERS: list[Row] = [
+    {},
+    {"limit": 4000},
+    {"limit": 5002, "time_in_force": "ioc"},
+    {"limit": 4000, "time_in_force": "post_only"},
+    {"side": "sell", "stop": 4900, "reduce_only": True},
+    {"side": "sell", "reduce_only": True},
+    {"stop": 5100, "reduce_only": True},
+]
+DIFFERENT = {
+    "bybit": {"timeInForce", "reduceOnly", "triggerBy", "closeOnTrigger"},
+    "bybit-spot": {"timeInForce", "marketUnit", "reduceOnly", "triggerDirection"},
+    "okx": {"reduceOnly", "algoClOrdId", "clOrdId", "slTriggerPxType"},
+    "okx-spot": {"banAmend", "algoClOrdId", "clOrdId", "slTriggerPxType"},
+    "hyperliquid": set[str](),
+}
+"""Parameters that only one of us sends: defaults, and choices that the adapters make on purpose."""
+
+
+def sent(rig: Any, order: Any) -> Any:
+    """Place an order, and return the request's parameters."""
+    rig.dialect.answer.reset_mock()
+    rig.venue.place([order])
+    return next(each.args[0].params for each in rig.dialect.answer.call_args_list if order.id in each.args[0].body)
+
+
+@pytest.mark.parametrize("name", DIFFERENT)
+def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
+    """ccxt's own tests hold these to its recorded requests."""
+    rig, different = opened(name), set()
+    for terms in ORDERS[: -1 if "spot" in name else None]:
+        order = rig.order(**terms)
+        ours, params, price = sent(rig, order), CcxtVenue._params(rig.venue, order), order.limit_price
+        if name == "hyperliquid":
+            ours, params = ours["action"]["orders"][0], params | {"clientOrderId": f"0x{order.id}", "slippage": "0"}
+            price = price or ours["p"]
+        params |= {"marginMode": "isolated"} if name == "okx" else {}
+        kind, symbol = "limit" if order.limit_price else "market", rig.instrument.partition("@")[0]
+        theirs = rig.venue.exchange.create_order_request(symbol, kind, order.side, "2", price and str(price), params)
+        if name == "okx-spot" and order.trigger_price:  # OKX's examples say cash; docs/venues.md names the doubt
+            assert (ours.pop("tdMode"), theirs.pop("tdMode")) == ("cash", "cross")
+        assert ours | theirs == theirs | ours
+        assert name != "hyperliquid" or json.dumps(ours) == json.dumps(theirs), "the signature depends on the order"
+        assert ours.get("reduceOnly", ours.get("r", False)) == (order.reduce_only and "spot" not in name)
+        different |= ours.keys() ^ theirs.keys()
+    assert different == DIFFERENT[name]
+
+
+def test_bybits_calls_have_the_documented_parameters(opened: Open) -> None:
+    pages = "order/create-order order/cancel-order order/open-order order/order-list order/execution market/tickers"
+    documented = {}
+    for page in f"{pages} account/wallet-balance position/position position/leverage".split():
+        text = recorded("bybit-exchange/docs", f"docs/v5/{page}.mdx").split("### HTTP Request")[1]
+        table = re.findall(r"(?m)^\| *\[?(\w+)[^|]*\| *\**(true|false)", text.split("### Response")[0])
+        documented[re.sub(r"\W", "", re.findall(r"/v5/[\w/-]+", text)[0])] = dict(table)
+    for call in opened("bybit").venue.CALLS.values():
+        known = documented[call.method[call.method.index("V5") :].lower()]
+        assert {name for name in known if known[name] == "true"} <= call.params.keys() <= known.keys()
+
+
+def test_alpacas_orders_have_the_documented_parameters(opened: Open) -> None:
+    api = yaml.load(recorded("alpacahq/alpaca-docs", "oas/trading/openapi.yaml"), yaml.CSafeLoader)
+    rig, schemas = opened("alpaca"), api["components"]["schemas"]
+    for terms in (each for each in ORDERS if "post_only" not in each.values()):
+        ours = sent(rig, rig.order(**terms))
+        assert ours.keys() <= schemas["Order"]["properties"].keys()
+        assert ours["type"] in schemas["OrderType"]["enum"]
+        assert ours["time_in_force"] in schemas["TimeInForce"]["enum"]
+    known = {word for words in rig.venue.MEANINGS.values() for word in words}
+    assert set(schemas["OrderStatus"]["enum"]) - known == {"replaced", "suspended"}
+
+
+def test_hyperliquids_order_has_the_signature_that_its_sdk_expects(opened: Open) -> None:
+    tests = recorded("hyperliquid-dex/hyperliquid-python-sdk", "tests/signing_test.py")
+    key, client_id, *expected = re.findall(r'"0x(\w+)"', tests.split("order_with_cloid_matches")[1])[:6]
+    rig, signed = opened("hyperliquid"), []
+    exchange, rig.venue._listings[rig.instrument]["baseId"] = rig.venue.exchange, "1"
+    action, exchange.privateKey = sent(rig, rig.order(quantity=100, limit=100, id=client_id))["action"], key
+    exchange.int_to_base16 = "{:011x}".format  # ccxt pads only nonces that are times
+    for exchange.options["sandboxMode"] in (False, True):
+        signed += [int(exchange.sign_l1_action(action, 0)[part], 16) for part in "rs"]
+    assert signed == [int(each, 16) for each in expected]
+
+
+# Errors
+
+
+def outcome(rig: Any, status: int, answer: object) -> str:
+    rig.dialect.answer = Mock(return_value=Response(status, answer))
+    rig.venue._skew_ms = 0
+    try:
+        result = rig.venue.place([rig.order("sell", stop=4900, reduce_only=True)])
+    except VenueError:
+        return "unknown"
+    return result.kind if isinstance(result, Refusal) else "placed"
+
+
+def test_no_timeout_or_internal_error_counts_as_a_refusal(opened: Open) -> None:
+    table = re.findall(r"(?m)^\| *(1[017]\d{3,4}) *\|(.*)", recorded("bybit-exchange/docs", "docs/v5/error.mdx"))
+    codes = [int(code) for code, text in table if re.search(r"(?i)time ?out|(server|internal|system) error", text)]
+    rig = opened("bybit")
+    assert {code: outcome(rig, 200, {"retCode": code}) for code in codes} == dict.fromkeys(codes or [0], "unknown")
+    lines = re.findall(r"ErrorType.(?:Timeout|SystemError).*", recorded("JKorf/OKX.Net", "OKX.Net/OKXErrors.cs"))
+    rig, names = opened("okx"), re.findall(r'"(\d{5})"', "".join(lines))
+    outcomes = {code: outcome(rig, 200, {"code": "1", "data": [{"sCode": code, "sMsg": ""}]}) for code in names}
+    assert outcomes == dict.fromkeys(names, "unknown") | {"50001": "busy"}
+
+
+# Public bug reports, by their place on GitHub. The answers are rebuilt from what each report quotes.
+
+
+@pytest.mark.parametrize(
+    ("report", "name", "status", "answer", "expected"),
+    [
+        ("ccxt/ccxt/14342", "bybit", 200, '{"retCode":10001,"retMsg":"expect Rising, but"}', "would_trigger"),
+        ("Petersoj/alpaca-java/145", "alpaca", 422, '{"code":42210000,"message":"potential wash trade"}', "invalid"),
+        ("alpacahq/Alpaca-API/282", "alpaca", 403, '{"code":40310000,"message":"insufficient qty"}', "funds"),
+        ("alpacahq/Alpaca-API/166", "alpaca", 422, '{"message":"stop price must be less than"}', "would_trigger"),
+        (
+            "nautechsystems/nautilus_trader/4160",
+            "hyperliquid",
+            200,
+            '{"status":"ok","response":{"data":{"statuses":["waitingForTrigger"]}}}',
+            "unknown",
+        ),
+    ],
+)
+def test_reported_answers(opened: Open, report: str, name: str, status: int, answer: str, expected: str) -> None:
+    assert outcome(opened(name), status, Raw(answer)) == expected, report
+
+
+def test_reported_requests(opened: Open) -> None:
+    rig = opened("bybit")
+    assert sent(rig, rig.order(stop=5100))["triggerDirection"] == 1, "ccxt/ccxt/17456"
+    assert "closeOnTrigger" not in sent(rig, rig.order()), "sieblyio/bybit-api/193"
+    rig = opened("hyperliquid")
+    action = sent(rig, rig.order("sell", "0.20", stop="4900.0"))["action"]
+    assert not re.search(r"\.\d*0'", str(action)), "JKorf/HyperLiquid.Net/36"
+    assert "builder" not in action, "nautechsystems/nautilus_trader/3989"
+    assert sent(rig, rig.order())["action"]["orders"][0]["p"] == "5401", "moconnell/yolo/26"
+    rig = opened("alpaca")
+    assert not {"limit_price", "stop_price"} & sent(rig, rig.order()).keys(), "alpacahq/Alpaca-API/80"
+    rig = opened("okx")
+    rig.place(stop := rig.order("sell", stop=4900))
+    assert [each.id for each in rig.venue.open_orders(rig.instrument)] == [stop.id], "ccxt/ccxt/24377"
+
+
+def test_reported_states(opened: Open) -> None:
+    rig = opened("hyperliquid")
+    assert rig.place(rig.order()).filled == 2, "ccxt/ccxt/23014"
+    ended = rig.place(rig.order(limit=4000, time_in_force="ioc"))
+    assert (ended.status, ended.reason) == ("canceled", "marginCanceled"), "ccxt/ccxt/23998"
+    rig = opened("alpaca")
+    rig.dialect.row = lambda order, row=rig.dialect.row: row(order) | {"status": "held", "side": "sell_short"}
+    rig.place(order := rig.order("sell"))
+    assert rig.found(order).status == "open", "Petersoj/alpaca-java/101"
+    assert rig.found(order).side == "sell", "alpacahq/alpaca-trade-api-csharp/96"

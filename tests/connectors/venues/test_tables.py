@@ -1,0 +1,129 @@
+"""What the venues with a table add to the contract: strict reading, testnets, keys and margin modes."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from pkgutil import resolve_name
+from typing import Any
+from unittest.mock import Mock
+
+import ccxt
+import pytest
+import requests
+from msgspec.structs import replace
+from typer.testing import CliRunner
+
+from quorum.cli.main import app
+from quorum.connectors.venues.ccxt_hyperliquid import HyperliquidVenue
+from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.opening import ADAPTERS
+from quorum.schemas.errors import SecretError, UnreadableError, VenueError
+from quorum.schemas.events.execution import OrderRejected
+from quorum.schemas.events.operations import AlertRaised
+from quorum.testkit.venue.server import Response
+from tests.connectors.venues.dialects import Hyperliquid
+from tests.connectors.venues.rig import account_at
+from tests.connectors.venues.rigs import RIGS
+from tests.executor.invariants import check_agreement, is_protected, owned
+from tests.executor.test_faults import buy, close
+from tests.executor.world import World
+
+TESTNETS = {
+    "alpaca": "//paper-api.",
+    "binance": "//demo-api.",
+    "binanceusdm": "//demo-fapi.",
+    "bybit": "//api-demo.",
+    "hyperliquid": "hyperliquid-testnet.",
+    "okx": "'x-simulated-trading': '1'",
+}
+
+
+@pytest.mark.parametrize("name", [name for (_, name), each in ADAPTERS.items() if name and each.testnet])
+@pytest.mark.parametrize("testnet", [False, True])
+def test_one_setting_sends_private_requests_to_the_testnet(name: str, testnet: bool) -> None:
+    adapter = resolve_name(f"quorum.connectors.venues.{ADAPTERS['ccxt', name].adapter}")
+    venue = adapter(account_at(name, testnet=testnet), [], Credentials(Hyperliquid.key, Hyperliquid.secret, "x"))
+    venue._client._transmit = transmit = Mock(side_effect=requests.ConnectionError)
+    venue.exchange.markets, venue.exchange.load_markets = {}, Mock()
+    with pytest.raises(ccxt.NetworkError):
+        venue._balances()
+    assert (TESTNETS[name] in str(transmit.call_args)) == testnet
+
+
+def test_the_list_says_what_is_unverified() -> None:
+    lines = CliRunner().invoke(app, ["venue", "list"]).stdout.splitlines()
+    assert next(line for line in lines if line.startswith("kraken")).endswith("UNVERIFIED")
+    assert "No adapter has ever met its real venue" in lines[-1]
+
+
+@pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid", "alpaca"])
+def test_an_answer_of_another_shape_is_never_read_as_nothing(name: str) -> None:
+    with RIGS[name]() as rig:
+        rig.venue.markets()
+        rig.dialect.answer = Mock(return_value=Response(200, {"retCode": 0, "code": "0", "v6": rig.dialect.secret}))
+        key, order = rig.instrument, rig.order(limit=4000)
+        calls: Any = {"find": [order], "place": [[order]], "open_orders": [key], "trades": [key, 0], "holdings": []}
+        for call, arguments in calls.items():
+            with pytest.raises(UnreadableError, match=r"v6\W+\*\*\*"):
+                getattr(rig.venue, call)(*arguments)
+
+
+@pytest.mark.slow
+def test_an_unknown_status_stops_entries_keeps_the_stop_and_is_quoted_in_an_alert() -> None:
+    with RIGS["okx"]() as rig:
+        world = World(rig.engine, rig.venue, rig.wait)
+        world.run(1)
+        buy(world)
+        rig.dialect.algo = lambda order, algo=rig.dialect.algo: algo(order) | {"state": "hibernating"}
+        world.run(50, 5)
+        (alert,) = world.written(AlertRaised)
+        assert (alert.severity, "'state': 'hibernating'" in alert.text) == ("critical", True)
+        assert (list(rig.engine.resting), len(rig.engine.orders)) == ([2], 2)
+        del rig.dialect.algo
+        world.run(30, 5)
+        close(world)
+        buy(world)
+        assert "not understood" in world.written(OrderRejected)[-1].reason
+        world.run(1200, 300)
+        buy(world)
+        assert owned(world, world.key) == 2
+
+
+@pytest.mark.slow
+def test_alpacas_entry_makes_way_for_the_stop_of_a_partial_fill() -> None:
+    with RIGS["alpaca"]() as rig:
+        world = World(rig.engine, rig.venue, rig.wait)
+        world.run(1)
+        buy(world, limit_price=4950.0)
+        rig.move(4940, depth=1)
+        world.run(2)
+        assert (owned(world, world.key), is_protected(world, world.key)) == (Decimal(1), True)
+        check_agreement(world)
+        assert rig.refusal(rig.order("sell", limit=6000, time_in_force="post_only")) == "invalid"
+
+
+def test_hyperliquid_takes_only_an_agent_of_the_account() -> None:
+    for address in (ccxt.Exchange.eth_get_address_from_private_key(Hyperliquid.secret).upper(), "nonsense"):
+        with pytest.raises(SecretError, match="API wallet"):
+            HyperliquidVenue(account_at("hyperliquid"), [], Credentials(address, Hyperliquid.secret))
+    with RIGS["hyperliquid"]() as rig:
+        assert not rig.venue.access().problems
+        vars(rig.venue)["_agent"] = "another wallet"
+        assert "API wallet" in rig.venue.access().problems[0]
+
+
+def test_hyperliquids_stop_above_a_power_of_ten_keeps_five_digits() -> None:
+    with RIGS["hyperliquid"]() as rig:
+        rig.place(rig.order(stop=1, trigger_price=Decimal("10050.7")))
+        assert rig.engine.orders[1].placement.trigger_price == 10050
+
+
+@pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
+def test_leverage_is_set_and_a_short_is_negative(name: str) -> None:
+    with RIGS[name]() as rig:
+        rig.venue.prepare(rig.venue.instruments[0])
+        rig.place(rig.order("sell"))
+        assert (rig.dialect.position.leverage, rig.venue.holdings().positions[rig.instrument]) == (5, -2)
+        if name == "bybit":
+            with pytest.raises(VenueError, match="does not use cross margin"):
+                rig.venue.prepare(replace(rig.venue.instruments[0], margin_mode="cross"))

@@ -28,6 +28,7 @@ def gap_s(name: str, case: Any) -> float | None:
     """Return the seconds from a fill to its stop, or None if none comes."""
     with RIGS[name]() as rig:
         engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
+        calls: list[str] = []
         world.run(1)
         driver, market, run = world.driver, world.markets[world.key], rig.faults.run
         if driver is None or not market.has_stops:
@@ -35,6 +36,7 @@ def gap_s(name: str, case: Any) -> float | None:
 
         def slowly(*arguments: Any) -> object:  # noqa: ANN401
             rig.wait(REQUEST_S)
+            calls.append(arguments[0])
             return run(*arguments)
 
         def work() -> bool:
@@ -59,7 +61,8 @@ def gap_s(name: str, case: Any) -> float | None:
             rig.wait(600 if gaps else 0)
             while work():
                 pass
-            until(lambda: False, lambda: not limit or work())
+            calls.clear()
+            until(work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
             if limit:
                 engine.fill(engine.orders[1], Decimal(quantity))
             if case in CASES[3:]:

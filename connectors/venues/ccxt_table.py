@@ -19,7 +19,7 @@ from quorum.connectors.venues.ccxt_client import exact
 from quorum.connectors.venues.ccxt_venue import HISTORY_MS, SLACK_MS, CcxtVenue, Row
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import FundingReport, Holdings, OrderReport, Placement, Quote, Refusal, TradeReport
+from quorum.schemas.venue import FundingReport, Holdings, Market, OrderReport, Placement, Quote, Refusal, TradeReport
 
 T = TypeVar("T")
 NARROW_BAND = Decimal("0.003")
@@ -108,6 +108,11 @@ class TableVenue(CcxtVenue):
         rows = {self._currency(self._field(row, "balance", "currency")): row for row in self._rows("balances")}
         totals, used = ({k: self._number(v, "balance", part) for k, v in rows.items()} for part in ("total", "locked"))
         return totals, used
+
+    def _market(self, instrument: str, listing: Row) -> Market:
+        if listing["future"]:
+            raise VenueError(f"{instrument}: futures that expire are not supported here; trade the perpetual")
+        return super()._market(instrument, listing)
 
     def _quote(self, instrument: str) -> Quote:
         (row,) = self._rows("quote", instrument)

@@ -21,6 +21,7 @@ from quorum.schemas.venue import Placement, Quote
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC, ETH
+from tests.connectors.venues.dialects import Alpaca
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement, is_protected, owned
@@ -82,10 +83,11 @@ def test_every_adapter_follows_a_new_lot_size_and_a_delisting(rig: Rig) -> None:
     lot_size = max(D(1), 2 * market.lot_size)
     world.want("long", max_quantity=lot_size + market.lot_size, stop_price=4900.0)
     world.run(3)
-    world.change(lot_size=lot_size)
-    world.want("flat")
-    world.run(market.in_flight_s + 20, 2)
-    assert rig.engine.position(world.key) == market.lot_size
+    if not isinstance(rig.dialect, Alpaca):  # it lists no lot size
+        world.change(lot_size=lot_size)
+        world.want("flat")
+        world.run(market.in_flight_s + 20, 2)
+        assert rig.engine.position(world.key) == market.lot_size
     rig.engine.delist(world.key)
     if market.kind != "future":  # these test venues need a market to answer
         other = rig.engine.markets["ETH/USD@test"] = replace(market, instrument="ETH/USD@test", base="ETH")

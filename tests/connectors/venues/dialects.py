@@ -123,14 +123,14 @@ class Bybit(OneMarket):
             return response
         if isinstance(result, list):
             start = int(request.params.get("cursor", 0))
-            rows = [row | {"symbol": "BTCUSDT"} for row in result[start : start + PAGE]]
+            rows = [row | {"symbol": f"{self.m.base}USDT"} for row in result[start : start + PAGE]]
             cursor = str(start + PAGE) if rows and "market" not in request.path else ""
             result = dict(list=rows, nextPageCursor=cursor, category=request.params.get("category"))
         return Response(200, dict(retCode=0, result=result, time=self.ms))
 
     def listing(self, p: Row) -> list[Row]:
         sizes = dict(basePrecision=self.m.lot_size, qtyStep=self.m.lot_size, minOrderAmt=5, minNotionalValue=5)
-        coins: Row = dict(baseCoin="BTC", quoteCoin="USDT", settleCoin="USDT", contractType="LinearPerpetual")
+        coins: Row = dict(baseCoin=self.m.base, quoteCoin="USDT", settleCoin="USDT", contractType="LinearPerpetual")
         row = coins | dict(status="Trading", lotSizeFilter=sizes, priceFilter=dict(tickSize=self.m.tick_size))
         return [] if "status" in p else [row]
 
@@ -219,12 +219,12 @@ class Okx(OneMarket):
         response = super().answer(request._replace(body=request.body.strip("[]")))
         if response is None or not isinstance(response.body, list):
             return response
-        name = "BTC-USDT" if self.is_spot else "BTC-USDT-SWAP"
+        name = f"{self.m.base}-USDT" + ("" if self.is_spot else "-SWAP")
         return Response(200, dict(code="0", data=[row | {"instId": name} for row in response.body]))
 
     def listing(self, p: Row) -> list[Row]:
         row: Row = dict(instType=p["instType"], lotSz=self.m.lot_size, tickSz=self.m.tick_size, minSz="0.001")
-        return [row | dict(state="live", uly="BTC-USDT", settleCcy="" if self.is_spot else "USDT", ctVal=1)]
+        return [row | dict(state="live", uly=f"{self.m.base}-USDT", settleCcy="" if self.is_spot else "USDT", ctVal=1)]
 
     def wallet(self, _: Row) -> list[Row]:
         return [dict(details=[dict(ccy=code, cashBal=total, ordFrozen=used) for code, total, used in self.balances()])]
@@ -277,13 +277,10 @@ class Hyperliquid(OneMarket):
 
     def routes(self) -> dict[str, Route]:
         agent = dict(address=ccxt.Exchange.eth_get_address_from_private_key(self.secret), validUntil=2**60)
-        self.coin, prices = "@0" if self.is_spot else "BTC", [dict(markPx="5000", midPx="5000")]
-        tokens = [dict(name="USDC", szDecimals=8), dict(name="UBTC", szDecimals=5)]
-        meta = [dict(universe=[dict(name=self.coin, szDecimals=5, index=0, tokens=[1, 0])], tokens=tokens), prices]
         routes: dict[str, Route] = {
             "exchangeStatus": ("public", lambda _: dict(time=self.ms)),
-            "metaAndAssetCtxs": ("public", lambda _: meta),
-            "spotMetaAndAssetCtxs": ("public", lambda _: meta),
+            "metaAndAssetCtxs": ("public", self.listing),
+            "spotMetaAndAssetCtxs": ("public", self.listing),
             "l2Book": ("public", lambda _: dict(levels=[[dict(px=self.quote.bid)], [dict(px=self.quote.ask)]])),
             "extraAgents": ("account", lambda _: [agent]),
             "userRole": ("account", lambda _: dict(role="user")),
@@ -302,6 +299,16 @@ class Hyperliquid(OneMarket):
 
     def answer(self, request: Request) -> Response | None:
         return super().answer(request._replace(path=request.params.get("action", request.params)["type"]))
+
+    @property
+    def coin(self) -> str:
+        return "@0" if self.is_spot else self.m.base
+
+    def listing(self, _: Row) -> list[object]:
+        places = -self.m.lot_size.adjusted()
+        tokens = [dict(name="USDC", szDecimals=8), dict(name=f"U{self.m.base}", szDecimals=places)]
+        universe = [dict(name=self.coin, szDecimals=places, index=0, tokens=[1, 0])]
+        return [dict(universe=universe, tokens=tokens), [dict(markPx="5000", midPx="5000")]]
 
     def state(self, _: Row) -> Row:
         profit = self.engine.unrealized(self.m.instrument)
@@ -359,7 +366,7 @@ class Alpaca(OneMarket):
     def routes(self) -> dict[str, Route]:
         return {
             "GET /v2/clock": ("public", lambda _: dict(timestamp=ccxt.Exchange.iso8601(self.ms))),
-            "GET /v2/assets/SPY": ("public", lambda _: {"symbol": "SPY", "class": "us_equity", "tradable": True}),
+            "GET /v2/assets/SPY": ("public", self.asset),
             "GET /v2/stocks/SPY/trades/latest": ("public", lambda _: dict(trade=dict(p=self.quote.bid))),
             "GET /v2/account": ("account", self.account),
             "GET /v2/positions": ("account", self.positions),
@@ -370,6 +377,11 @@ class Alpaca(OneMarket):
             "GET /v2/orders:by_client_order_id": ("orders", lambda p: self.row(self.engine.find(p["client_order_id"]))),
             "GET /v2/account/activities/FILL": ("trades", self.fills),
         }
+
+    def asset(self, _: Row) -> Row:
+        if self.m.base != "SPY":
+            raise _alpaca(40410000, "asset not found for SPY")
+        return {"symbol": "SPY", "class": "us_equity", "tradable": True}
 
     def account(self, _: Row) -> Row:
         flags: Row = dict.fromkeys(("account_blocked", "trading_blocked", "trade_suspended_by_user"), False)

@@ -9,7 +9,6 @@ them all by asking for the next one until the venue knows none.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from copy import deepcopy
 
 from msgspec.structs import replace
 
@@ -32,12 +31,14 @@ from quorum.schemas.venue import OrderReport, Placement
 # Without the log
 
 
-def cut_off(state: State, unsent: Sequence[Command]) -> State | None:
-    """Return the copy that works without the log, or None if no stop can be lacking. `unsent` wait for the log."""
-    if not any(inst.takes_unlogged_stops and _may_lack_stop(inst) for inst in state.instruments.values()):
-        return None
-    copy = deepcopy(state)
-    copy.cut_off_at = state.now
+def is_needed(state: State) -> bool:
+    """Return whether a stop that can be placed without the log is lacking, or soon may be."""
+    return any(inst.takes_unlogged_stops and _may_lack_stop(inst) for inst in state.instruments.values())
+
+
+def cut_off(copy: State, unsent: Sequence[Command]) -> State:
+    """Turn a copy of the state into one that works without the log. `unsent` wait for the log."""
+    copy.cut_off_at = copy.now
     copy.turn += 1  # no earlier answer counts as the latest
     for placement in (each for command in unsent if isinstance(command, Place) for each in command.placements):
         del copy.instruments[placement.instrument].live[placement.id]

@@ -80,7 +80,7 @@ class Account(Section, frozen=True, kw_only=True):
     def name(self) -> str:
         """Identifies the account among those of all books: `binance`, `binance_savings`, `okx_testnet`, `ib`."""
         venue = self.exchange if self.kind == "ccxt" else self.kind
-        return "_".join(filter(None, (venue, self.profile, self.testnet and "testnet")))
+        return "_".join(filter(None, (venue, self.profile, "testnet" if self.testnet else "")))
 
     def tightened(self, other: Account) -> Account:
         """Return this account with the lower of both accounts' limits."""

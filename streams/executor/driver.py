@@ -10,6 +10,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from typing import Protocol
 
 from quorum.agents.common.snapshot import NEVER
@@ -80,8 +81,9 @@ class Standby(Part):
         with self.turn:
             if self._state is None or self._clock() < self._starts_at:
                 return False
-            self._copy = copy = self._copy or unlogged.cut_off(self._state, self.unsent)
-            if copy is None:
+            if self._copy is None and unlogged.is_needed(self._state):
+                self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent)
+            if (copy := self._copy) is None:
                 return False
             commands = step(copy, m.Tick(self._clock()))[2]
             for command in commands:

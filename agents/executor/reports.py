@@ -134,7 +134,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         inst.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
         if placed.order.is_limit_exit and placed.is_immediate:  # the price has moved away, which is no failure
             placed.order.retry_at = state.now + WATCH_NS
-        elif is_young:
+        elif is_young and state.now >= inst.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
             _fail(state, placed.order)
     reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
     signal(state, placed, "seen_ended", listed.venue_order, reason)

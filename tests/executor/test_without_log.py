@@ -73,6 +73,19 @@ def test_a_stop_follows_every_fill_and_is_logged_afterwards(case: Case, is_hit: 
     assert sum(each.quantity for each in case.written(OrderFilled) if each.order == "stop") == 2 * is_hit
 
 
+def test_stops_that_were_resized_in_a_short_outage_are_no_failures(case: Case) -> None:
+    case.change(lookup_s=1)
+    case.restart()
+    standby = cut_off(case)
+    for _ in range(8):
+        fill(case, "0.25")
+        stand_by(case, standby, 2)
+    assert sum(order.status == "canceled" for order in case.engine.orders.values()) >= 3
+    case.restart()
+    assert_logged(case)
+    assert case.held() == 2
+
+
 @pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility", "rate_limit"])
 def test_a_fault_leaves_one_stop_and_no_gap_in_the_ids(case: Case, fault: Fault) -> None:
     standby = cut_off(case)

@@ -89,6 +89,7 @@ nav:
       - universes.md
       - indicators.md
       - voters.md
+      - agents.md
       - simulated-exchange.md
       - currencies.md
       - metrics.md

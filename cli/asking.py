@@ -46,6 +46,8 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
     say(f"budget of all models: {caps_of(book.budget) or 'none: spending is unlimited'}")
     if book.questions_depend_on_trades or book.questions_follow_rule:
         say("Questions may change with the answers before them. The cost can exceed these figures, but not the budget.")
+    if any(book.models[name].takes_steps for name in book.asked):
+        say("For agents and models with tools, the likely cost is a guess until the cassette has some of their votes.")
     if book.analysts.screen:
         say(f"Questions that depend on missing answers of the screen, {book.analysts.screen}, are not included.")
 

@@ -251,7 +251,7 @@ TOPICS: tuple[Topic, ...] = (
     ),
     Topic(
         name="model-calls",
-        events=(verdicts.ModelCallStarted, verdicts.ModelCallEnded),
+        events=(verdicts.ModelCallStarted, verdicts.ModelCallEnded, verdicts.ToolCalled),
         written_by=("gateway",),
         read_by=("gateway",),
     ),
@@ -271,6 +271,7 @@ TOPICS: tuple[Topic, ...] = (
             rollout.ModelStageChanged,
         ),
         written_by=("desk",),
+        read_by=("gateway",),
     ),
     Topic(
         name="proposals",

@@ -22,11 +22,13 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, encode
 from quorum.schemas.events.control import HistoryGiven, PastBar
-from quorum.schemas.fields import MAX_BARS
+from quorum.schemas.fields import MAX_BARS, MAX_ITEMS
 from quorum.strategies.runtime import live
 
 MAX_CANDLES = 4_000
 """Most bars that fit into a record with all their fields."""
+TOOL_PERIOD = 200
+"""Longest average that a voter with tools is expected to ask for."""
 Bars = dict[int, list[float]]
 """Open, high, low, close, volume and opening time in s, by bar number."""
 
@@ -47,6 +49,7 @@ class History:
         self.needed = bars_needed(book)
         """Number of bars before the rule can decide."""
         shown = book.features.ema_slow if book.asked else 0  # questions show the book's averages
+        shown = max(shown, TOOL_PERIOD if book.has_tools else 0)
         self._has_candles = bool(book.slots)
         most = MAX_CANDLES if self._has_candles else MAX_BARS
         self._sent = self.wanted = min(max(max(self.needed, shown) * SETTLED, self._chart.bars_wanted), most)
@@ -63,8 +66,9 @@ class History:
 
         Raises ValueError if an indicator fails on them.
         """
-        book, names = self._book, self._chart.series
-        published = next((frame.series for frame in frames()), {}) if names else {}
+        book, names = self._book, list(self._chart.series)
+        published = next((frame.series for frame in frames()), {}) if names or book.has_tools else {}
+        names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])][:MAX_ITEMS]
         events = [
             HistoryGiven(
                 id=f"{book.name}/history/{instrument.id}/{max(bars)}",

@@ -55,7 +55,7 @@ def run_matrix(
         return
     if plan.matrix.budget_usd is None:
         preview = preview_of(plan)
-        if any(book.models[name].is_hosted for book in preview.asking.values() for name in book.asked):
+        if any(book.models[name].costs_money for book in preview.asking.values() for name in book.asked):
             price = _price(plan, preview, folds, cassette)
             raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
     left = f"{folder} keeps the finished rows, so repeat the command to resume"

@@ -52,14 +52,17 @@ def listed(
 
 
 def _print_models(book: Book) -> None:
-    from quorum.connectors.models.provider import parameters_sha256
+    from quorum.connectors.models.provider import parameters_in
 
     if not book.models:
         say(f"{book.name} has no models")
         return
     rows = [("model", "kind", "model id", "price in/out", "caps", "parameters")]
     for name, model in book.models.items():
-        caps, digest = caps_of(book.budget.models.get(name)), parameters_sha256(model)[:12] if model.is_outside else "-"
+        caps, digest = (
+            caps_of(book.budget.models.get(name)),
+            parameters_in(book, name)[:12] if model.is_outside else "-",
+        )
         rows.append((name, model.kind, str(model.file or model.model_id or "-"), _price(model), caps or "-", digest))
     print_columns(rows)
     if together := caps_of(book.budget):
@@ -71,7 +74,7 @@ def _price(model: ModelSettings) -> str:
     from quorum.connectors.models.prices import price_of
 
     if not model.is_hosted:
-        return "free"
+        return f"that of {', '.join(model.uses)}" if model.uses else "free"
     try:
         price = price_of(model)
     except BookError:

@@ -6,15 +6,18 @@ Importing this package loads no SDK. A provider loads its own when a book first 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from functools import partial
 from pkgutil import resolve_name
 
 from quorum.connectors.files.trust import is_trusted
+from quorum.connectors.models.agent.session import Means, Replies
+from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import Budget
 from quorum.connectors.models.client import Emit, ModelClient
 from quorum.connectors.models.own.function import check_function
 from quorum.connectors.models.own.llama import check_installed
 from quorum.connectors.models.own.process import ProcessVoter
-from quorum.connectors.models.provider import Provider, parameters_sha256
+from quorum.connectors.models.provider import Provider, parameters_in
 from quorum.connectors.voters.protocol import Voter
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.code import Code
@@ -26,41 +29,57 @@ PROVIDERS = {"anthropic": "anthropic:Messages", "bedrock": "bedrock:Converse", "
 
 
 def model_clients(
-    book: Book, budget: Budget, emit: Emit, clock: Callable[[], int], may_run: Callable[[Code], bool] = is_trusted
+    book: Book,
+    budget: Budget,
+    emit: Emit,
+    clock: Callable[[], int],
+    may_run: Callable[[Code], bool] = is_trusted,
+    lookup: Lookup | None = None,
+    replies: Replies | None = None,
 ) -> dict[str, Voter]:
     """Return a voter for each outside model that the book uses, including its screen.
 
     `emit` receives an event before and after every call to a hosted model; `clock` returns the time in ns for these
-    events. A Python voter runs only if `may_run` allows it. Raises BookError, naming the model, if a key, a price or a
-    setting is missing.
+    events. A Python voter runs only if `may_run` allows it. Tools find nothing without `lookup`, and `replies` stand in
+    for calls in conversations. Raises BookError, naming the model, if a key, a price or a setting is missing.
     """
+    # Imported here, because the HTTP server is slow to load.
+    from quorum.connectors.models.agent.voters import ProgramVoter, ToolVoter  # noqa: PLC0415
+
+    def client(payer: str, name: str) -> ModelClient:
+        settings = book.models[name]
+        return ModelClient(payer, settings, provider_of(settings, book.analysts.deadline_s), budget, emit, clock)
+
+    def voter(name: str, settings: ModelSettings) -> Voter:
+        if settings.code:
+            check_function(settings.code)
+        elif not settings.is_hosted:
+            check_installed()
+        parameters = parameters_in(book, name)
+        if not settings.takes_steps:
+            return client(name, name) if settings.is_hosted else ProcessVoter(settings, parameters, may_run)
+        clients = {each: client(name, each) for each in (settings.uses if settings.code else [name])}
+        means = Means(settings, parameters, clients, lookup or (lambda *_: []), replies or Replies(), emit, clock)
+        return ProgramVoter(means, settings.code, may_run) if settings.code else ToolVoter(means)
+
     voters: dict[str, Voter] = {}
     for name in book.asked:
-        settings = book.models[name]
         try:
-            if settings.is_hosted:
-                provider = provider_of(settings, book.analysts.deadline_s)
-                voters[name] = ModelClient(name, settings, provider, budget, emit, clock)
-            elif settings.is_outside:
-                if settings.code is None:
-                    check_installed()
-                else:
-                    check_function(settings.code)
-                voters[name] = ProcessVoter(settings, parameters_sha256(settings), may_run)
+            if book.models[name].is_outside:
+                voters[name] = voter(name, book.models[name])
         except (BookError, SecretError) as error:
             raise BookError(f"book {book.name}: models.{name}: {error}") from None
     return voters
 
 
-def own_book_clients(book: Book, budget: Budget, emit: Emit, clock: Callable[[], int]) -> dict[str, Voter]:
-    """Return `model_clients` for a book whose code may run because the user named it. Never pass a book from a log."""
-    return model_clients(book, budget, emit, clock, lambda _: True)
+own_book_clients = partial(model_clients, may_run=lambda _: True)
+"""`model_clients` for a book whose code may run because the user named it. Never pass a book from a log."""
 
 
 def close_clients(voters: Iterable[Voter]) -> None:
     """End the processes that these voters started."""
     for voter in voters:
-        if isinstance(voter, ProcessVoter):
+        if hasattr(voter, "close"):
             voter.close()
 
 

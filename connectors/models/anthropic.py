@@ -12,6 +12,7 @@ from urllib.parse import quote
 import msgspec
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA, TOOL, TOOL_TEXT, answer_schema
+from quorum.connectors.models.chat import Chat, Offer
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import HttpProvider
 from quorum.connectors.models.keys import Address
@@ -88,7 +89,25 @@ class Messages(HttpProvider):
             system = [{"type": "text", "text": system, "cache_control": {"type": "ephemeral"}}]
         return {"max_tokens": reply_tokens, "system": system, "messages": messages, "extra_body": extra}
 
-    def _reply(self, body: bytes) -> Reply:
+    def _chat_request(self, chat: Chat, wording: Wording, reply_tokens: int) -> dict[str, Any]:
+        messages = chat.turns(
+            lambda text: {"type": "text", "text": text},
+            lambda call: {"type": "tool_use", "id": call.id, "name": call.function.name, "input": call.function.input},
+            lambda result: {"type": "tool_result", "tool_use_id": result.tool_call_id, "content": result.text},
+        )
+        own: dict[str, Any] = {"system": chat.system, "stop_sequences": chat.stops, "temperature": chat.temperature}
+        functions = (each.function for each in chat.tools or ())
+        own["tools"] = [
+            {"name": f.name, "description": f.description or "", "input_schema": f.schema} for f in functions
+        ]
+        if isinstance(choice := chat.tool_choice, Offer):
+            own["tool_choice"] = {"type": "tool", "name": choice.function.name}
+        elif choice:
+            own["tool_choice"] = {"type": choice.replace("required", "any")}
+        own = {name: value for name, value in own.items() if value not in (None, "", [])}
+        return {"max_tokens": reply_tokens, "messages": messages, "extra_body": own | self._extra | wording.fields}
+
+    def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         message = msgspec.json.decode(body, type=_Message)
         usage, self._answered_at = as_dict(message.usage), time.monotonic()
         for_an_hour = tokens_of(usage.get("cache_creation"), "ephemeral_1h_input_tokens")
@@ -100,6 +119,7 @@ class Messages(HttpProvider):
             message.model,
             (UNKNOWN if UNKNOWN in prompt else sum(prompt), tokens_of(usage, "output_tokens")),
             cached=[*(tokens_of(usage, name) for name in _CACHED_TOKENS), for_an_hour],
+            in_chat=in_chat,
         )
 
     def submit(self, name: str, bodies: Mapping[str, object]) -> str:

@@ -11,6 +11,7 @@ import msgspec
 from quorum.connectors.keys import AWS, origin_of, require_bound
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.aws import client, invoke
+from quorum.connectors.models.chat import Chat, Offer
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
@@ -97,6 +98,37 @@ class Converse:
             toolConfig={"tools": [tool], "toolChoice": tool_choice(self._settings["modelId"])},
             **self._settings,
         )
+        return self._reply(response)
+
+    def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
+        """Send a conversation once. Raises CallError."""
+        request = {name: value for name, value in self._settings.items() if name != "toolConfig"}
+        request["system"] = [{"text": chat.system}] if chat.system else []
+        request["messages"] = chat.turns(
+            lambda text: {"text": text},
+            lambda call: {"toolUse": {"toolUseId": call.id, "name": call.function.name, "input": call.function.input}},
+            lambda result: {"toolResult": {"toolUseId": result.tool_call_id, "content": [{"text": result.text}]}},
+        )
+        if chat.tools:
+            tools = [
+                {
+                    "toolSpec": {
+                        "name": f.name,
+                        "description": f.description or f.name,
+                        "inputSchema": {"json": f.schema},
+                    }
+                }
+                for f in (each.function for each in chat.tools)
+            ]
+            choice: dict[str, Any] = {"any" if chat.tool_choice == "required" else "auto": {}}
+            if isinstance(chat.tool_choice, Offer):
+                choice = {"tool": {"name": chat.tool_choice.function.name}}
+            request["toolConfig"] = {"tools": tools, "toolChoice": choice}
+        own = {"maxTokens": reply_tokens, "stopSequences": chat.stops or None, "temperature": chat.temperature}
+        request["inferenceConfig"] = {name: value for name, value in own.items() if value is not None} | self._sampling
+        return self._reply(invoke(self._converse, _Converse, within_s, **request), in_chat=True)
+
+    def _reply(self, response: _Converse, *, in_chat: bool = False) -> Reply:
         blocks, router = response.output.message.content, as_dict(response.trace).get("promptRouter")
         prompt, reply, total = (tokens_of(response.usage, f"{name}Tokens") for name in ("input", "output", "total"))
         return reply_of(
@@ -106,6 +138,7 @@ class Converse:
             as_dict(router).get("invokedModelId"),
             (prompt if UNKNOWN in (prompt, reply) else max(prompt, total - reply), reply),  # with cached tokens
             cached=[tokens_of(response.usage, f"cache{name}InputTokens") for name in ("Read", "Write")],
+            in_chat=in_chat,
         )
 
 

@@ -13,11 +13,13 @@ from decimal import Decimal
 from hashlib import sha256
 from typing import Any, NamedTuple
 
+from msgspec import json
 from msgspec.structs import replace
 
 from quorum.connectors.archive.tidy import tidied
 from quorum.connectors.models.answers import UnfitError
 from quorum.connectors.models.budget import Budget, OverBudgetError
+from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.deadline import Calls
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.mask import scaled_back
@@ -25,7 +27,6 @@ from quorum.connectors.models.prices import Price, price_of, worst_cost
 from quorum.connectors.models.prompts import Rendered, render, sent_bytes, sent_sha256
 from quorum.connectors.models.provider import (
     FREE,
-    LOST,
     CallError,
     Provider,
     Reply,
@@ -35,7 +36,14 @@ from quorum.connectors.models.provider import (
 from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, Failure, Opinion
 from quorum.schemas.book.book import ModelSettings
-from quorum.schemas.events.verdicts import NOTHING, FailReason, ModelCallEnded, ModelCallStarted, VerdictRequested
+from quorum.schemas.events.verdicts import (
+    NOTHING,
+    CallEvent,
+    FailReason,
+    ModelCallEnded,
+    ModelCallStarted,
+    VerdictRequested,
+)
 
 SPARE_S = 0.05
 """Seconds reserved from the time limit, so that the client reports a timeout before its caller gives up."""
@@ -43,13 +51,30 @@ MIN_CALL_S = 0.5
 """Minimum time for a call, in seconds. With less left no call is made: it would be paid for and arrive too late."""
 WAIT_S = 0.5
 """Pause before a retry, in seconds, if the provider does not suggest one."""
-Emit = Callable[[ModelCallStarted | ModelCallEnded], None]
+CHAT_TOKENS = 4096
+"""Limit of a reply in a conversation, if neither the request nor the book sets one."""
+Emit = Callable[[CallEvent], None]
+_Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
 
-class _Call(NamedTuple):
+class Step(NamedTuple):
+    """The place of a call in a session, if it has one. The fields are those of `ModelCallStarted`."""
+
+    session: str = ""
+    number: int = 0
+    sent: str = ""
+
+    def marked(self, started: ModelCallStarted) -> ModelCallStarted:
+        """Return the start of a call as this step."""
+        own_id = f"{self.session}/{self.number}/{started.attempt}" if self.session else started.id
+        return replace(started, id=own_id, session=self.session, step=self.number, sent=tidied("text", self.sent))
+
+
+class Call(NamedTuple):
     """A completed call and its result."""
 
-    result: Opinion | CallError
+    result: Opinion | CallError | None
+    """None for a reply in a conversation."""
     reply: Reply
     cost_usd: Decimal
 
@@ -104,19 +129,21 @@ class ModelClient:
         """Answer within `within_s` seconds. Raises only errors from `emit` or the budget, if they cannot persist an
         event.
         """
-        until = time.monotonic() + within_s - SPARE_S
-        rendered = render(request)
-        calls: list[_Call] = []
+        return self.vote(request, render(request), time.monotonic() + within_s - SPARE_S, Step())
+
+    def vote(self, request: VerdictRequested, rendered: Rendered, until: float, step: Step) -> Answer:
+        """Answer this prompt by a monotonic time, in s."""
+        calls: list[Call] = []
         correction, is_retry = "", False
         for attempt in range(1, MAX_LESSONS + 3):
             if until - time.monotonic() < MIN_CALL_S:
                 return self._answer(calls, "timeout", "no time is left for a call")
             try:
-                call = self._call(request, rendered, correction, attempt, until)
+                call = self._call(request, rendered, correction, attempt, until, step)
             except OverBudgetError as error:
                 return self._answer(calls, "over_budget", str(error))
             calls.append(call)
-            if isinstance(call.result, Opinion):
+            if not isinstance(call.result, CallError):
                 break
             if call.result.is_reworded:
                 continue
@@ -125,11 +152,11 @@ class ModelClient:
             correction, is_retry = call.result.detail if call.result.outcome == "unparsable" else "", True
         return self._answer(calls)
 
-    def _answer(self, calls: list[_Call], reason: FailReason = "unavailable", detail: str = "") -> Answer:
+    def _answer(self, calls: list[Call], reason: FailReason = "unavailable", detail: str = "") -> Answer:
         """Build the answer from all calls. The last call decides; `reason` applies if there was none."""
-        said, reply, _ = calls[-1] if calls else (Failure(reason=reason, detail=detail), FREE, NOTHING)
+        said, reply, _ = calls[-1] if calls else (None, FREE, NOTHING)
         return Answer(
-            said=_failure(said) if isinstance(said, CallError) else said,
+            said=failure_of(said) if isinstance(said, CallError) else said or Failure(reason=reason, detail=detail),
             reply_sha256=_digest(reply.arguments),
             parameters_sha256=self.parameters,
             model_version=reply.model_version,
@@ -139,17 +166,41 @@ class ModelClient:
         )
 
     def _call(
-        self, request: VerdictRequested, rendered: Rendered, correction: str, attempt: int, until: float
-    ) -> _Call:
-        """Reserve the cost, and make a call between its two events. Raises OverBudgetError before anything is sent."""
+        self, request: VerdictRequested, rendered: Rendered, correction: str, attempt: int, until: float, step: Step
+    ) -> Call:
+        """Ask for a vote once."""
         limit = self.reply_limit
+
+        def ask(within_s: float) -> tuple[Opinion | CallError, Reply]:
+            reply = self._send(lambda left_s: self.provider.call(rendered, correction, left_s, limit), within_s)
+            if isinstance(reply, CallError):
+                self._room.fit(reply, limit)
+                return reply, reply.reply
+            return _read(reply, request), reply
+
         started = self.start_event(request, corrected(rendered, correction), attempt, limit)
+        return self._paid(request, step.marked(started), ask, until)
+
+    def chat(self, request: VerdictRequested, chat: Chat, step: Step, attempt: int, until: float) -> Call:
+        """Continue a conversation by one call. Raises OverBudgetError before anything is sent."""
+        asked = chat.max_completion_tokens or chat.max_tokens or self._settings.max_reply_tokens or CHAT_TOKENS
+        limit = min(asked, self._settings.most_reply_tokens)
+
+        def ask(within_s: float) -> tuple[CallError | None, Reply]:
+            reply = self._send(lambda left_s: self.provider.chat(chat, left_s, limit), within_s)
+            return (reply, reply.reply) if isinstance(reply, CallError) else (None, reply)
+
+        started = self.start_event(request, Rendered("", json.encode(chat).decode()), attempt, limit)
+        return self._paid(request, step.marked(replace(started, sent_sha256=chat.sha256)), ask, until)
+
+    def _paid(self, request: VerdictRequested, started: ModelCallStarted, ask: _Ask, until: float) -> Call:
+        """Reserve the cost, and make a call between its two events. Raises OverBudgetError before anything is sent."""
         hold = self._budget.reserve(self._name, started.worst_cost_usd, started.observed_at)
         cost = NOTHING  # cost if the call is never made
         try:
             self._emit(started)
             cost, begun = started.worst_cost_usd, time.monotonic()
-            call = self._billed(*self._send(request, rendered, correction, until - begun, limit), self._price, cost)
+            call = self._billed(*ask(until - begun), self._price, cost)
             cost = call.cost_usd
             self._emit(self._end_event(request, started, call, round((time.monotonic() - begun) * 1000)))
         finally:
@@ -185,32 +236,27 @@ class ModelClient:
         call = self._billed(said, reply, self._batch_price, started.worst_cost_usd)
         return self._answer([call]), self._end_event(request, started, call, 0)
 
-    def _billed(self, result: Opinion | CallError, reply: Reply, price: Price, worst: Decimal) -> _Call:
+    def _billed(self, result: Opinion | CallError | None, reply: Reply, price: Price, worst: Decimal) -> Call:
         """Return a call with its cost, which is the worst case if its tokens are unknown."""
         prompt, said = reply.prompt_tokens, reply.reply_tokens
         cost = worst if min(prompt, said) < 0 else price.cost(prompt, said, reply.cached) if prompt + said else NOTHING
         self._room.most_billed = max(self._room.most_billed, said)
-        return _Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
+        return Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
 
-    def _send(
-        self, request: VerdictRequested, rendered: Rendered, correction: str, within_s: float, limit: int
-    ) -> tuple[Opinion | CallError, Reply]:
-        """Make a call and parse its answer."""
+    def _send(self, send: Callable[[float], Reply], within_s: float) -> Reply | CallError:
         try:
-            reply = self._calls.run(lambda: self.provider.call(rendered, correction, within_s, limit), within_s)
+            return self._calls.run(lambda: send(within_s), within_s)
         except CallError as error:
-            self._room.fit(error, limit)
-            return error, error.reply
+            return error
         except Exception as error:  # noqa: BLE001 - the message may quote a header or an address with a secret
-            return CallError("unavailable", f"the call failed by a {type(error).__name__}"), LOST
-        return _read(reply, request), reply
+            return CallError("unavailable", f"the call failed by a {type(error).__name__}")
 
     def _envelope(self, request: VerdictRequested, id: str, cause: str, at: int) -> dict[str, Any]:
         about = {"key": request.book, "book": request.book, "model": self._name}
         return {"id": id, "cause": cause, "occurred_at": at, "observed_at": at, **about}
 
     def _end_event(
-        self, request: VerdictRequested, started: ModelCallStarted, call: _Call, latency_ms: int
+        self, request: VerdictRequested, started: ModelCallStarted, call: Call, latency_ms: int
     ) -> ModelCallEnded:
         error = call.result if isinstance(call.result, CallError) else None
         return ModelCallEnded(
@@ -235,7 +281,8 @@ def _read(reply: Reply, request: VerdictRequested) -> Opinion | CallError:
         return CallError("unparsable", str(unfit), may_retry=True)
 
 
-def _failure(error: CallError) -> Failure:
+def failure_of(error: CallError) -> Failure:
+    """Return what a failed call means for its question."""
     reason: FailReason = "unavailable" if error.outcome == "throttled" else error.outcome
     return Failure(reason=reason, detail=tidied("title", error.detail))
 

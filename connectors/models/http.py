@@ -19,6 +19,7 @@ from typing import Any, ClassVar
 
 import msgspec
 
+from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.dialect import DISPENSABLE, Wording, reworded
 from quorum.connectors.models.keys import Address, address_of
 from quorum.connectors.models.prompts import Rendered
@@ -61,6 +62,8 @@ class HttpProvider(ABC):
         options = {"api_key": address.key, "base_url": address.url, "max_retries": 0, "http_client": http_client}
         self._send = self._endpoint(address, options).with_streaming_response.create
         self._wording = self._first_wording(settings, address)
+        chosen = {name: value for name, value in self._wording.fields.items() if name in DISPENSABLE}
+        self._chat_wording = Wording(chosen, self._wording.limit, has_system_role=False)
 
     @abstractmethod
     def _endpoint(self, address: Address, options: dict[str, Any]) -> Any:  # noqa: ANN401 - the SDK's own kind
@@ -75,7 +78,11 @@ class HttpProvider(ABC):
         """Return the arguments of `create`, except the model."""
 
     @abstractmethod
-    def _reply(self, body: bytes) -> Reply:
+    def _chat_request(self, chat: Chat, wording: Wording, reply_tokens: int) -> dict[str, Any]:
+        """Return the same for a conversation. The fields of `wording` overrule its own."""
+
+    @abstractmethod
+    def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         """Read a successful response. Raises CallError, or an error of decoding."""
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
@@ -94,6 +101,18 @@ class HttpProvider(ABC):
                 self._wording = better
                 for name in DISPENSABLE.keys() & sent.fields.keys() - better.fields.keys():
                     log.warning("model %s refuses its setting %s, and is asked without it", self._model_id, name)
+            raise
+
+    def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
+        """Send a conversation once. Only the book's settings and the name of the limit follow the server's dialect."""
+        sent = self._chat_wording
+        try:
+            return self._reply(self._exchange(self._chat_request(chat, sent, reply_tokens), within_s), in_chat=True)
+        except UNREADABLE:
+            raise unreadable() from None
+        except CallError as error:
+            if better := reworded(sent, error.complaint):
+                self._chat_wording, error.is_reworded = better, True
             raise
 
     def _exchange(self, request: dict[str, Any], within_s: float) -> bytes:

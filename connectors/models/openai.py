@@ -12,8 +12,10 @@ from itertools import takewhile
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.connectors.models.answers import FORM, TOOL, grammar_schema, strict_schema
+from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.dialect import Wording
 from quorum.connectors.models.http import OTHERS, HttpProvider
 from quorum.connectors.models.keys import Address
@@ -33,9 +35,26 @@ class _Part(msgspec.Struct, frozen=True):
     thought: Any = False
 
 
+class _Function(msgspec.Struct, frozen=True):
+    name: str = ""
+    arguments: Any = ""
+    """Some servers send the object instead of its JSON."""
+
+
+class _ToolCall(msgspec.Struct, frozen=True):
+    function: _Function = _Function()
+
+
 class _Message(msgspec.Struct, frozen=True):
     content: str | tuple[_Part, ...] | None = None
     refusal: str | None = None
+    tool_calls: tuple[_ToolCall, ...] | None = None
+
+    @property
+    def calls(self) -> list[tuple[str, str]]:
+        """Name and input of each tool call."""
+        given = ((each.function.name, each.function.arguments) for each in self.tool_calls or ())
+        return [(name, text if isinstance(text, str) else msgspec.json.encode(text).decode()) for name, text in given]
 
     @property
     def text(self) -> str:
@@ -101,12 +120,17 @@ class ChatCompletions(HttpProvider):
         messages = [{"role": role, "content": content} for role, content in turns.items()]
         return {"messages": messages, "extra_body": fields | self._extra | {wording.limit: reply_tokens}}
 
-    def _reply(self, body: bytes) -> Reply:
+    def _chat_request(self, chat: Chat, wording: Wording, reply_tokens: int) -> dict[str, Any]:
+        own = msgspec.to_builtins(replace(chat, model=self._model_id, max_tokens=None, max_completion_tokens=None))
+        return {"messages": [], "extra_body": own | wording.fields | self._extra | {wording.limit: reply_tokens}}
+
+    def _reply(self, body: bytes, *, in_chat: bool = False) -> Reply:
         completion = msgspec.json.decode(body, type=_Completion)
         if not completion.choices:
             raise unreadable()
         first, tokens = completion.choices[0], _tokens(as_dict(completion.usage))
-        never_ran = not (first.message.text or first.message.refusal or any(tokens))
+        calls = first.message.calls if in_chat else []
+        never_ran = not (calls or first.message.text or first.message.refusal or any(tokens))
         if first.error or first.finish_reason in _BROKEN_OFF or (never_ran and first.finish_reason in (None, "stop")):
             error, billed = (
                 refusal_in(first.error, 200, secret=self._secret),
@@ -116,7 +140,9 @@ class ChatCompletions(HttpProvider):
         texts = (choice.message.refusal or choice.message.text for choice in completion.choices)
         details, refused = as_dict(completion.usage).get("prompt_tokens_details"), bool(first.message.refusal)
         cached = tokens_of(details, "cached_tokens"), tokens_of(details, "cache_write_tokens")
-        return reply_of(texts, (), first.finish_reason, completion.model, tokens, refused=refused, cached=cached)
+        return reply_of(
+            texts, calls, first.finish_reason, completion.model, tokens, refused=refused, cached=cached, in_chat=in_chat
+        )
 
     def submit(self, name: str, bodies: Mapping[str, object]) -> str:
         lines = [{"custom_id": key, "method": "POST", "url": _PATH, "body": body} for key, body in bodies.items()]

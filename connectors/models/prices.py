@@ -12,8 +12,10 @@ from decimal import Decimal
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, NamedTuple
 
-from quorum.schemas.book.book import ModelSettings
+from quorum.connectors.models.chat import MAX_REQUEST_BYTES
+from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.errors import BookError
+from quorum.schemas.fields import MAX_TEXT_CHARS
 
 if TYPE_CHECKING:
     from genai_prices.types import ModelPrice, TieredPrices
@@ -117,3 +119,14 @@ def worst_cost(price: Price, rendered_bytes: int, max_reply_tokens: int) -> Deci
     """Return the maximum cost of one call, in USD. Writing a prompt to the cache may cost extra."""
     tokens = worst_tokens(rendered_bytes)
     return max(price.cost(tokens, max_reply_tokens, cached) for cached in (UNCACHED, Cached(0, tokens, tokens)))
+
+
+def worst_calls(book: Book, name: str, rendered_bytes: int) -> tuple[int, int, ModelSettings]:
+    """Return the most calls of a voter for a question without retries, the most bytes of one, and its dearest model."""
+    settings = book.models[name]
+    if settings.uses:
+        used = (book.models[each] for each in settings.uses)
+        dearest = max(used, key=lambda each: worst_cost(price_of(each), MAX_REQUEST_BYTES, each.most_reply_tokens))
+        return settings.most_steps, MAX_REQUEST_BYTES, dearest
+    steps = settings.most_steps if settings.tools else 0
+    return steps + 1, rendered_bytes + steps * 4 * MAX_TEXT_CHARS, settings  # a character has up to four bytes

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models import own_book_clients
 from quorum.connectors.models.budget import CappedBudget
-from quorum.connectors.models.prices import price_of, worst_cost
+from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Voter, offline_voters
 from quorum.schemas.base import NS_PER_S
@@ -19,8 +19,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, VerdictRequested
 
-ATTEMPTS = 2
-"""Maximum number of calls per question."""
+RETRIES = 1
 INSTRUCTION = "This is a test of the connection. Abstain with confidence 0 and say in three words that you are there."
 
 
@@ -63,8 +62,8 @@ def question_of(book: Book, within_s: float) -> VerdictRequested:
 def worst_of(book: Book, names: Sequence[str], question: VerdictRequested) -> Decimal:
     """Return the worst-case cost of a question to these models, in USD. Raises BookError if a price is unknown."""
     size = sent_bytes(render(question))
-    outside = [book.models[name] for name in names if book.models[name].is_outside]
-    calls = [ATTEMPTS * worst_cost(price_of(model), size, model.most_reply_tokens) for model in outside]
+    outside = [worst_calls(book, name, size) for name in names if book.models[name].is_outside]
+    calls = [(n + RETRIES) * worst_cost(price_of(model), most, model.most_reply_tokens) for n, most, model in outside]
     return sum(calls, Decimal(0))
 
 

@@ -17,11 +17,12 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, SHORT_FORM, SHORT_SCHEMA, TOOL, TOOL_TEXT
+from quorum.connectors.models.chat import Chat, Invocation, Turn
 from quorum.connectors.models.prices import UNCACHED, Cached
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.reading import without_thinking
 from quorum.schemas.base import Record
-from quorum.schemas.book.book import ModelSettings
+from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.book.voters import reserved_fields
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import as_name
@@ -97,6 +98,9 @@ class Provider(Protocol):
         the reply.
         """
 
+    def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
+        """Send a conversation once, and return a reply whose text is a `Turn`. Raises CallError."""
+
 
 _FORCED_TOOL_MODELS = ("claude-3", "claude-haiku-4", "claude-opus-4", "claude-sonnet-4", "amazon.nova")
 """Some later Claude models reject requests that force a tool, because they always think first."""
@@ -121,14 +125,16 @@ def reply_of(
     *,
     refused: bool = False,
     cached: Iterable[int] = (),
+    in_chat: bool = False,
 ) -> Reply:
     """Return the reply if the model called our tool exactly once, or wrote a text. Raises CallError otherwise.
 
     `calls` has the name and input of each tool call, and `tokens` the counts of prompt and reply. `stop` and `version`
     are as the service reports them, and `refused` is whether the model itself reports a refusal. `cached` has the
-    counts of `Cached`, which may be UNKNOWN.
+    counts of `Cached`, which may be UNKNOWN. `in_chat`, any reply is returned, as a `Turn`.
     """
-    text, stop = "\n".join([*filter(None, map(without_thinking, texts)), *(each for _, each in calls)]), name_of(stop)
+    said = [*filter(None, map(without_thinking, texts))]
+    text, stop = "\n".join([*said, *(each for _, each in calls)]), name_of(stop)
     reply = Reply(
         text=text,
         model_version=name_of(version),
@@ -136,6 +142,11 @@ def reply_of(
         reply_tokens=tokens[1] or (UNKNOWN if text else 0),
         cached=Cached(*(max(count, 0) for count in cached)),
     )
+    if in_chat:
+        usual = "length" if stop in CUTS else "tool_calls" if calls else "stop"
+        ending = "content_filter" if refused or stop in REFUSALS else usual
+        turn = Turn("\n".join(said), tuple(Invocation(*each) for each in calls), ending)
+        return replace(reply, text=json.encode(turn).decode())
     failed = partial(CallError, reply=reply, is_cut_off=stop in CUTS)
     if refused or stop in REFUSALS:
         raise failed("refused", f"the model or its provider declines to answer{f' ({stop})' if stop else ''}")
@@ -188,6 +199,17 @@ def parameters_sha256(settings: ModelSettings) -> str:
     if settings.extra_body:
         parameters += (json.encode(settings.extra_body, order="sorted"),)
     return sha256(json.encode(parameters)).hexdigest()
+
+
+def parameters_in(book: Book, name: str) -> str:
+    """Return `parameters_sha256` of a book's voter. If it takes steps, that covers its models and what tools show."""
+    settings = book.models[name]
+    own = parameters_sha256(settings)
+    if not settings.takes_steps:
+        return own
+    used = {each: parameters_sha256(book.models[each]) for each in settings.uses}
+    shown = sorted(each.id for each in book.instruments), book.features.bar_s, book.text, book.documents is None
+    return sha256(json.encode((own, used, settings.most_steps, settings.tool_names, shown), order="sorted")).hexdigest()
 
 
 # Shared by the providers

@@ -49,6 +49,9 @@ class Answer(Record, frozen=True, kw_only=True):
     """Total of all calls made for the answer, like the next two fields."""
     reply_tokens: int = 0
     cost_usd: Decimal = NOTHING
+    session: str = ""
+    replayed_ms: int = 0
+    """Latency of the recorded replies that stood in for calls. It is part of the answer's."""
 
 
 class Voter(Protocol):

@@ -7,6 +7,8 @@ again.
 A server that answers one request at a time lets the others time out in its queue. So a recording begins with one call,
 adds one for each answer that has not had to wait, and halves their number when a call fails on the way. A
 question counts as over budget only if the budget refuses it while no other call to its model is under way.
+
+An agent's questions are asked in order of time, so that no process of it runs beside one that knows its future.
 """
 
 from __future__ import annotations
@@ -26,8 +28,10 @@ from typing import Self
 from msgspec.structs import replace
 
 from quorum.connectors.models import ModelClient, close_clients, own_book_clients
+from quorum.connectors.models.agent.session import Replies
+from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import CappedBudget
-from quorum.connectors.models.prices import price_of, worst_cost
+from quorum.connectors.models.prices import price_of, worst_calls, worst_cost
 from quorum.connectors.models.prompts import render, sent_bytes
 from quorum.connectors.voters import Answer, Failure
 from quorum.replay.cassette.batches import Batches
@@ -41,9 +45,11 @@ from quorum.schemas.checks import check
 from quorum.schemas.errors import QuorumError, RefusedError
 from quorum.schemas.events.verdicts import (
     NOTHING,
+    CallEvent,
     FailReason,
     ModelCallEnded,
     ModelCallStarted,
+    ToolCalled,
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
@@ -79,7 +85,9 @@ class ModelQueue:
         """Number of calls that may be under way now."""
         self.failures = 0
         """Number of consecutive questions that the model has failed."""
-        self._is_hosted = settings.is_hosted
+        self.refusal = ""
+        """Why the budget has stopped an agent. Its later questions fail without starting the program."""
+        self._is_hosted, self._is_agent, self._asked_at = settings.is_hosted, settings.kind == "agent", 0
         self._changed = threading.Condition()
         self._interval_s = SECONDS_PER_MIN / (settings.max_calls_per_min or inf)
         self._next_at = 0.0
@@ -91,16 +99,21 @@ class ModelQueue:
     def get(self, stopping: threading.Event) -> VerdictRequested | None:
         """Return the next question when it may be asked; None if none is left, or if the recording stops."""
         with self._changed:
-            while len(self._is_crowded) >= self.allowed and self.left and not stopping.is_set():
+            while self.left and self._must_wait() and not stopping.is_set():
                 self._changed.wait(WAKE_S)
             if not self.left or stopping.is_set():
                 return None
             request = self.left.popleft()
+            self._asked_at = request.observed_at
             self._is_crowded = dict.fromkeys([*self._is_crowded, request.id], bool(self._is_crowded))
             now = time.monotonic()
             at = self._next_at = max(now, self._next_at)
             self._next_at += self._interval_s
         return None if at > now and stopping.wait(at - now) else request
+
+    def _must_wait(self) -> bool:
+        is_later = self._is_agent and self.left[0].observed_at != self._asked_at
+        return len(self._is_crowded) >= (1 if is_later else self.allowed)
 
     def ended(self, request: VerdictRequested, verdict: Verdict) -> bool:
         """Learn from a verdict. Return whether it is final; if not, its question is in the queue again."""
@@ -111,6 +124,8 @@ class ModelQueue:
                 if was_crowded:  # calls under way reserve their worst case, and may cost less
                     self.allowed = max(1, min(self.allowed, len(self._is_crowded)))
                     self.left.appendleft(request)
+                elif self._is_agent and isinstance(verdict, VerdictFailed):
+                    self.refusal = verdict.detail
                 return not was_crowded
             if is_answer(verdict):
                 self.failures = self.failures + 1 if isinstance(verdict, VerdictFailed) else 0
@@ -124,7 +139,7 @@ class ModelQueue:
             if not (was_crowded or was_turned_away) or self._repeats[request.id] == MAX_REPEATS:
                 return True
             self._repeats[request.id] += 1
-            self.left.append(request)
+            self.left.insert(0 if self._is_agent else len(self.left), request)
             return False
 
     def _speed_up(self, latency_ms: int, within_ms: float) -> None:
@@ -159,23 +174,25 @@ def recorded_run(book: Book, archive: object, start_ns: int | None, end_ns: int 
 class Recording:
     """One recording into one cassette."""
 
-    def __init__(self, book: Book, root: Path, run: str) -> None:
+    def __init__(self, book: Book, root: Path, run: str, lookup: Lookup | None = None) -> None:
         """Open the cassette and add up what was spent according to it. `run` is the recording's id; see `recorded_run`.
 
-        Raises ArchiveError if the cassette cannot be used, and BookError if a model's price is unknown.
+        `lookup` serves the tools. Raises ArchiveError if the cassette is unusable, and BookError if a price is unknown.
         """
         self._book, self._root, self._parameters = book, root, parameters_of(book)
         self.budget = CappedBudget(book.budget)
         self._worst: dict[str, Decimal] = {}
-        self._costs_lock = threading.Lock()
+        self._costs_lock, self._replies = threading.Lock(), Replies()
         self._queues = {name: ModelQueue(book.models[name]) for name in self._parameters}
         """Their pace and their counts of failures last as long as the recording."""
         self._cassette = CassetteWriter(root, run)
         try:
             self.asked = Asked(RecordedVerdicts())
             self._read(root, run)
-            self._prices = {name: price_of(book.models[name]) for name in self._parameters}
-            self._voters = own_book_clients(book, self.budget, self.record_call, time.time_ns)
+            self._prices = {name: price_of(worst_calls(book, name, 0)[2]) for name in self._parameters}
+            self._voters = own_book_clients(
+                book, self.budget, self.record_call, time.time_ns, lookup=lookup, replies=self._replies
+            )
             hosted = {name: each for name, each in self._voters.items() if isinstance(each, ModelClient)}
             self._batches = Batches(root, self, hosted)
         except BaseException:
@@ -191,6 +208,7 @@ class Recording:
                 self.asked.recorded.add(place, what)
             elif isinstance(what, ModelCallStarted | ModelCallEnded):
                 calls.append(what)
+                self._replies.add(what)
                 if of_run == run:
                     own_calls.add(what.id)
             elif isinstance(what, RunMark) and what.ended and what.run == run:
@@ -272,7 +290,7 @@ class Recording:
         worst = {one.id: self._worst_of(one) for one in requests}
         worst_left, results, workers = sum(worst.values(), NOTHING), _Results(), 0
         for model, queue in self._queues.items():
-            queue.left = deque(one for one in requests if one.model == model)
+            queue.left, queue.refusal = deque(one for one in requests if one.model == model), ""
             for _ in range(min(queue.max_concurrent, len(queue.left))):
                 threading.Thread(target=self._work, args=(queue, results, stopping), daemon=True).start()
                 workers += 1
@@ -301,7 +319,7 @@ class Recording:
         """Ask one model until its queue is empty. An error stops all threads."""
         try:
             while (request := queue.get(stopping)) is not None:
-                verdict = self.ask_model(request)
+                verdict = failed(request, "over_budget", 0, queue.refusal) if queue.refusal else self.ask_model(request)
                 if queue.ended(request, verdict):
                     results.put((request, verdict))
                 if queue.failures >= MAX_FAILURES:
@@ -318,7 +336,7 @@ class Recording:
         within_s = (request.deadline_at - request.observed_at) / NS_PER_S
         try:
             answer = self._voters[request.model].answer(request, within_s)
-            verdict = answered(request, answer, _ms_since(began))
+            verdict = answered(request, answer, _ms_since(began) + answer.replayed_ms)
         except QuorumError:  # our own error, such as a full disk
             raise
         except Exception as error:  # noqa: BLE001 - any exception of a model client is the model's failure
@@ -346,7 +364,7 @@ class Recording:
 
     def _add_answer(self, request: VerdictRequested, verdict: Verdict) -> None:
         """Make an answer available to the replay. Not thread-safe."""
-        if not self._book.models[request.model].is_hosted:  # hosted calls are counted by their events
+        if not self._book.models[request.model].costs_money:  # hosted calls are counted by their events
             self.asked.calls[request.model] += 1
         key = request.model, self._parameters[request.model], request.prompt_sha256
         if isinstance(verdict, VerdictFailed) and not is_answer(verdict):
@@ -358,19 +376,22 @@ class Recording:
             self.asked.unusable += isinstance(verdict, VerdictFailed)
 
     def _worst_of(self, request: VerdictRequested) -> Decimal:
-        """Return the maximum cost of one call for a question."""
-        read = sent_bytes(render(request))
-        return worst_cost(self._prices[request.model], read, self._book.models[request.model].most_reply_tokens)
+        """Return the maximum cost of a question without retries."""
+        calls, read, model = worst_calls(self._book, request.model, sent_bytes(render(request)))
+        return calls * worst_cost(self._prices[request.model], read, model.most_reply_tokens)
 
     def paid(self) -> Decimal:
         """Return the cost of this process's calls so far, with open calls at their worst case."""
         with self._costs_lock:
             return sum(self.asked.cost_usd.values(), NOTHING)
 
-    def record_call(self, event: Call) -> None:
+    def record_call(self, event: CallEvent) -> None:
         """Record the event of a model call, and update the costs."""
         self._cassette.append(event)
+        if isinstance(event, ToolCalled):
+            return
         with self._costs_lock:
+            self._replies.add(event)
             costs = self.asked.cost_usd
             if isinstance(event, ModelCallStarted):
                 self.asked.calls[event.model] += 1

@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.connectors.models.answers import ANSWER_SCHEMA
-from quorum.connectors.models.prices import price_of, worst_cost, worst_tokens
+from quorum.connectors.models.prices import price_of, worst_calls, worst_cost, worst_tokens
 from quorum.connectors.models.prompts import likely_tokens, render, sent_bytes, tokens_by_part
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
@@ -33,9 +33,12 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
+from quorum.storage.known import Known
 
 LIKELY_REPLY_TOKENS = 250
 """Estimated length of an answer if none of the model's answers is recorded."""
+LIKELY_CALLS = 12
+"""Estimated number of calls of a voter that takes steps, until some of its answers are recorded."""
 MOSTLY = 0.5
 """Share of unusable answers above which a comparison of runs says nothing about their model."""
 Ask = Callable[[VerdictRequested], bool]
@@ -84,17 +87,18 @@ def missing(
     on_progress: Callable[[Progress], None],
     stopping: threading.Event,
     ask: Ask | None = None,
+    known: Known | None = None,
 ) -> list[VerdictRequested]:
     """Return the questions to outside models that have no answer and were not tried, in order of time.
 
-    Sets `asked.coverage`, which is complete if there are none.
+    Sets `asked.coverage`, which is complete if there are none. `known` learns the vetted texts.
     """
     wants = replace(book, on_unrecorded="ask")
     source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
     gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
     collector = Collector(gateway, book.analysts.screen, ask)
     past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
-    run = Backtest(wants, Data.streamed(source, past), collector)
+    run = Backtest(wants, Data.streamed(source, past), collector, sink=known)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
         run.stop = stopping.is_set()
@@ -121,9 +125,10 @@ def record_span(
     Raises QuorumError if a model keeps failing, ArchiveError if the cassette cannot be used, BookError if a price or a
     key is missing, and InterruptedRecordingError if `stopping` is set meanwhile. Answers are kept in every case.
     """
-    with Recording(book, cassette, run or recorded_run(book, *span[:3])) as recording:
+    known = Known.archived(book, *span[:3]) if book.has_tools else None
+    with Recording(book, cassette, run or recorded_run(book, *span[:3]), known.lookup if known else None) as recording:
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
-        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask):
+        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask, known):
             recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
                 break
@@ -183,22 +188,23 @@ def asked_outside(book: Book) -> list[str]:
 
 def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> Estimate:
     """Return the tokens and cost of asking a model these questions."""
-    settings = book.models[model]
-    price = price_of(settings, in_batch=settings.batch)
+    calls, added, settings = worst_calls(book, model, 0)
+    price, likely_calls = price_of(settings, in_batch=book.models[model].batch), min(calls, LIKELY_CALLS)
+    measured = recorded.mean_tokens(model, "prompt_tokens") if calls > 1 else 0
     form = likely_tokens(msgspec.json.encode(ANSWER_SCHEMA).decode())
     sizes, likely, parts = [], [], Counter[str]()
     for one in left:
         tokens = tokens_by_part(one) + Counter({"form of the answer": form})
-        sizes.append(sent_bytes(render(one)))
-        likely.append(tokens.total())
+        sizes.append(sent_bytes(render(one)) + added)
+        likely.append(measured or likely_calls * tokens.total())
         parts.update(tokens)
-    reply = recorded.mean_reply_tokens(model) or LIKELY_REPLY_TOKENS
-    worst = sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
+    reply = recorded.mean_tokens(model, "reply_tokens") or likely_calls * LIKELY_REPLY_TOKENS
+    worst = calls * sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
     return Estimate(
         model=model,
         questions=len(sizes),
-        prompt_tokens=sum(map(worst_tokens, sizes)),
-        reply_tokens=len(sizes) * settings.most_reply_tokens,
+        prompt_tokens=calls * sum(map(worst_tokens, sizes)),
+        reply_tokens=calls * len(sizes) * settings.most_reply_tokens,
         worst_usd=worst,
         worst_retried_usd=2 * worst,
         parts={name: (count, count * price.cost(1, 0)) for name, count in parts.items()},

@@ -139,12 +139,12 @@ class ReplayGateway:
 
 def parameters_of(book: Book) -> dict[str, str]:
     """Return the parameter digest of each outside model, by its name in the book."""
-    outside = {name: model for name, model in book.models.items() if model.is_outside}
+    outside = [name for name, model in book.models.items() if model.is_outside]
     if not outside:
         return {}
-    from quorum.connectors.models.provider import parameters_sha256  # noqa: PLC0415 - most books do not need it
+    from quorum.connectors.models.provider import parameters_in  # noqa: PLC0415 - most books do not need it
 
-    return {name: parameters_sha256(model) for name, model in outside.items()}
+    return {name: parameters_in(book, name) for name in outside}
 
 
 def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verdict:
@@ -184,12 +184,13 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         prompt_tokens=answer.prompt_tokens,
         reply_tokens=answer.reply_tokens,
         cost_usd=answer.cost_usd,
+        session=answer.session,
     )
 
 
 def with_costs(failure: VerdictFailed, paid: Answer | Verdict) -> VerdictFailed:
     """Return a failure with the parameters, tokens and cost of the calls that led to it."""
-    fields = "parameters_sha256", "prompt_tokens", "reply_tokens", "cost_usd"
+    fields = "parameters_sha256", "prompt_tokens", "reply_tokens", "cost_usd", "session"
     return replace(failure, **{name: getattr(paid, name) for name in fields})
 
 

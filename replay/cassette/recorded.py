@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right, insort
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeAlias
+from typing import Literal, TypeAlias
 
 import msgspec
 
@@ -49,7 +49,8 @@ class RecordedVerdicts:
 
     The same prompt may have been asked more than once, with different answers. A request gets the answer to that very
     request; otherwise the latest answer to its prompt that was requested no later than now; otherwise the earliest one.
-    This choice does not depend on earlier requests, so a resumed run gets the same answers.
+    This choice does not depend on earlier requests, so a resumed run gets the same answers. A voter that took steps may
+    have read more than its prompt, so its answer holds only for the time at which it was asked.
 
     Failures with reason `not_recorded` or `over_budget` mark a missing answer and are ignored. Answers that a model
     gave with other parameters are not used either.
@@ -102,16 +103,17 @@ class RecordedVerdicts:
         answers = self._by_key.get((request.model, parameters, request.prompt_sha256))
         if not answers:
             return None
-        return answers[max(0, bisect_right(answers, request.observed_at, key=_asked_at) - 1)]
+        found = answers[max(0, bisect_right(answers, request.observed_at, key=_asked_at) - 1)]
+        return None if found.session and _asked_at(found) != request.observed_at else found
 
     def answers(self, request: VerdictRequested, parameters: str = "") -> Sequence[Verdict]:
         """Return every recorded answer to a request's prompt."""
         return self._by_key.get((request.model, parameters, request.prompt_sha256), ())
 
-    def mean_reply_tokens(self, model: str) -> int:
-        """Return the mean length of a model's recorded answers in tokens, or 0 if it is unknown."""
-        counts = [
-            verdict.reply_tokens
+    def mean_tokens(self, model: str, field: Literal["prompt_tokens", "reply_tokens"]) -> int:
+        """Return the mean count in a model's recorded answers, or 0 if it is unknown."""
+        counts: list[int] = [
+            getattr(verdict, field)
             for (name, _, _), verdicts in self._by_key.items()
             if name == model
             for verdict in verdicts

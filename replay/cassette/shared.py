@@ -12,7 +12,7 @@ import msgspec
 
 from quorum.agents.voting.prompt import instruction_of
 from quorum.connectors.voters import offline_voters
-from quorum.replay.cassette.gateway import ReplayGateway, load_asked
+from quorum.replay.cassette.gateway import ReplayGateway, load_asked, parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict, check_voters
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.verdicts import VerdictRequested
@@ -52,7 +52,7 @@ class SharedAnswers:
         """Return the gateway of a run. Raises BookError, see `check_voters`."""
         check_voters(self._run, book)
         asking = book.name, book.models, book.on_unrecorded, book.features, book.analysts, instruction_of(book)
-        key = msgspec.json.encode(asking)
+        key = msgspec.json.encode((asking, parameters_of(book)))
         kept = self._kept.pop(key, {})
         while sum(map(len, self._kept.values())) > MAX_KEPT_VERDICTS:
             del self._kept[next(iter(self._kept))]

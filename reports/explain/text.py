@@ -30,9 +30,14 @@ def verdict_lines(why: Why) -> Iterator[str]:
     verdict = why.verdict
     yield from _block(f"verdict {verdict.id}", [*_answer_lines(verdict), *_origin(verdict)])
     yield from _prompt(why)
-    for call in why.calls:
-        yield from _block(f"call {call.started.attempt}", _call_lines(call))
-    if not why.calls:
+    steps = [(c.started.session, c.started.step, f"call {c.started.attempt}", _call_lines(c)) for c in why.calls]
+    steps += [
+        (each.session, each.step, each.tool, [*_lines(each.arguments), *_block("result:", _lines(each.result))])
+        for each in why.tool_calls
+    ]
+    for _, number, title, lines in sorted(steps, key=lambda step: step[:2]):
+        yield from _block(f"step {number}: {title}" if number else title, lines)
+    if not steps:
         outside = "not in this log; set --cassette to the folder of recorded calls"
         offline = "none: an offline voter, which reads the question's fields, not the prompt"
         yield from _block("calls", [outside if verdict.parameters_sha256 else offline])
@@ -153,7 +158,7 @@ def _call_lines(call: Call) -> list[str]:
     head = [
         f"{started.provider} {started.model_id}, {moment(started.observed_at)} UTC",
         f"parameters {started.parameters_sha256}",
-        f"sent sha256 {started.sent_sha256}: {same}",
+        *(_block("sent:", _lines(started.sent)) if started.session else [f"sent sha256 {started.sent_sha256}: {same}"]),
     ]
     if ended is None:
         return [

@@ -32,6 +32,7 @@ from quorum.schemas.events.verdicts import (
     PricePart,
     QuestionAsked,
     TextPart,
+    ToolCalled,
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
@@ -53,7 +54,7 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     started: ModelCallStarted
     ended: ModelCallEnded | None = None
     sent_is_prompt: bool
-    """Whether the digest of what was sent matches the prompt as it is rendered now."""
+    """Whether the digest of what was sent matches the prompt as it is rendered now. Not checked in a session."""
 
 
 class Cited(msgspec.Struct, frozen=True, kw_only=True):
@@ -74,6 +75,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     prompt_is_recorded: bool = True
     """Whether the question matches the digest in the request and in the verdict."""
     calls: tuple[Call, ...] = ()
+    tool_calls: tuple[ToolCalled, ...] = ()
     recorded: Answer | None = None
     """Recorded verdict that this one repeats without a call."""
     cited: tuple[Cited, ...] = ()
@@ -113,6 +115,7 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
         user=prompt.user if prompt else "",
         prompt_is_recorded=request is None or _is_recorded(request, verdict),
         calls=_calls(place, recorded or verdict, prompt),
+        tool_calls=tuple(_tool_calls(place, verdict)),
         recorded=recorded,
         cited=tuple(_cited(place, request, archives)) if request else (),
         vote=signal,
@@ -164,12 +167,22 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None) -> tuple[Cal
     for started in sorted(starts, key=lambda event: (event.observed_at, event.attempt)):
         before = calls[-1].ended if calls and started.attempt > 1 else None
         wrong = before.detail if before and before.outcome == "unparsable" else ""
-        sent = prompt is None or started.sent_sha256 == sent_sha256(corrected(prompt, wrong))
+        sent = prompt is None or bool(started.session) or started.sent_sha256 == sent_sha256(corrected(prompt, wrong))
         calls.append(Call(started=started, ended=ends.get(started.id), sent_is_prompt=sent))
     return tuple(calls)
 
 
+def _tool_calls(place: Finder, verdict: Answer) -> list[ToolCalled]:
+    """Return the other steps behind a verdict. A failure that names no session gets those of its request."""
+    link = verdict.session or (verdict.cause if isinstance(verdict, VerdictFailed) else "")
+    found = place.find([mark_of(link)], None, ToolCalled) if link else ()
+    return sorted((each for each in found if link in (each.session, each.cause)), key=lambda each: each.step)
+
+
 def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
+    if session := verdict.session:
+        yield from (e for e in place.find([mark_of(session)], None, ModelCallStarted) if e.session == session)
+        return
     started = [e for e in place.find([mark_of(verdict.cause)], None, ModelCallStarted) if e.cause == verdict.cause]
     started = [e for e in started if verdict.prompt_sha256 in ("", e.prompt_sha256)]  # other runs share request ids
     if started or not (verdict.parameters_sha256 and verdict.prompt_sha256):

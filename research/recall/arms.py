@@ -92,6 +92,8 @@ class History:
 
 def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]) -> History:
     """Replay a book without trading and return its unmasked questions. Raises BookError if they depend on trades."""
+    if book.has_tools:
+        raise BookError(f"book {book.name}: tools cannot be masked; set `tools: []` on its voters for this test")
     if book.questions_depend_on_trades:
         raise BookError(
             f"book {book.name}: with rag.show_to_models, or the slots account and votes, a question depends on earlier"

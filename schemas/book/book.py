@@ -368,7 +368,10 @@ class Book(Section, frozen=True, kw_only=True):
         if not any(prompt or name not in self.models or self.models[name].is_outside for name in self.asked):
             return ()
         has_side = self.strategy.rule != "none" and not self.has_portfolio
-        return tuple([slot for slot in slots_of(prompt.text if prompt else "") if slot.name != "rule" or has_side])
+        slots = [slot for slot in slots_of(prompt.text if prompt else "") if slot.name != "rule" or has_side]
+        if any("account" in model.tool_names for name, model in self.models.items() if name in self.asked):
+            slots.append(Slot("account", ""))  # the tool returns this part, so the question's hash covers what it read
+        return tuple(dict.fromkeys(slots))
 
     @property
     def retrieves(self) -> bool:
@@ -396,6 +399,11 @@ class Book(Section, frozen=True, kw_only=True):
     def asks_outside(self) -> bool:
         """Whether the book asks a hosted, local or Python model."""
         return any(self.models[name].is_outside for name in self.asked)
+
+    @property
+    def has_tools(self) -> bool:
+        """Whether the book asks a voter that has tools."""
+        return any(model.tool_names for name, model in self.models.items() if name in self.asked)
 
     @property
     def listings(self) -> tuple[tuple[int, ...], ...]:

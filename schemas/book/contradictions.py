@@ -346,7 +346,7 @@ def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"{field}.model", f"model {name!r} is not in `models`"
         elif name in taken:
             yield f"{field}.model", f"{name!r} is asked already; list it once, as a voter or as a candidate"
-        elif book.models[name].is_hosted and name not in book.budget.models:
+        elif book.models[name].costs_money and name not in book.budget.models:
             yield f"budget.models.{name}", "is required, or the candidate could spend what the voters need"
         if replaced not in book.analysts.models:
             yield f"{field}.replaces", f"model {replaced!r} is not in `analysts.models`"
@@ -357,11 +357,11 @@ def _rollout_contradictions(book: Book) -> Iterator[tuple[str, str]]:
 
 def _file_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for name, model in book.models.items():
-        for field, kind, example in (("code", "python", "voter.py"), ("weights", "local", "model.gguf")):
-            if model.kind == kind and getattr(model, field) is None:
+        for field, kinds, example in (("code", ("python", "agent"), "voter.py"), ("weights", ("local",), "model.gguf")):
+            if model.kind in kinds and getattr(model, field) is None:
                 yield f"models.{name}.{field}", f"is required: the path of a file, such as {example}"
-            if model.kind != kind and getattr(model, field) is not None:
-                yield f"models.{name}.{field}", f"applies only to a model of kind {kind}"
+            if model.kind not in kinds and getattr(model, field) is not None:
+                yield f"models.{name}.{field}", f"applies only to a model of kind {' or '.join(kinds)}"
 
 
 def _request_contradictions(name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
@@ -372,6 +372,24 @@ def _request_contradictions(name: str, model: ModelSettings) -> Iterator[tuple[s
         yield f"models.{name}.extra_body", "applies only to a hosted model"
     for field in reserved_fields(model.extra_body):
         yield f"models.{name}.extra_body", f"{field!r} is set by Quorum or has a setting of its own; remove it"
+
+
+def _step_contradictions(book: Book, name: str, model: ModelSettings) -> Iterator[tuple[str, str]]:
+    if model.tools and not (model.is_hosted or model.kind == "agent"):
+        yield f"models.{name}.tools", "applies only to a hosted model or one of kind agent"
+    if model.max_steps and not model.takes_steps:
+        yield f"models.{name}.max_steps", "applies only to an agent, or to a hosted model with `tools`"
+    if model.tool_names and book.analysts.mask and name in book.asked:
+        yield f"models.{name}.tools", "tools show names, dates and prices; set this to [], or turn analysts.mask off"
+    if model.tools and model.batch:
+        yield f"models.{name}.batch", "a model with tools cannot answer in a batch; turn it off"
+    if model.uses and model.kind != "agent":
+        yield f"models.{name}.uses", "applies only to a model of kind agent"
+    for used in model.uses:
+        if used not in book.models or not book.models[used].is_hosted:
+            yield f"models.{name}.uses", f"{used!r} is not a hosted model in `models`"
+        elif used in book.budget.models and name not in book.budget.models:
+            yield f"budget.models.{name}", f"is required, because the caps of {used!r} do not cover an agent's calls"
 
 
 def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
@@ -389,6 +407,7 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         if model.batch and book.questions_depend_on_trades:
             yield f"models.{name}.batch", "this book's questions depend on the answers before them; turn it off"
         yield from _request_contradictions(name, model)
+        yield from _step_contradictions(book, name, model)
     for name in book.budget.models:
         if name not in book.models:
             yield f"budget.models.{name}", "no such model is in `models`"

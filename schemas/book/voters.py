@@ -24,16 +24,18 @@ messages, whatever changes the number of tokens that are paid for, the answer's 
 Provider = Literal["bedrock", "openai", "anthropic"]
 HOSTED: tuple[Provider, ...] = get_args(Provider)
 """Providers of models that are called over a network and cost money."""
+Tool = Literal["candles", "indicator", "news", "fundamentals", "documents", "account"]
+AGENT_STEPS, HOSTED_STEPS = 100, 5
 
 
 class ModelSettings(Section, frozen=True, kw_only=True):
-    """A voter: a built-in offline one, a Python function, a local language model, or a model that a provider runs.
+    """A voter: a built-in offline one, a Python function, an agent, a local language model, or a hosted one.
 
     API keys are read only from the environment, which also defines the host that each may be sent to
     (`connectors.keys`).
     """
 
-    kind: Literal["vader", "textblob", "trend", "finance", "letters", "coin", "python", "local", Provider]
+    kind: Literal["vader", "textblob", "trend", "finance", "letters", "coin", "python", "agent", "local", Provider]
     """Kind of voter. `vader`, `textblob`, `trend`, `finance`, `letters` and `coin` are built in and work offline.
     `openai` is any compatible server."""
     latency_ms: Delay = 200
@@ -70,11 +72,17 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     batch: bool = False
     """For kinds `openai` and `anthropic`: record through the batch API, for about half the price and within a day."""
     max_concurrent: Annotated[int, within(1, 256)] = 16
-    """Maximum number of calls to a hosted model that are in flight at once."""
+    """Maximum number of questions that a hosted model or an agent works on at once."""
     max_calls_per_min: Count | None = None
     """Maximum number of calls per minute; null is no limit."""
     code: Code | None = None
-    """For kind `python`: the file that defines `vote(question)`."""
+    """For kinds `python` and `agent`: the file that defines `vote(question)`."""
+    uses: tuple[str, ...] = ()
+    """For kind `agent`: the book's hosted models that it may call. Their cost counts as the agent's."""
+    tools: tuple[Tool, ...] | None = None
+    """What an agent or a hosted model may look up. Null is all but `account` for an agent, and none for a model."""
+    max_steps: Annotated[int, within(1, 1_000)] | None = None
+    """Maximum number of tool calls, and of model calls, for one question. Null is 100 for an agent, else 5."""
     weights: Weights | None = None
     """For kind `local`: the model's GGUF file."""
 
@@ -91,7 +99,27 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     @property
     def is_outside(self) -> bool:
         """Return whether the model's answers must be recorded, because asking again may give others."""
-        return self.is_hosted or self.kind in ("python", "local")
+        return self.is_hosted or self.kind in ("python", "agent", "local")
+
+    @property
+    def costs_money(self) -> bool:
+        """Whether the voter is a hosted model, or calls one."""
+        return self.is_hosted or bool(self.uses)
+
+    @property
+    def tool_names(self) -> tuple[str, ...]:
+        """The tools that the voter has."""
+        return get_args(Tool)[:-1] if self.tools is None and self.kind == "agent" else self.tools or ()
+
+    @property
+    def takes_steps(self) -> bool:
+        """Whether the voter may call tools or models before it answers."""
+        return self.kind == "agent" or bool(self.tools)
+
+    @property
+    def most_steps(self) -> int:
+        """`max_steps`, or its default."""
+        return self.max_steps or (HOSTED_STEPS if self.is_hosted else AGENT_STEPS)
 
     @property
     def first_reply_tokens(self) -> int:
@@ -106,7 +134,7 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     @property
     def concurrent_calls(self) -> int:
         """Maximum number of questions that an outside model is asked at once."""
-        return self.max_concurrent if self.is_hosted else 1
+        return self.max_concurrent if self.is_hosted or self.takes_steps else 1
 
 
 class Caps(Section, frozen=True, kw_only=True):

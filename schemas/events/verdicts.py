@@ -206,6 +206,8 @@ class VerdictGiven(Event, frozen=True, kw_only=True):
     """Model version that the provider reported."""
     repeats: Label = ""
     """Id of the recorded verdict that this one repeats without a new call."""
+    session: Label = ""
+    """Id of the steps that an agent, or a model with tools, took for this answer."""
     prompt_tokens: Count = 0
     reply_tokens: Count = 0
     cost_usd: Amount = NOTHING
@@ -228,6 +230,7 @@ class VerdictFailed(Event, frozen=True, kw_only=True):
     prompt_sha256: Label = ""
     parameters_sha256: Label = ""
     repeats: Label = ""
+    session: Label = ""
     prompt_tokens: Count = 0
     reply_tokens: Count = 0
     cost_usd: Amount = NOTHING
@@ -254,6 +257,11 @@ class ModelCallStarted(Event, frozen=True, kw_only=True):
     sent_sha256: Name
     """Hash of what was sent: the prompt as the model reads it."""
     worst_cost_usd: Amount
+    session: Label = ""
+    step: Count = 0
+    """Place of the call in its session, if it has one."""
+    sent: Text = ""
+    """In a session: the messages since the model's last turn, cut to the maximum length of a text."""
 
 
 class ModelCallEnded(Event, frozen=True, kw_only=True):
@@ -281,3 +289,20 @@ class ModelCallEnded(Event, frozen=True, kw_only=True):
         """Replace any zero with the default object: msgspec leaves defaults off the wire by identity."""
         if self.cost_usd is not NOTHING and not self.cost_usd:
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
+
+
+class ToolCalled(Event, frozen=True, kw_only=True):
+    """A voter took a step that cost nothing: it called a tool, got a recorded reply, or was refused something.
+
+    `cause` is the request.
+    """
+
+    model: Name
+    session: Name
+    step: PositiveInt
+    tool: Label
+    arguments: Text
+    result: Text
+
+
+CallEvent = ModelCallStarted | ModelCallEnded | ToolCalled

@@ -23,7 +23,7 @@ SERIES = ("series", "funding")
 
 def may_read_series(book: Book) -> bool:
     """Return whether a book may need any, without running its code. A model can import its features from elsewhere."""
-    if any(slot.is_expression and "series" in slot.name for slot in book.slots):
+    if book.has_tools or any(slot.is_expression and "series" in slot.name for slot in book.slots):
         return True
     return not isinstance(rule := book.strategy.rule, str) and (rule.files is not None or "series" in rule.source)
 

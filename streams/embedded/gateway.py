@@ -11,6 +11,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import (
+    CallEvent,
     ModelCallStarted,
     QuestionAsked,
     VerdictFailed,
@@ -21,6 +22,7 @@ from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.models.accounts import HISTORY_NS, ModelCall
 from quorum.streams.models.answering import Answering, askable
+from quorum.streams.models.knowing import live_clients
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 
@@ -43,7 +45,8 @@ class Gateway(Part):
 
     def open(self) -> Answering:
         """Return the models, with the last day's spending and answers."""
-        answering = Answering(self._books, self._log.publisher(self._clock).publish, self._clock)
+        publish = self._log.publisher(self._clock).publish
+        answering = Answering(self._books, publish, self._clock, outside=live_clients(self._log))
         calls = [call for call in self._recent(CALLS) if isinstance(call, ModelCall)]
         for account in answering.accounts.values():
             for call in calls:
@@ -65,7 +68,7 @@ class Gateway(Part):
         for account in answering.accounts.values():
             account.update_metrics()
 
-    def append(self, event: ModelCall) -> None:
+    def append(self, event: CallEvent) -> None:
         """Store a call's start, or raise LogError. If its end is lost, the call counts at its worst-case cost."""
         with suppress(*(() if isinstance(event, ModelCallStarted) else (LogError,))):
             self._log.store.append([(CALLS, event)], self._clock())

@@ -16,7 +16,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import LogError
 from quorum.schemas.events.notices import Severity
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
+from quorum.schemas.events.verdicts import CallEvent, ModelCallEnded, ModelCallStarted
 from quorum.streams.models.asking import drained
 from quorum.streams.monitoring import metrics
 
@@ -24,14 +24,14 @@ ModelCall = ModelCallStarted | ModelCallEnded
 HISTORY_NS = NS_PER_DAY
 """How far back to read. It covers the current UTC day and every question that can still be open."""
 SPAN_NS = {"hour": 60 * NS_PER_MIN, "day": NS_PER_DAY}
-ModelClients = Callable[[Book, Budget, Callable[[ModelCall], None], Callable[[], int]], Mapping[str, Voter]]
+ModelClients = Callable[[Book, Budget, Callable[[CallEvent], None], Callable[[], int]], Mapping[str, Voter]]
 """Builds the outside models of a book, as `connectors.models.model_clients` does."""
 
 
 class CallWriter(Protocol):
     """Stores model calls."""
 
-    def append(self, event: ModelCall) -> None:
+    def append(self, event: CallEvent) -> None:
         """Write an event. Raises LogError if a call's start cannot be stored: do not make the call."""
 
 
@@ -46,7 +46,7 @@ class Account:
         self.budget = CappedBudget(book.budget, self._on_cap_alert)
         self._retries: SimpleQueue[ModelCallStarted] = SimpleQueue()
 
-    def record_call(self, event: ModelCall) -> None:
+    def record_call(self, event: CallEvent) -> None:
         """Write a call's start or end to the log. For a start, return once it is stored.
 
         Raises LogError if no call may be made.
@@ -59,7 +59,7 @@ class Account:
         if isinstance(event, ModelCallStarted):
             if event.attempt > 1:
                 self._retries.put(event)
-        else:
+        elif isinstance(event, ModelCallEnded):
             metrics.model_call(self.book.models[event.model].kind, event)
 
     def retries(self) -> Iterator[ModelCallStarted]:

@@ -18,7 +18,7 @@ from confluent_kafka import KafkaException
 
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.verdicts import ModelCallStarted, VerdictFailed, VerdictGiven
+from quorum.schemas.events.verdicts import CallEvent, ModelCallStarted, VerdictFailed, VerdictGiven
 from quorum.schemas.topics import CALLS, VERDICTS
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import offset_at, read_back, read_events
@@ -41,7 +41,7 @@ CONFIRM_S = 20.0
 class _PendingWrite:
     """An event waiting to be written, and its result for the thread that waits."""
 
-    def __init__(self, event: ModelCall) -> None:
+    def __init__(self, event: CallEvent) -> None:
         self.event = event
         self.done = threading.Event()
         self.failure = "Kafka has not confirmed the start in time"
@@ -61,7 +61,7 @@ class CallLog:
         self._thread = threading.Thread(target=self._run, name=f"calls-{partition}", daemon=True)
         self._thread.start()
 
-    def append(self, event: ModelCall) -> None:
+    def append(self, event: CallEvent) -> None:
         """Write an event. For a call's start, wait until Kafka confirms it.
 
         Raises KafkaError if a start cannot be written: do not make the call. If an end cannot be written, the call
@@ -229,12 +229,12 @@ class CallLogs:
         started: list[ModelCallStarted] = []
         for message in read_back(self._kafka, CALLS, partition, start):
             call, offset = read_own(message, Event), cast("int", message.offset())
-            if not isinstance(call, ModelCall):
+            if not isinstance(call, CallEvent):
                 place = f"{CALLS}/{partition}/{offset}"
                 raise KafkaError(f"{place}: not a model call, so past spending is unknown; delete this record")
             self._offsets[partition] = offset + 1
             account = self._books.get(call.book)
-            if account is None or header_of(message, WRITER) == self._writer.encode():
+            if not (account and isinstance(call, ModelCall)) or header_of(message, WRITER) == self._writer.encode():
                 continue
             account.budget.apply(call)
             if isinstance(call, ModelCallStarted):

@@ -14,7 +14,6 @@ from typing import cast
 
 from confluent_kafka import Consumer, Message, TopicPartition
 
-from quorum.connectors.models import model_clients
 from quorum.connectors.voters import Voter, offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, failed
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict
@@ -29,10 +28,12 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.models.accounts import ModelClients
 from quorum.streams.models.answering import Answering
 from quorum.streams.models.asking import latency_ms
 from quorum.streams.models.calls import CallLogs
+from quorum.streams.models.knowing import live_clients
 from quorum.streams.monitoring.health import Health
 from quorum.streams.records import Record, refusal
 from quorum.streams.supervision import Part, Turns, until_stopped
@@ -85,7 +86,7 @@ class Gateway(Part):
         *,
         worker: str = "",
         voters: Callable[[Book], Mapping[str, Voter]] = offline_voters,
-        outside: ModelClients = model_clients,
+        outside: ModelClients | None = None,
         rehearsal: RecordedVerdicts | None = None,
         health: Health | None = None,
         clock: Callable[[], int] = time.time_ns,
@@ -103,6 +104,7 @@ class Gateway(Part):
         }
         self._is_rehearsal = rehearsal is not None
         live = [] if self._is_rehearsal else list(books)
+        outside = outside or live_clients(KafkaLog(kafka))
         self._answering = Answering(
             live, self._publish, clock, on_finished=self._finish, voters=voters, outside=outside
         )

@@ -157,7 +157,7 @@ def terms_of(books: Sequence[Book]) -> dict[tuple[str, str], Terms]:
             model.concurrent_calls,
             None if model.max_calls_per_min is None else Rate(model.max_calls_per_min),
             circuits[endpoint_of(model)],
-            AnswerCircuit("/".join(name)) if model.is_hosted else None,
+            AnswerCircuit("/".join(name)) if model.costs_money else None,
         )
         for name, model in outside.items()
     }

@@ -39,7 +39,9 @@ class Recall:
         """Start empty."""
         self._max_answers = max_answers
         self._parameters = {book.name: parameters_of(book) for book in books}
-        self._functions = {(book.name, name) for book in books for name, model in book.models.items() if model.code}
+        self._functions = {
+            (book.name, name) for book in books for name, model in book.models.items() if model.code or model.tools
+        }
         self._answers: OrderedDict[Key, VerdictGiven] = OrderedDict()
 
     def __len__(self) -> int:
@@ -49,7 +51,7 @@ class Recall:
     def key(self, request: VerdictRequested) -> Key | None:
         """Return the key of a request to an outside model; None if its prompt cannot be rendered.
 
-        A Python voter has no key either: it sees more than the rendered prompt, so it is asked every time. Nor has a
+        A Python voter, or one with tools, has no key either: it sees more than the rendered prompt. Nor has a
         masked portfolio, in which the same names may stand for other instruments.
         """
         if (request.book, request.model) in self._functions or (

@@ -17,6 +17,7 @@ NEEDS_UNIX = (
     "api/work/jobs.py",  # refuses to start a job on Windows
     "testkit/conformance/supervised.py",
     "connectors/feeds/tail.py",
+    "connectors/models/agent/child.py",
     "connectors/models/own/",  # Python voters and local models
     "connectors/store/cache.py",  # archives on S3
 )

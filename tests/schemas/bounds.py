@@ -90,7 +90,7 @@ NUMBERS = {
         ActionApplied.new_shares ActionApplied.old_shares
         BookMoved.entries BarClosed.interval_ns HistoryGiven.interval_ns SentimentMeasured.interval_ns
         VerdictGiven.horizon_ms OutcomeMeasured.horizon_ms PredictionsScored.predictions
-        ModelCallStarted.attempt Vote.weight TradeClosed.number Neighbour.number""",
+        ModelCallStarted.attempt ToolCalled.step Vote.weight TradeClosed.number Neighbour.number""",
     "not negative": """
         PastBar.volume TermsPart.bar_s TermsPart.horizon_min TermsPart.every_min AccountPart.positions
         TradesReviewed.trades TradesReviewed.losses TradesReviewed.missing Sample.trades Sample.wins Sample.others
@@ -99,7 +99,7 @@ NUMBERS = {
         TweetPosted.followers TweetPosted.retweets SentimentMeasured.tweets SentimentMeasured.news
         VerdictGiven.prompt_tokens VerdictGiven.reply_tokens VerdictGiven.latency_ms VerdictFailed.latency_ms
         VerdictFailed.prompt_tokens VerdictFailed.reply_tokens ModelCallEnded.prompt_tokens ModelCallEnded.reply_tokens
-        ModelCallEnded.latency_ms OutcomeMeasured.best_pct
+        ModelCallEnded.latency_ms ModelCallStarted.step OutcomeMeasured.best_pct
         PredictionsScored.gains_pct PredictionsScored.losses_pct PredictionsScored.profit_factor
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
         InstructionPart.sample ActionApplied.factor
@@ -202,7 +202,7 @@ MULTILINE = {
     240_000: "BookChangeRequested.settings BookChanged.settings",
     20_000: """
         TweetPosted.text NewsPublished.text VerdictGiven.reasoning ModelCallEnded.reply AlertRaised.text
-        ProcessingFailed.error
+        ProcessingFailed.error ModelCallStarted.sent ToolCalled.arguments ToolCalled.result
         InstructionPart.text TextPart.text""",
     2_000: """
         Passage.text PassagesRequested.query PassagesRetrieved.failure
@@ -232,6 +232,8 @@ MAY_BE_EMPTY = """
     VerdictGiven.parameters_sha256 VerdictGiven.model_version VerdictGiven.repeats VerdictFailed.parameters_sha256
     VerdictFailed.repeats ModelCallEnded.detail ModelCallEnded.reply ModelCallEnded.reply_sha256
     PositionPredicted.features PredictionFailed.error
+    VerdictGiven.session VerdictFailed.session ModelCallStarted.session ModelCallStarted.sent ToolCalled.tool
+    ToolCalled.arguments ToolCalled.result
     ModelCallEnded.model_version PositionAdjusted.order ExecutorReported.problem
     VerdictGiven.reasoning VerdictGiven.risk_note VerdictGiven.prompt_sha256 VerdictGiven.reply_sha256
     VerdictFailed.detail VerdictFailed.prompt_sha256 OrderAccepted.venue_order OrderRejected.reason

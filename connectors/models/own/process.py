@@ -29,7 +29,7 @@ from quorum.schemas.book.code import Code
 from quorum.schemas.codec import encode
 from quorum.schemas.events.verdicts import VerdictRequested
 
-_STDERR = 2
+STDERR = 2
 
 
 class ProcessVoter:
@@ -58,7 +58,7 @@ class ProcessVoter:
         code, file = self._settings.code, self._settings.file
         if code is not None and not self._may_run(code):
             self.close()
-            return no_opinion("unavailable", f"{code} is not trusted on this machine; run `quorum strategy trust FILE`")
+            return untrusted(code)
         if until - time.monotonic() < MIN_CALL_S:
             return no_opinion("timeout", "no time is left for a call")
         try:
@@ -104,15 +104,20 @@ class _Child:
                 [sys.executable, "-u", "-m", f"{__package__}.child", str(theirs.fileno())],
                 env=os.environ | safe_variables(),
                 stdin=subprocess.PIPE,
-                stdout=_STDERR,  # a voter's prints must not mix with a command's results
+                stdout=STDERR,  # a voter's prints must not mix with a command's results
                 pass_fds=[theirs.fileno()],
                 start_new_session=True,  # Ctrl-C lets the current answer finish
             )
-        self.kill = weakref.finalize(self, _kill, process)
+        self.kill = weakref.finalize(self, kill_group, process)
         self.pipe.send_bytes(encode(settings))
 
 
-def _kill(process: subprocess.Popen[bytes]) -> None:
+def untrusted(code: Code) -> Answer:
+    """Return the failure of a voter whose file may not run."""
+    return no_opinion("unavailable", f"{code} is not trusted on this machine; run `quorum strategy trust FILE`")
+
+
+def kill_group(process: subprocess.Popen[bytes]) -> None:
     """Kill a process and those that it started, and wait for it."""
     with process, suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for a process that ended
         os.killpg(process.pid, signal.SIGKILL)

@@ -19,6 +19,7 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.checks import check
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.verdicts import (
+    CallEvent,
     InstructionPart,
     ModelCallEnded,
     ModelCallStarted,
@@ -109,12 +110,12 @@ class Desk:
     """A ModelClient with its budget and the events that it emitted."""
 
     def __init__(self, settings: ModelSettings, provider: Provider | None = None, **budget: Any) -> None:
-        self.events: list[ModelCallStarted | ModelCallEnded] = []
+        self.events: list[CallEvent] = []
         self.budget = CappedBudget(BudgetSettings(**budget))
         provider = provider or provider_of(settings, 20.0)
         self.model_client = ModelClient("m", settings, provider, self.budget, self._emit, time.time_ns)
 
-    def _emit(self, event: ModelCallStarted | ModelCallEnded) -> None:
+    def _emit(self, event: CallEvent) -> None:
         check(event)
         assert decode(encode(event)) == event
         self.events.append(event)

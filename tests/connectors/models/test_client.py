@@ -21,7 +21,7 @@ from quorum.replay.cassette.gateway import answered
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, VerdictRequested
+from quorum.schemas.events.verdicts import CallEvent, ModelCallStarted, VerdictRequested
 from tests.agents.builders import clock, make_book
 from tests.agents.scene import Scene, all_of
 from tests.connectors.models.asking import PRICES, Desk, question
@@ -49,6 +49,9 @@ class Stub:
         if isinstance(act, Exception):
             raise act
         return act if isinstance(act, Reply) else act()
+
+    def chat(self, chat: object, within_s: float, reply_tokens: int) -> Reply:
+        raise NotImplementedError
 
 
 def ask(*script: Act, within_s: float = 30.0, **budget: Any) -> tuple[Answer, Desk, Stub]:
@@ -199,7 +202,7 @@ def test_makes_no_call_if_persisting_its_start_event_takes_too_long(monotonic: M
     desk = Desk(SETTINGS, stub)
     emit = desk.model_client._emit
 
-    def slow(event: ModelCallStarted | ModelCallEnded) -> None:
+    def slow(event: CallEvent) -> None:
         emit(event)
         monotonic.return_value += 0.8 if isinstance(event, ModelCallStarted) else 0.0
 

@@ -1,0 +1,1 @@
+"""Voters that take steps before they answer: programs, and hosted models with tools."""

@@ -1,0 +1,249 @@
+"""The steps that one voter takes for one question. Each is counted and recorded, and none begins after the end.
+
+A program may catch an error and answer anyway. If the budget, a provider or the data failed it, that answer is not its
+opinion, and the question fails.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from hashlib import sha256
+from http import HTTPStatus
+from typing import Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from quorum.connectors.archive.tidy import tidied
+from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
+from quorum.connectors.models.budget import OverBudgetError
+from quorum.connectors.models.chat import Chat
+from quorum.connectors.models.client import MIN_CALL_S, Call, Emit, ModelClient, Step, failure_of
+from quorum.connectors.models.dialect import MAX_LESSONS
+from quorum.connectors.models.provider import CallError, Reply, name_of
+from quorum.connectors.voters.protocol import Answer, Failure
+from quorum.schemas.book.book import ModelSettings
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.verdicts import (
+    ModelCallEnded,
+    ModelCallStarted,
+    TextPart,
+    ToolCalled,
+    VerdictRequested,
+)
+
+
+class Replies:
+    """The recorded replies in conversations. One answers only the same request within the same question."""
+
+    def __init__(self) -> None:
+        self._open: dict[str, tuple[str, ...]] = {}
+        self.by_key: dict[tuple[str, ...], list[ModelCallEnded]] = {}
+
+    def add(self, call: ModelCallStarted | ModelCallEnded) -> None:
+        """Take the next event of a cassette. A reply that was too long for its event is not kept."""
+        if isinstance(call, ModelCallStarted):
+            if call.session:
+                self._open[call.id] = call.model, call.prompt_sha256, call.parameters_sha256, call.sent_sha256
+        elif (
+            (key := self._open.pop(call.cause, None))
+            and call.outcome == "answered"
+            and sha256(call.reply.encode()).hexdigest() == call.reply_sha256
+        ):
+            self.by_key.setdefault(key, []).append(call)
+
+
+class Means(NamedTuple):
+    """What a voter has for its steps."""
+
+    settings: ModelSettings
+    parameters_sha256: str
+    clients: Mapping[str, ModelClient]
+    """The models that it may call, by their names in the book. They charge this voter."""
+    lookup: Lookup
+    replies: Replies
+    emit: Emit
+    clock: Callable[[], int]
+
+
+class StepError(Exception):
+    """A step was refused or has failed."""
+
+    def __init__(self, status: HTTPStatus, reason: str) -> None:
+        super().__init__(reason)
+        self.status = status
+
+
+class Session:
+    """Thread-safe. Methods that take a step raise StepError."""
+
+    def __init__(self, means: Means, request: VerdictRequested, until: float) -> None:
+        """`until` is the monotonic time at which the session ends, in s."""
+        self.means, self.request, self.until = means, request, until
+        self.id = secrets.token_hex(12)
+        self.taken: Counter[str] = Counter()
+        """Number of steps by kind: `tool` and `model`."""
+        self.failures: dict[str, Failure] = {}
+        """What voids the answer. A failed call is forgiven if it succeeds later, and a bad request if any call does."""
+        self._changed = threading.Condition()
+        self._under_way = self._replayed_ms = 0
+        self._calls: list[Call] = []
+        self._sent: Counter[str] = Counter()
+        self._texts: list[TextPart] = []
+        self._error: QuorumError | None = None
+
+    @contextmanager
+    def _step(self, kind: str) -> Iterator[int]:
+        """Admit a step, and yield its number."""
+        most = self.means.settings.most_steps
+        with self._changed:
+            if time.monotonic() >= self.until:
+                raise StepError(HTTPStatus.GONE, "the question is closed")
+            if self.taken[kind] >= most:
+                reason = f"more than {most} {kind} calls for one question; raise max_steps"
+                self.failures["steps"] = Failure(reason="refused", detail=reason)
+                raise StepError(HTTPStatus.FORBIDDEN, reason)
+            self.taken[kind] += 1
+            self._under_way, number = self._under_way + 1, self.taken.total()
+        try:
+            yield number
+        except StepError:
+            raise
+        except Exception as error:  # noqa: BLE001 - its message may quote a later row of the archive
+            self.until, self._error = 0.0, error if isinstance(error, QuorumError) else self._error
+            self.failures["own"] = Failure(reason="unavailable", detail=f"a step failed by a {type(error).__name__}")
+            raise StepError(HTTPStatus.GONE, "the question is closed") from None
+        finally:
+            with self._changed:
+                self._under_way -= 1
+                self._changed.notify_all()
+
+    def _record(self, number: int, tool: str, arguments: str, result: str) -> None:
+        request, at = self.request, self.means.clock()
+        self.means.emit(
+            ToolCalled(
+                id=f"{self.id}/{number}",
+                key=request.book,
+                book=request.book,
+                cause=request.id,
+                occurred_at=at,
+                observed_at=at,
+                model=request.model,
+                session=self.id,
+                step=number,
+                tool=name_of(tool),
+                arguments=tidied("text", arguments),
+                result=tidied("text", result),
+            )
+        )
+
+    def tool(self, name: str, arguments: str) -> tuple[str, bool]:
+        """Return the result of a tool, and whether it is an error."""
+        with self._step("tool") as number:
+            try:
+                rows = self.means.lookup(self.request, query_of(name, arguments, self.means.settings.tool_names))
+                result, is_error = result_of(rows), False
+            except ToolError as error:
+                rows, result, is_error = [], result_of([{"error": tidied("id", str(error))}]), True
+            self._texts.extend(
+                TextPart(
+                    cites=self.id,
+                    observed_at=0,
+                    source=row["source"] + row.get("title", ""),
+                    text=row["text"],
+                    sentiment=0.0,
+                )
+                for row in rows
+                if "text" in row
+            )
+            self._record(number, name, arguments, result)
+            return result, is_error
+
+    def refusal(
+        self, what: Literal["network", "request"], arguments: str, status: HTTPStatus, reason: str
+    ) -> StepError:
+        """Record an attempt that is not allowed, and return its error."""
+        with self._step("tool") as number:
+            self._record(number, what, arguments, f"refused: {reason}")
+            if what == "request":
+                self.failures[what] = Failure(reason="unavailable", detail=reason)
+        return StepError(status, reason)
+
+    def chat(self, chat: Chat) -> Reply:
+        """Return a model's reply, recorded or paid for. Its text is a `Turn`."""
+        client, chat = self.means.clients[chat.model], replace(chat, stream=None, stream_options=None, user=None)
+        key = self.request.model, self.request.prompt_sha256, client.parameters, (sent := chat.sha256)
+        with self._step("model") as number:
+            with self._changed:  # a program that samples one request several times gets several replies
+                recorded = self.means.replies.by_key.get(key, [])[self._sent[sent] :]
+                self._sent[sent] += 1
+                self._replayed_ms += recorded[0].latency_ms if recorded else 0
+            if recorded:
+                ended = recorded[0]
+                self._record(number, f"recorded reply of {chat.model}", chat.latest, ended.reply)
+                reply = Reply(text=ended.reply, prompt_tokens=ended.prompt_tokens, reply_tokens=ended.reply_tokens)
+            else:
+                reply = self._paid(client, chat, Step(self.id, number, chat.latest))
+            self.failures.pop(sent, None)
+            self.failures.pop("request", None)
+            return reply
+
+    def _paid(self, client: ModelClient, chat: Chat, step: Step) -> Reply:
+        for attempt in range(1, MAX_LESSONS + 2):
+            if self.until - time.monotonic() < MIN_CALL_S:
+                self.failures["time"] = Failure(reason="timeout", detail="no time is left for a call")
+                raise StepError(HTTPStatus.GONE, "the question is closed")
+            try:
+                call = client.chat(self.request, chat, step, attempt, self.until)
+            except OverBudgetError as over:
+                self.failures["budget"] = Failure(reason="over_budget", detail=str(over))
+                self._record(step.number, chat.model, step.sent, f"refused: {over}")
+                raise StepError(HTTPStatus.PAYMENT_REQUIRED, "the call could exceed the budget") from None
+            self._calls.append(call)
+            if not isinstance(error := call.result, CallError):
+                return call.reply
+            if not error.is_reworded:
+                break
+        assert isinstance(error, CallError)  # noqa: S101
+        is_about_request = error.complaint and not error.may_retry  # the program may well ask in another form
+        self.failures["request" if is_about_request else chat.sha256] = failure_of(error)
+        raise StepError(HTTPStatus.SERVICE_UNAVAILABLE if error.may_retry else HTTPStatus.BAD_REQUEST, error.detail)
+
+    def read_chat(self, body: bytes) -> Chat:
+        """Read a program's request."""
+        try:
+            chat = msgspec.json.decode(body, type=Chat)
+            if chat.model in self.means.clients:
+                return chat
+            reason = f"`model` must be one that the agent `uses`: {', '.join(self.means.clients) or 'none'}"
+        except (msgspec.DecodeError, RecursionError, UnicodeError) as error:
+            reason = tidied("id", f"the endpoint does not take this request: {error}")
+        raise self.refusal("request", body.decode(errors="replace"), HTTPStatus.BAD_REQUEST, reason)
+
+    @property
+    def with_texts(self) -> VerdictRequested:
+        """The request with the texts that tools have returned. An answer must not be copied from those either."""
+        return replace(self.request, prompt=(*self.request.prompt, *self._texts))
+
+    def end(self, answer: Answer) -> Answer:
+        """Wait for the steps under way, and add their cost to an answer. Raises QuorumError if data or log failed."""
+        with self._changed:
+            self.until = 0.0
+            self._changed.wait_for(lambda: not self._under_way)
+        if self._error:
+            raise self._error
+        return replace(
+            answer,
+            said=self.failures.get("budget") or next(iter(self.failures.values()), answer.said),
+            parameters_sha256=self.means.parameters_sha256,
+            session=self.id,
+            replayed_ms=self._replayed_ms,
+            prompt_tokens=sum((call.reply.prompt_tokens for call in self._calls), answer.prompt_tokens),
+            reply_tokens=sum((call.reply.reply_tokens for call in self._calls), answer.reply_tokens),
+            cost_usd=sum((call.cost_usd for call in self._calls), answer.cost_usd),
+        )

@@ -1,0 +1,165 @@
+"""The two voters that take steps. Both are thread-safe, and keep nothing from one question to the next."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from msgspec import json
+from msgspec.structs import replace
+
+from quorum import formats
+from quorum.connectors.models.agent.server import POLL_S, serving
+from quorum.connectors.models.agent.session import Means, Session, StepError
+from quorum.connectors.models.agent.tools import QUERIES, function_of
+from quorum.connectors.models.answers import FORM, MAX_ANSWER_BYTES, answer_of
+from quorum.connectors.models.chat import Chat, Message, Offer, Turn
+from quorum.connectors.models.client import SPARE_S, Step
+from quorum.connectors.models.mask import as_shown, scaled_back
+from quorum.connectors.models.own.process import STDERR, kill_group, untrusted
+from quorum.connectors.models.prompts import quoted, render
+from quorum.connectors.models.provider import name_of, quotable
+from quorum.connectors.models.reading import opinion_in
+from quorum.connectors.voters.protocol import Answer, no_opinion
+from quorum.importpath import safe_variables
+from quorum.schemas.base import base_of
+from quorum.schemas.book.code import Code
+from quorum.schemas.events.verdicts import InstructionPart, VerdictRequested
+
+RESEARCH = (
+    "Before you are asked for that answer, you may call the tools to look up what the question lacks. Calls left:"
+    " {left}. Do not answer yet: once you know enough, say only DONE."
+)
+CALL_CHARS = 1_000
+_INHERITED = ("PATH", "LANG", "LC_ALL", "LD_LIBRARY_PATH")
+"""All that a program gets of the environment, which holds the keys of providers and venues."""
+
+
+class SteppingVoter(ABC):
+    """Answers each question in a session of its own."""
+
+    def __init__(self, means: Means) -> None:
+        self._means = means
+        self._open: set[Session] = set()
+
+    def answer(self, request: VerdictRequested, within_s: float) -> Answer:
+        if self._means.settings.tool_names and any(type(p) is InstructionPart and p.mask for p in request.prompt):
+            return no_opinion("unavailable", "tools cannot be masked")
+        session = Session(self._means, request, time.monotonic() + within_s - SPARE_S)
+        self._open.add(session)
+        try:
+            return session.end(self._answer(session))
+        finally:
+            session.until = 0.0
+            self._open.discard(session)
+
+    def close(self) -> None:
+        """End all sessions, and with them their programs."""
+        for session in self._open.copy():
+            session.until = 0.0
+
+    @abstractmethod
+    def _answer(self, session: Session) -> Answer:
+        """Take the steps, and return the answer without their cost."""
+
+
+class ToolVoter(SteppingVoter):
+    """A hosted model that calls tools for up to half of its time, and then votes as any other does.
+
+    Every call repeats the question with the results so far, so no provider needs its earlier thinking sent back.
+    """
+
+    def _answer(self, session: Session) -> Answer:
+        ((name, client),), settings = self._means.clients.items(), self._means.settings
+        prompt, found, half = render(session.request), "", (time.monotonic() + session.until) / 2
+        tools = [Offer(function_of(each)) for each in settings.tool_names]
+        try:
+            while (left := settings.most_steps - session.taken["tool"]) and time.monotonic() < half:
+                user = f"{prompt.user}{found}\n\n{RESEARCH.format(left=left)}"
+                chat = Chat(model=name, messages=[Message("system", prompt.system), Message("user", user)], tools=tools)
+                calls = json.decode(session.chat(chat).text, type=Turn).calls[:left]
+                for call in calls:
+                    result = session.tool(call.name, call.arguments)[0].replace("\n", "\n> ")
+                    found += f"\n\nResult of {quoted(f'{call.name} {call.arguments}', CALL_CHARS)}:\n> {result}"
+                if not calls:
+                    break
+        except StepError as error:
+            return no_opinion("timeout", str(error))  # the session has any other reason
+        step = Step(session.id, session.taken.total() + 1, "the prompt and the results above")
+        return client.vote(session.with_texts, prompt._replace(user=prompt.user + found), session.until, step)
+
+
+class ProgramVoter(SteppingVoter):
+    """A voter of kind `agent`. Each question gets a new process and an empty home folder. It is not a sandbox."""
+
+    def __init__(self, means: Means, code: Code, may_run: Callable[[Code], bool]) -> None:
+        """`may_run` is asked before every question."""
+        super().__init__(means)
+        self._code, self._may_run = code, may_run
+
+    def _answer(self, session: Session) -> Answer:
+        code, request = self._code, session.request
+        if not self._may_run(code):
+            return untrusted(code)
+        with TemporaryDirectory(prefix="quorum-agent-", ignore_cleanup_errors=True) as home, serving(session) as found:
+            task = code.file, code.source, tuple(QUERIES), _question_of(request)
+            Path(home, "question.json").write_bytes(json.encode(task))
+            failure = self._run(session, home, found)
+            text, error = _read(Path(home, "answer")), _read(Path(home, "error"))
+        if failure or not text:
+            return failure or no_opinion("unavailable", quotable(error) or f"{code.file} ended without an answer")
+        answer = answer_of(text, lambda said: scaled_back(opinion_in(said, session.with_texts), request))
+        return replace(answer, model_version=name_of(str(code)))
+
+    def _run(self, session: Session, home: str, variables: dict[str, str]) -> Answer | None:
+        """Run the program until it or the session ends. Return a failure if it could not start or had to be stopped.
+
+        Its Python is named by the file's first line, and not by the book, because only the file's text is trusted.
+        """
+        file, first = self._code.file, self._code.source.partition("\n")[0]
+        python = [*map(os.path.expanduser, first[2:].split())] if first.startswith("#!") else []
+        inherited = {name: os.environ[name] for name in _INHERITED if name in os.environ}
+        try:
+            process = subprocess.Popen(  # noqa: S603 - see may_run
+                [*(python or [sys.executable]), "-uc", Path(__file__).with_name("child.py").read_text("utf-8")],
+                cwd=home,
+                env=inherited | safe_variables() | variables | {"HOME": home, "TMPDIR": home, "PYTHONHASHSEED": "0"},
+                stdin=subprocess.PIPE,
+                stdout=STDERR,
+                start_new_session=True,
+            )
+        except OSError as error:
+            return no_opinion("unavailable", f"{file}, line 1: its Python cannot be started: {error.strerror}")
+        try:
+            while process.poll() is None:
+                if time.monotonic() >= session.until:
+                    return no_opinion("timeout", f"{file} did not answer by the deadline and was stopped")
+                time.sleep(POLL_S)
+        finally:
+            kill_group(process)
+        return None
+
+
+def _question_of(request: VerdictRequested) -> dict[str, object]:
+    shown, prompt = as_shown(request), render(request)
+    return {
+        "instrument": shown.instrument,
+        "symbols": list(prompt.symbols) or [base_of(shown.instrument)],
+        "asked_at": shown.observed_at,
+        "date": formats.day(shown.observed_at),
+        "system": prompt.system if prompt.symbols else f"{prompt.system}\n\n{FORM}",
+        "prompt": prompt.user,
+    }
+
+
+def _read(path: Path) -> str:
+    with suppress(OSError), path.open("rb") as file:
+        return file.read(MAX_ANSWER_BYTES + 1).decode(errors="replace")
+    return ""

@@ -1,0 +1,20 @@
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+
+from benchmarks.scripted_model import Scripted, scripted
+from quorum.storage.known import Known
+from tests.connectors.models.agent.rig import market
+
+
+@pytest.fixture
+def model() -> Iterator[Scripted]:
+    with scripted() as server:
+        yield server
+
+
+@pytest.fixture(scope="session")
+def known(tmp_path_factory: pytest.TempPathFactory) -> Known:
+    return market(tmp_path_factory.mktemp("whole"), has_future=True)

@@ -8,7 +8,7 @@ from wsgiref.simple_server import make_server
 def vote(request, respond):
     """Answer one chat completion. Its last message is the question."""
     question = json.loads(request["wsgi.input"].read(int(request["CONTENT_LENGTH"])))["messages"][-1]["content"]
-    rsi = float(question.split("RSI: ")[1].split()[0])
+    rsi = float(question.split("\nRSI")[1].split()[1])
     answer = {"action": "BUY" if rsi < 35 else "HOLD", "confidence": 0.6, "reasoning": f"RSI is {rsi}."}
     respond("200 OK", [("Content-Type", "application/json")])
     return [json.dumps({"choices": [{"message": {"content": json.dumps(answer)}}]}).encode()]

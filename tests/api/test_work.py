@@ -144,6 +144,7 @@ def test_hostile_drafts_start_nothing(desk: Desk, tmp_path: Path) -> None:
         ({"strategy": {"rule": "evil.py"}}, "not trusted"),
         ({"risk": {"code": "evil.py"}}, "not trusted"),
         ({"models": {"one": {"kind": "python", "code": "evil.py"}}, **VOTING}, "not trusted"),
+        ({"models": {"one": {"kind": "agent", "code": "evil.py"}}, **VOTING}, "not trusted"),
         ({"models": {"one": {"kind": "local", "weights": "evil.py"}}, **VOTING}, "no model of kind local"),
     ],
 )

@@ -31,7 +31,7 @@ from quorum.storage.book.files import parse_settings, with_instruments
 UPLOADS, ARCHIVES, RUNS, CASSETTE = "uploads", "archives", "runs", "cassette"
 MIN_FREE_BYTES = 256 << 20
 """Left on the disk for the logs of live books."""
-KINDS = (*VOTERS, *HOSTED, "python", "agent")
+KINDS = (*VOTERS, *HOSTED, "comprehend", "python", "agent")
 """Voters that run nothing but Python files, which can be trusted by their digests."""
 _CHAT = re.compile(r"claude-[a-z]{4,}-[\d-]+|gpt-[4-9][\d.o]*(-mini|-nano)?")
 """The list of prices also has models for speech, pictures and embeddings."""

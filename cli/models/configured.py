@@ -73,6 +73,8 @@ def _price(model: ModelSettings) -> str:
     """Return a model's prices for prompt and reply, in USD per million tokens."""
     from quorum.connectors.models.prices import price_of
 
+    if model.kind == "comprehend":
+        return "by the character"
     if not model.is_hosted:
         return f"that of {', '.join(model.uses)}" if model.uses else "free"
     try:

@@ -14,6 +14,7 @@ from quorum.connectors.models.agent.session import Means, Replies
 from quorum.connectors.models.agent.tools import Lookup
 from quorum.connectors.models.budget import Budget
 from quorum.connectors.models.client import Emit, ModelClient
+from quorum.connectors.models.comprehend import ComprehendVoter
 from quorum.connectors.models.own.function import check_function
 from quorum.connectors.models.own.llama import check_installed
 from quorum.connectors.models.own.process import ProcessVoter
@@ -51,6 +52,8 @@ def model_clients(
         return ModelClient(payer, settings, provider_of(settings, book.analysts.deadline_s), budget, emit, clock)
 
     def voter(name: str, settings: ModelSettings) -> Voter:
+        if settings.kind == "comprehend":
+            return ComprehendVoter(name, parameters_in(book, name), budget, emit, clock)
         if settings.code:
             check_function(settings.code)
         elif not settings.is_hosted:

@@ -5,18 +5,37 @@ Region, keys and endpoint come from AWS's own variables. Costs are computed befo
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from decimal import Decimal
+from hashlib import sha256
+from itertools import islice
 from math import isfinite
-from typing import Annotated
+from threading import Lock
+from typing import Annotated, Any
 
 import msgspec
 from msgspec import Meta
+from msgspec.structs import replace
 
+from quorum.connectors.archive.tidy import tidied
 from quorum.connectors.models.aws import client, invoke
+from quorum.connectors.models.budget import Budget, OverBudgetError
+from quorum.connectors.models.client import MIN_CALL_S, SPARE_S, Emit
 from quorum.connectors.models.deadline import Calls
-from quorum.connectors.models.provider import CallError, error_code_of
+from quorum.connectors.models.provider import FREE, CallError, error_code_of
 from quorum.connectors.models.refusals import unreadable
+from quorum.connectors.voters.lexicons import CACHED_TEXTS, LexiconVoter, steady
+from quorum.connectors.voters.portfolio import PerInstrument
+from quorum.connectors.voters.protocol import Answer, no_opinion
+from quorum.schemas.events.verdicts import (
+    NOTHING,
+    ModelCallEnded,
+    ModelCallStarted,
+    Question,
+    TextPart,
+    VerdictRequested,
+)
 
 NAME = "Comprehend"
 MAX_TEXTS = 25
@@ -73,6 +92,73 @@ class Comprehend:
         return _read(
             self._calls.run(lambda: invoke(self._detect, _Answer, longest_s, **request), longest_s), len(texts)
         )
+
+
+class ComprehendVoter:
+    """Votes on a question's texts as a lexicon does. A process pays for each text once. Thread-safe."""
+
+    def __init__(self, name: str, parameters: str, budget: Budget, emit: Emit, clock: Callable[[], int]) -> None:
+        """Raises BookError as `Comprehend` does."""
+        self._name, self._parameters, self._budget, self._emit, self._clock = name, parameters, budget, emit, clock
+        self._service, self._turn, self._scores = Comprehend(), Lock(), dict[str, float]()
+
+    def answer(self, request: VerdictRequested, within_s: float) -> Answer:
+        until, costs = time.monotonic() + within_s - SPARE_S, list[Decimal]()
+        with self._turn:
+            for oldest in list(islice(self._scores, max(len(self._scores) - CACHED_TEXTS, 0))):
+                del self._scores[oldest]
+            new = [text for text in texts_of(request) if text not in self._scores]
+            try:
+                for first in range(0, len(new), MAX_TEXTS):
+                    self._score(request, new[first : first + MAX_TEXTS], until, costs)
+                voter = LexiconVoter(NAME, lambda text: self._scores.get(text, 0.0), THRESHOLD, certain=1.0)
+                answer = PerInstrument(voter).answer(request, within_s)
+            except OverBudgetError as error:
+                answer = no_opinion("over_budget", str(error))
+            except CallError as error:
+                answer = no_opinion("timeout" if error.outcome == "timeout" else "unavailable", error.detail)
+        return replace(answer, parameters_sha256=self._parameters, cost_usd=sum(costs, NOTHING))
+
+    def _score(self, request: VerdictRequested, texts: list[str], until: float, costs: list[Decimal]) -> None:
+        """Make one call between its two events, and add its cost to `costs`. Raises OverBudgetError or CallError."""
+        if until - time.monotonic() < MIN_CALL_S:
+            raise CallError("timeout", "no time is left for a call")
+        at, price, attempt = self._clock(), cost(texts), len(costs) + 1
+        about: dict[str, Any] = {"key": request.book, "book": request.book, "model": self._name}
+        about |= {"occurred_at": at, "observed_at": at}
+        started = ModelCallStarted(
+            **about,
+            id=f"{request.id}/call/{attempt}/{at}",
+            cause=request.id,
+            provider="comprehend",
+            model_id=NAME,
+            attempt=attempt,
+            prompt_sha256=request.prompt_sha256,
+            parameters_sha256=self._parameters,
+            sent_sha256=sha256(msgspec.json.encode(texts)).hexdigest(),
+            worst_cost_usd=price,
+            sent=tidied("text", "\n".join(texts)),
+        )
+        about |= {"id": f"{started.id}/end", "cause": started.id, "request": request.id}
+        hold = self._budget.reserve(self._name, price, at)
+        try:
+            self._emit(started)
+            scores = list(map(steady, self._service.scores(texts, until - time.monotonic())))
+            self._scores.update(zip(texts, scores, strict=True))
+            self._emit(ModelCallEnded(**about, outcome="answered", reply=str(scores), cost_usd=price))
+        except CallError as error:
+            price = NOTHING if error.reply == FREE else price
+            self._emit(ModelCallEnded(**about, outcome=error.outcome, detail=error.detail, cost_usd=price))
+            raise
+        finally:
+            self._budget.settle(hold, price)
+            costs.append(price)
+
+
+def texts_of(*questions: Question) -> list[str]:
+    """Return the texts of some questions that need a score, each once."""
+    parts = (part for question in questions for part in question.prompt)
+    return list(dict.fromkeys(part.text for part in parts if type(part) is TextPart and part.text.strip()))
 
 
 def _read(response: _Answer, count: int) -> list[float]:

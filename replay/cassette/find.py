@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.connectors.models import comprehend
 from quorum.connectors.models.answers import ANSWER_SCHEMA
 from quorum.connectors.models.prices import price_of, worst_calls, worst_cost, worst_tokens
 from quorum.connectors.models.prompts import likely_tokens, render, sent_bytes, tokens_by_part
@@ -154,15 +155,15 @@ class Estimate(msgspec.Struct, frozen=True, kw_only=True):
 
     model: str
     questions: int
-    prompt_tokens: int
+    prompt_tokens: int = 0
     """Worst case, as is `reply_tokens`; see `connectors.models.prices`."""
-    reply_tokens: int
+    reply_tokens: int = 0
     worst_usd: Decimal
     """Worst-case cost with one call per question."""
     worst_retried_usd: Decimal
     """Worst-case cost with two calls per question."""
-    likely_prompt_tokens: int
-    likely_reply_tokens: int
+    likely_prompt_tokens: int = 0
+    likely_reply_tokens: int = 0
     likely_usd: Decimal
     parts: dict[str, tuple[int, Decimal]] = {}
     """Likely prompt tokens and their cost, by part of the question."""
@@ -188,6 +189,8 @@ def asked_outside(book: Book) -> list[str]:
 
 def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], recorded: RecordedVerdicts) -> Estimate:
     """Return the tokens and cost of asking a model these questions."""
+    if book.models[model].kind == "comprehend":
+        return _by_characters(model, list(left))
     calls, added, settings = worst_calls(book, model, 0)
     price, likely_calls = price_of(settings, in_batch=book.models[model].batch), min(calls, LIKELY_CALLS)
     measured = recorded.mean_tokens(model, "prompt_tokens") if calls > 1 else 0
@@ -212,6 +215,13 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
         likely_reply_tokens=len(sizes) * reply,
         likely_usd=sum((price.cost(count, reply) for count in likely), NOTHING),
     )
+
+
+def _by_characters(model: str, left: list[VerdictRequested]) -> Estimate:
+    """Return Comprehend's estimate. Each text is paid once, unless calls fail."""
+    worst = sum((comprehend.cost(comprehend.texts_of(one)) for one in left), NOTHING)
+    likely = comprehend.cost(comprehend.texts_of(*left))
+    return Estimate(model=model, questions=len(left), worst_usd=worst, worst_retried_usd=worst, likely_usd=likely)
 
 
 def check_answered(book: Book, asked: Asked) -> None:

@@ -154,11 +154,12 @@ def _prompt(why: Why) -> Iterator[str]:
 
 def _call_lines(call: Call) -> list[str]:
     started, ended = call.started, call.ended
+    is_own = started.session or started.sent
     same = "is the prompt above" if call.sent_is_prompt else "IS NOT the prompt above"
     head = [
         f"{started.provider} {started.model_id}, {moment(started.observed_at)} UTC",
         f"parameters {started.parameters_sha256}",
-        *(_block("sent:", _lines(started.sent)) if started.session else [f"sent sha256 {started.sent_sha256}: {same}"]),
+        *(_block("sent:", _lines(started.sent)) if is_own else [f"sent sha256 {started.sent_sha256}: {same}"]),
     ]
     if ended is None:
         return [

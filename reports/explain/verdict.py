@@ -167,7 +167,11 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None) -> tuple[Cal
     for started in sorted(starts, key=lambda event: (event.observed_at, event.attempt)):
         before = calls[-1].ended if calls and started.attempt > 1 else None
         wrong = before.detail if before and before.outcome == "unparsable" else ""
-        sent = prompt is None or bool(started.session) or started.sent_sha256 == sent_sha256(corrected(prompt, wrong))
+        sent = (
+            prompt is None
+            or bool(started.session or started.sent)
+            or started.sent_sha256 == sent_sha256(corrected(prompt, wrong))
+        )
         calls.append(Call(started=started, ended=ends.get(started.id), sent_is_prompt=sent))
     return tuple(calls)
 

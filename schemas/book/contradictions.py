@@ -368,6 +368,8 @@ def _request_contradictions(name: str, model: ModelSettings) -> Iterator[tuple[s
     for field in ("reasoning_effort", "seed"):
         if getattr(model, field) is not None and model.kind != "openai":
             yield f"models.{name}.{field}", "applies only to a model of kind openai"
+    if model.kind == "comprehend" and (model.region or model.endpoint):
+        yield f"models.{name}", "Comprehend takes its region and endpoint from the AWS variables; remove them here"
     if model.extra_body and not model.is_hosted:
         yield f"models.{name}.extra_body", "applies only to a hosted model"
     for field in reserved_fields(model.extra_body):

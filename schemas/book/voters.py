@@ -35,7 +35,9 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     (`connectors.keys`).
     """
 
-    kind: Literal["vader", "textblob", "trend", "finance", "letters", "coin", "python", "agent", "local", Provider]
+    kind: Literal[
+        "vader", "textblob", "trend", "finance", "letters", "coin", "python", "agent", "local", "comprehend", Provider
+    ]
     """Kind of voter. `vader`, `textblob`, `trend`, `finance`, `letters` and `coin` are built in and work offline.
     `openai` is any compatible server."""
     latency_ms: Delay = 200
@@ -99,12 +101,12 @@ class ModelSettings(Section, frozen=True, kw_only=True):
     @property
     def is_outside(self) -> bool:
         """Return whether the model's answers must be recorded, because asking again may give others."""
-        return self.is_hosted or self.kind in ("python", "agent", "local")
+        return self.is_hosted or self.kind in ("python", "agent", "local", "comprehend")
 
     @property
     def costs_money(self) -> bool:
-        """Whether the voter is a hosted model, or calls one."""
-        return self.is_hosted or bool(self.uses)
+        """Whether the voter is a hosted service, or calls one."""
+        return self.is_hosted or bool(self.uses) or self.kind == "comprehend"
 
     @property
     def tool_names(self) -> tuple[str, ...]:

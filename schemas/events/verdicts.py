@@ -261,7 +261,7 @@ class ModelCallStarted(Event, frozen=True, kw_only=True):
     step: Count = 0
     """Place of the call in its session, if it has one."""
     sent: Text = ""
-    """In a session: the messages since the model's last turn, cut to the maximum length of a text."""
+    """In a session, the messages since the model's last turn; for Comprehend, the texts. It may be cut."""
 
 
 class ModelCallEnded(Event, frozen=True, kw_only=True):

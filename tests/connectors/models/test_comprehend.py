@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Iterator
 from decimal import Decimal
+from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.connectors.models.comprehend import Comprehend, cost, readable
 from quorum.connectors.models.provider import CallError
+from quorum.replay.cassette.ask import Recording
+from quorum.replay.cassette.find import estimate_of
+from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
-from tests.connectors.models.asking import keys
+from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.storage.cassette import read_cassette
+from tests.connectors.models.asking import keys, question
 from tests.connectors.models.comprehending import BAD, GOOD, batch_response, failed, scored
 from tests.connectors.models.servers import Response, Server, made, serving
 from tests.patience import PATIENCE_S, wait_for
@@ -147,3 +155,24 @@ def test_each_text_costs_at_least_three_units_and_partial_units_count_fully() ->
     assert cost(["a", "a" * 401]) == 8 * unit
     assert cost(["a" * 9000]) == 50 * unit
     assert cost([]) == 0
+
+
+@pytest.mark.slow
+def test_as_a_voter_it_pays_for_a_text_once_and_stops_at_the_budget(server: Server, tmp_path: Path) -> None:
+    voting = {"models": {"m": {"kind": "comprehend"}}, "analysts": {"models": ["m"]}, "consensus": {"agree": 1}}
+    book = parse_book(
+        {"name": "book", "instruments": [{"id": "BTC/USD@x"}], "budget": {"per_run_usd": "0.0006"}, **voting}
+    )
+    *head, news = question().prompt
+    texts = enumerate(("throttled", "great", "great", "awful", "too dear"))
+    asked = [question(id=str(n), prompt_sha256=str(n), prompt=(*head, replace(news, text=x))) for n, x in texts]
+    server.plays([failed(400, "ThrottlingException"), scored(GOOD), scored(BAD)])
+    with Recording(book, tmp_path, "run") as recording:
+        recording.ask(asked, lambda _: None, threading.Event())
+    votes = [(x.action, x.confidence) for _, x in read_cassette(tmp_path) if isinstance(x, VerdictGiven)]
+    assert votes == [("BUY", 0.85), ("BUY", 0.85), ("SELL", 0.6)]
+    assert [each.reason for each in recording.asked.failed.values()] == ["unavailable", "over_budget"]
+    assert recording.asked.calls["m"] == len(server.requests) == 3
+    assert (
+        recording.paid() == estimate_of(book, "m", asked[1:4], recording.asked.recorded).likely_usd == Decimal("0.0006")
+    )

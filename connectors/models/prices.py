@@ -93,7 +93,9 @@ def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:
     model = seller.find_model(settings.model_id.lower(), all_providers=providers)
     if model is None or _DEARER_THAN_LISTED.match(settings.model_id):
         return None
-    terms = {name: str(settings.extra_body[name]) for name in ("service_tier", "speed") if name in settings.extra_body}
+    terms: dict[str, str] = {
+        k: str(value) for k, value in settings.extra_body.items() if k in ("service_tier", "speed")
+    }
     now, terms = datetime.now(UTC), terms | ({"processing": "batch"} if in_batch else {})
     prices = [
         Price(_base(prompt), _base(reply), each)

@@ -107,7 +107,7 @@ def _weight_vote_contradictions(book: Book) -> Iterator[tuple[str, str]]:
         yield "analysts.models", "portfolio_vote needs models to ask; name some"
     if consensus.agree <= voters // 2:
         yield "consensus.agree", f"a vote on weights needs a majority; set it to {voters // 2 + 1} or more"
-    if sum(each.traded for each in book.instruments) > MAX_ITEMS:
+    if len([each for each in book.instruments if each.traded]) > MAX_ITEMS:
         yield "instruments", f"a vote on weights takes at most {MAX_ITEMS}; list fewer, or use a @portfolio"
     settings = {
         "strategy.mode": book.strategy.mode == "advisory",

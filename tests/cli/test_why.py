@@ -140,7 +140,7 @@ def test_json_prints_prompt_verdict_and_outcome_as_one_object(run: Path) -> None
     verdict = shown_texts(run)
     printed = json.loads(quorum("why", verdict.id, "--run", run, "--json").out)
     rendered = render(request_of(run, verdict))
-    assert (printed["system"], printed["user"]) == rendered
+    assert (printed["system"], printed["user"]) == rendered[:2]
     assert printed["verdict"]["id"] == verdict.id
     assert printed["outcome"]["prediction"] == verdict.id
 

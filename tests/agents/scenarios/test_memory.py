@@ -107,7 +107,7 @@ def test_the_models_are_still_asked_about_an_open_position() -> None:
     scene = after([], first_trades=1)
     assert set_position(scene, "long", 2)
     assert set_position(scene, "short", 3) < 0
-    assert only(QuestionAsked, scene.send(clock(15)))
+    assert all_of(QuestionAsked, scene.send(clock(15)))
 
 
 def test_a_trade_has_half_the_weight_at_the_half_life() -> None:

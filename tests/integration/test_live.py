@@ -7,13 +7,20 @@ import time
 from pathlib import Path
 
 import pytest
+import yaml
 
 from quorum.replay.audit.run import audit
+from quorum.reports.explain.verdict import why_verdict
 from quorum.schemas.base import market_id
 from quorum.schemas.events.control import BookPaused, BookResumed
+from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.texts import NewsPublished
+from quorum.schemas.events.verdicts import VerdictGiven
+from quorum.storage.book.files import load_book, trust_books
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.export import export
+from tests.connectors.models.own import BUY
 from tests.integration.feeding import published
 from tests.integration.session import Session, sample_events, write_live_book
 
@@ -60,3 +67,28 @@ def test_a_live_session_with_killed_workers_replays_identically(kafka: Kafka, tm
     assert types["OrderAccepted"] + types["OrderRejected"] == types["OrderRequested"]
     assert types["VerdictGiven"] > 0
     assert types["BookPaused"] == types["BookResumed"] == 1
+
+
+def test_an_agents_tools_read_the_journal_and_its_steps_are_logged(kafka: Kafka, tmp_path: Path) -> None:
+    file, session, log = tmp_path / "alpha.yaml", Session(kafka, tmp_path), KafkaLog(kafka)
+    book, session.books = write_live_book(file, "alpha"), [file]
+    (tmp_path / "agent.py").write_text(f"def vote(q):\n q.tools.candles(), q.tools.news()\n return {BUY}")
+    analysts = {"models": ["m"], "every_min": 1440, "deadline_s": 600}
+    own = {"models": {"m": {"kind": "agent", "code": "agent.py"}}, "analysts": analysts, "consensus": {"agree": 1}}
+    file.write_text(yaml.safe_dump(yaml.safe_load(file.read_text()) | own))
+    trust_books([load_book(file)])
+    try:
+        for role in ROLES[:3]:
+            session.start("ops", "worker", role, "--worker", role)
+        session.wait_for_clocks(book)
+        session.send_events(each for each in sample_events(book, 5) if isinstance(each, BarClosed))
+        session.wait_for("the bars", lambda: sum(type(x) is BarClosed for xs in log.journal("alpha") for x in xs) == 5)
+        session.send_events([NewsPublished(id="n", key="BTC", occurred_at=0, observed_at=0, source="s", title="Oslo")])
+        session.wait_for("the agent has answered", lambda: bool(published(kafka, "verdicts")))
+        verdict = next(log.events("verdicts", "alpha"))
+        assert isinstance(verdict, VerdictGiven), str(verdict)
+        session.wait_for("its steps are logged", lambda: len(why_verdict(log, verdict.id, ()).tool_calls) == 2)
+    finally:
+        session.close()
+    candles, news = why_verdict(log, verdict.id, ()).tool_calls
+    assert (candles.result.count("close"), "Oslo" in news.result) == (5, True)

@@ -1,7 +1,8 @@
-"""Runs one book over one archive with many settings. Each setting is a complete replay; shared work is done once.
+"""Runs one book over one archive with many settings. Shared work is done once.
 
 Each worker process decodes the archive once. A question that several settings ask is answered once; see
-`replay.cassette.shared`. Each outcome equals that of `quorum replay` with the same book.
+`replay.cassette.shared`. Each outcome equals that of `quorum replay` with the same book. Plain books take
+`replay.shortcut`, and the core then repeats the best of them.
 """
 
 from __future__ import annotations
@@ -10,12 +11,13 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Generator, Iterable, Mapping, Sequence
 from contextlib import closing
-from functools import cache, partial
+from functools import cache, cached_property, partial
 from itertools import accumulate, product
 from typing import Any
 
 import msgspec
 import numpy as np
+from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.position import OpenTrade
@@ -33,7 +35,9 @@ from quorum.reports.measures.caveats import of_fallback
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on, total_return
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
-from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch
+from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch, ranked
+from quorum.replay.shortcut import Shortcut, is_plain
+from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.prices import PriceSampler
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.reports.measures.watch import TradingWatch
@@ -53,6 +57,8 @@ from quorum.storage.rundir import Prices
 from quorum.storage.trials import trial_of
 
 MAX_SETTINGS = 100_000
+CHECKED = 3
+"""Number of the shortcut's best outcomes that the core repeats."""
 MEASURING = ("mark_every_min", "periods_per_year")
 """Settings that give the same trades other metrics."""
 Build = Callable[[dict[str, Any]], Book]
@@ -94,7 +100,8 @@ def sweep(
     """Run every setting on `workers` processes, and yield the outcomes in the order of the settings.
 
     `data` is the parsed file of the book. All books are built and the archive is opened before the first run, so
-    BookError and ArchiveError are raised early. Closing the generator cancels the remaining runs.
+    BookError and ArchiveError are raised early. Closing the generator cancels the remaining runs. Raises
+    QuorumError at the end if the core does not confirm the shortcut.
     """
     books = [book_with(data, setting, build) for setting in settings]
     if any("archive" in setting for setting in settings):
@@ -102,13 +109,28 @@ def sweep(
     if any(archive_settings(book) != archive_settings(books[0]) for book in books):
         raise BookError("a sweep cannot vary instrument ids or text keys, because all runs share the same market data")
     tasks = list(zip(map(encode, books), settings, strict=True))
-    with closing(replay_each(_outcome, tasks, sources, max(books, key=may_read_series), workers)) as outcomes:
-        for setting, outcome in zip(settings, outcomes, strict=True):
-            yield outcome or Outcome(setting=setting, failure=DIED)
+    work, unchecked = partial(_outcome, may_cut=len(tasks) > CHECKED), list[Outcome]()
+    with closing(replay_each(work, tasks, sources, max(books, key=may_read_series), workers)) as results:
+        for setting, result in zip(settings, results, strict=True):
+            outcome, is_cut = result or (Outcome(setting=setting, failure=DIED), False)
+            if is_cut:
+                unchecked = ranked([*unchecked, outcome])[:CHECKED]
+            yield outcome
+    if unchecked:
+        shared = SharedData(sources, books[0])
+        for best in unchecked:
+            if shared.outcome(books[settings.index(best.setting)], best.setting) != best:
+                raise QuorumError(
+                    f"the sweep's shortcut and a replay disagree on {best.setting}; please report this, and sweep a"
+                    " matrix instead, which takes no shortcut"
+                )
 
 
-def _outcome(shared: SharedData, task: tuple[bytes, Setting]) -> Outcome:
-    return shared.outcome(msgspec.json.decode(task[0], type=Book), task[1])
+def _outcome(shared: SharedData, task: tuple[bytes, Setting], *, may_cut: bool) -> tuple[Outcome, bool]:
+    """Return the outcome of a book, and whether it is the shortcut's."""
+    book = msgspec.json.decode(task[0], type=Book)
+    found = shared.by_shortcut(book, task[1]) if may_cut else None
+    return found or shared.outcome(book, task[1]), found is not None
 
 
 def replay_each(
@@ -192,32 +214,57 @@ class SharedData:
             run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
-        counts, watch, priced, prices = log.counts, log.watch, self._priced, self._prices(book)
         closes = dict(zip(run.desk.view.instruments, run.desk.market.state.prices.tolist(), strict=True))
-        times, equity = marked_equity(log.accounts, book, log.first_clock, priced, closes)
+        times, equity = marked_equity(log.accounts, book, log.first_clock, self._priced, closes)
         changes = [event for event in log.accounts if type(event) is PositionChanged]
         trips: dict[str, OpenTrade] = defaultdict(OpenTrade)
         trades = sum(trips[change.instrument].book(change) is not None for change in changes)
-        start, end, days = int(times[0]), int(times[-1]), counted_days(times, book.periods_per_year, priced.days)
-        return Outcome(
+        counted = Outcome(
             setting=setting,
-            orders=counts[OrderRequested],
-            fills=counts[OrderFilled],
-            breakers=counts[BreakerTripped],
+            orders=log.counts[OrderRequested],
+            fills=log.counts[OrderFilled],
+            breakers=log.counts[BreakerTripped],
             fees=float(changes[-1].total_fees) if changes else 0.0,
+            trades=trades,
+            ends_open=any(trip.side for trip in trips.values()),
+        )
+        return self._measured(counted, run, log, times, equity)
+
+    def by_shortcut(self, book: Book, setting: Setting) -> Outcome | None:
+        """Return the same as `outcome`, or None if that takes the core."""
+        if self.data.inputs or not self.frames or not is_plain(book):
+            return None
+        try:
+            run, log = Backtest(book, self.data), SweepLog()
+            traded = self._shortcut.trade(run.desk)
+        except QuorumError:
+            return None
+        if traded is None:
+            return None
+        log.watch.holdings[book.instruments[0].id] = traded.holdings
+        return self._measured(replace(traded.counted, setting=setting), run, log, traded.times, traded.equity)
+
+    @cached_property
+    def _shortcut(self) -> Shortcut:
+        return Shortcut(self.frames)
+
+    def _measured(self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats) -> Outcome:
+        """Complete an outcome that has only its counts."""
+        book, watch, priced, prices = run.desk.book, log.watch, self._priced, self._prices(run.desk.book)
+        start, end, days = int(times[0]), int(times[-1]), counted_days(times, book.periods_per_year, priced.days)
+        return replace(
+            counted,
             end_equity=float(equity[-1]),
             metrics=measure(CURVE_METRICS, curve_of(book, priced, times, equity, watch.stopped_at(start, end))),
             stopped=watch.stop(start, end),
             unused=log.settings.unused(book),
             unfunded=tuple(watch.unfunded(book, end)),
             unmodeled=unmodeled(book, watch, prices, self._noted) | of_fallback(book),
-            trades=trades,
-            ends_open=any(trip.side for trip in trips.values()),
             days=tuple(days.tolist()),
             returns=returns_on(days, times, equity),
             market=returns_on(days, times, buy_and_hold(times, total_return(prices, watch.actions), book)),
             warmed=run.warmed,
-            trial=trial_of(book, start, end, counts[OrderFilled], float(equity[-1])),
+            trial=trial_of(book, start, end, counted.fills, float(equity[-1])),
         )
 
     def _prices(self, book: Book) -> Prices:

@@ -63,6 +63,14 @@ def _share(bps: float) -> Decimal:
     return divide(exact(bps), 10_000)
 
 
+def on_tick(price: Decimal, side: Side, tick: Decimal, limit: Decimal | None = None) -> Decimal:
+    """Round a positive price to a tick against an order, but not beyond its limit, which may be on an earlier tick."""
+    floor = floor_to_step(price, tick)
+    if side == "buy":
+        return floor if floor == price else min(add(floor, tick), limit or _NO_LIMIT)
+    return max(floor or tick, limit or ZERO)
+
+
 class Costs:
     """The terms on which an instrument trades: its trading filters, fees, slippage, stop overrun and volume cap."""
 
@@ -73,7 +81,8 @@ class Costs:
         slip, maker, taker = map(_share, (venue.slippage_bps, fees.maker_bps, fees.taker_bps))
         self._tax: dict[Side, Decimal] = {"buy": _share(fees.buy_tax_bps), "sell": _share(fees.sell_tax_bps)}
         self._per_unit, self._half_spread = fees.per_unit(instrument), _share(fees.spread_bps / 2)
-        self._factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
+        self.factor: dict[Side, Decimal] = {"buy": add(ONE, slip), "sell": subtract(ONE, slip)}
+        """What slippage multiplies a price by."""
         self._rate: dict[Liquidity, Decimal] = {"maker": maker, "taker": taker}
         self._overrun_pct = venue.stop_overrun_pct
         self.share = ZERO if venue.max_volume_pct is None else percent_of(ONE, exact(venue.max_volume_pct))
@@ -92,18 +101,15 @@ class Costs:
         if price <= ZERO:
             return self._below_zero(order, price, tick)
         if request.order_type != "limit":
-            price = multiply(price, self._factor[request.side])
-        floor = floor_to_step(price, tick)
-        if request.side == "buy":
-            return floor if floor == price else min(add(floor, tick), request.limit_price or _NO_LIMIT)
-        return max(floor or tick, request.limit_price or ZERO)  # a limit may be on an earlier tick
+            price = multiply(price, self.factor[request.side])
+        return on_tick(price, request.side, tick, request.limit_price)
 
     def _below_zero(self, order: Working, price: Decimal, tick: Decimal) -> Decimal:
         """Return the price of a fill where the market has reached zero or less. A limit entry pays one tick."""
         if order.request.order_type == "limit":
             return tick
         buys = order.request.side == "buy"
-        price = multiply(price, self._factor["sell" if buys else "buy"])
+        price = multiply(price, self.factor["sell" if buys else "buy"])
         ceiling = floor_to_step(price, tick)
         if buys:
             return ceiling or tick

@@ -1,0 +1,118 @@
+"""A sweep's shortcut has the core's outcome in every field, or gives up."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from random import Random
+from typing import Any
+
+import numpy as np
+import pyarrow.parquet as pq
+import pytest
+
+from quorum.replay import shortcut
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import SharedData, book_with, settings_of, sweep
+from quorum.replay.synthetic.walk import Bars, bars_table
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.book.parse import with_values
+from quorum.schemas.errors import QuorumError
+from quorum.storage.book.files import build_book
+from tests.tiers import sampled
+
+NAME, ROWS, BOOKS = "X/USD@test", 120, 25
+BOOK: dict[str, Any] = {
+    "name": "plain",
+    "instruments": [{"id": NAME}],
+    "features": {"ema_fast": 2, "ema_slow": 9},
+    "strategy": {"mode": "advisory"},
+}
+CHOICES: dict[str, list[Any]] = {
+    "cash": [100_000, 100_000, "12345.678", 10**8, 150, 10**11],
+    "periods_per_year": [365, 252],
+    "instruments.0.lot_size": ["0.0001", "0.001", "0.25", 1, "0.00000001"],
+    "instruments.0.tick_size": ["0.01", "0.01", "0.25", "0.000001"],
+    "instruments.0.multiplier": [1, 1, 5, "0.1"],
+    "instruments.0.min_notional": [0, 0, 10, 100],
+    "instruments.0.shortable": [True, False],
+    "features.ema_fast": [1, 2, 3],
+    "features.ema_slow": [4, 9, 30],
+    "strategy.rule": ["ema_cross"] * 3 + ["rule.py"],
+    "risk.order_pct": [1, 10, 17.3, 24.5],
+    "risk.order_quantity": [None, None, 1, "2.5"],
+    "risk.max_position_pct": [25, 100],
+    "risk.max_price_age_s": [60, 300, 10**6],
+    "venue.taker_bps": [0, 0.125, 7.5, 10],
+    "venue.slippage_bps": [0, 1, 33.3],
+    "venue.latency_ms": [0, 0, 100, 100, 5_999, 6_000],
+    "venue.max_volume_pct": [None, 10, 10, 0.01],
+}
+RULES = "LONG if cross > 0 else FLAT if cross < 0 else last", "cross or last", "cross", "0.5 * cross or last"
+RULE = """\
+from quorum import FLAT, LONG, rule
+from quorum.indicators import crosses, sma
+
+@rule
+def follow(bar, last, cross=crosses(sma(2), sma(5))):
+    return {}
+"""
+
+
+def market(folder: Path, seed: int, bar_min: int = 1) -> Sources:
+    """Write bars with holes, gaps and still prices. Every third market has a past to warm up on."""
+    draw = np.random.default_rng(seed)
+    steps = draw.choice([1, 2, 3, 4, 6, 7, 90], ROWS, p=[0.82] + 6 * [0.03])
+    times = 15_000 * NS_PER_DAY + steps.cumsum() * bar_min * NS_PER_MIN
+    moves = draw.normal(0, draw.choice([0.002, 0.01, 0.1]), 2 * ROWS) * (draw.random(2 * ROWS) < 0.7)
+    moves[: draw.integers(30)] = 0
+    prices = (100 * np.exp(moves.cumsum())).round(draw.choice([0, 2, 8, 14])).reshape(2, -1, order="F").copy()
+    bars = Bars(times, prices[0], prices.max(axis=0), prices.min(axis=0), prices[1], draw.uniform(1e5, 1e7, ROWS))
+    pq.write_table(bars_table(bars, NAME, bar_min), folder / "bars.parquet")
+    return Sources(archive=folder / "bars.parquet", start_ns=int(times[20]) if seed % 3 == 2 else None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", sampled(range(200), every=25))
+def test_random_books_have_the_outcome_of_the_core(seed: int, tmp_path: Path) -> None:
+    choose = Random(seed).choice
+    bar_min, taken = choose([1, 1, 60, 1_440]), 0
+    shared = SharedData(market(tmp_path, seed, bar_min), book_with(BOOK, {}))
+    (tmp_path / "rule.py").write_text(RULE.format(choose(RULES)))
+    for _ in range(BOOKS):
+        setting = {path: choose(values) for path, values in CHOICES.items()}
+        setting |= {"features.bar_s": 60 * bar_min, "mark_every_min": min(1_440, bar_min * choose([1, 7, 60]))}
+        book = build_book(with_values(BOOK, setting), tmp_path / "book.yaml")
+        if found := shared.by_shortcut(book, setting):
+            taken += 1
+            assert found == shared.outcome(book, setting), setting
+    assert taken
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        {"strategy.stop_atr": 2},
+        {"exits.max_hold_min": 5},
+        {"breakers.max_losing_streak": 2},
+        {"execution.style": "limit"},
+        {"venue.min_fee": 1},
+        {"instruments.0.kind": "perpetual"},
+        {"features.bar_s": 120},
+        {"risk.max_orders_per_day": 2},
+        {"risk.max_position_pct": 5},
+        {"venue.max_volume_pct": 0.0001},
+        {"cash": 10**12},
+    ],
+    ids=str,
+)
+def test_leaves_unknown_settings_limits_and_overflows_to_the_core(setting: dict[str, Any], tmp_path: Path) -> None:
+    shared = SharedData(market(tmp_path, 0), book_with(BOOK, {}))
+    assert shared.by_shortcut(book_with(BOOK, {}), {})
+    assert shared.by_shortcut(book_with(BOOK, setting), setting) is None
+
+
+def test_a_sweep_fails_if_the_core_does_not_confirm_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    settings, sources = settings_of({"venue.min_fee": [50, 60, 70, 80]}), market(tmp_path, 0)
+    monkeypatch.setattr(shortcut, "_has_only", lambda *_: True)
+    with pytest.raises(QuorumError, match="shortcut and a replay disagree"):
+        list(sweep(BOOK, settings, sources, workers=1))

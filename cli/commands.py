@@ -14,6 +14,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import typer
 from typer._click.core import Command, Parameter, ParameterSource
 from typer._click.shell_completion import CompletionItem
+from pathlib import Path
+from typing import Literal, get_args, get_origin
+from typer._param_types import coerce_cli_path
 from typer._coercion import build_runtime_param
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
@@ -72,7 +75,7 @@ _TYPO_LIKENESS = 0.7
 
 
 class _PlainDefaults(Command):
-    """Leaves defaults as they are. To convert a value, typer imports pydantic, which takes 0.15 s."""
+    """Converts only values that need it. To convert a value, typer imports pydantic, which takes 0.15 s."""
 
     def get_params(self, ctx: Context) -> list[Parameter]:
         """Return the parameters, each with `coerce` as its converter."""
@@ -82,9 +85,17 @@ class _PlainDefaults(Command):
         return parameters
 
     def coerce(self, value: object, param: TyperOption, ctx: Context) -> object:
-        """Return a default as it is, and convert any other value."""
+        """Return a default, a text or a flag as it is, and convert any other value."""
         if ctx.get_parameter_source(param.name) is ParameterSource.DEFAULT and not (param.multiple or param.nargs < 0):
             return value
+        kind = param.type_descriptor
+        if kind.annotation is Path and isinstance(value, str):
+            return coerce_cli_path(Path(value), kind.parameter_info, path_type=Path, param=param, ctx=ctx)
+        is_choice = get_origin(kind.annotation) is Literal and value in get_args(kind.annotation)
+        if is_choice or (kind.annotation in (str, bool) and type(value) is kind.annotation):
+            return value
+        if kind.annotation == list[str] and not isinstance(value, str):
+            return value or ()
         return build_runtime_param(param.type_descriptor).coerce(value, param, ctx)
 
 

@@ -19,7 +19,7 @@ NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "reports", "streams"}
 UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
-    pyarrow.acero pyarrow.dataset unittest
+    pyarrow.acero pyarrow.dataset pydantic unittest
     agents.indicators api connectors.inspection connectors.models replay.audit replay.sweep research testkit
     streams strategies.compile strategies.load strategies.model.predictor
     """.split()

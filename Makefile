@@ -70,9 +70,8 @@ format: .venv/.ready ## Format the code and apply ruff's automatic fixes
 	@.venv/bin/ruff format --quiet .
 
 .PHONY: bench
-bench: .venv/.ready ## Compare the replay's speed and memory with other engines
-	@$(MAKE) --no-print-directory --silent .venv-peers/.ready || echo "bench: continuing without the peers" >&2
-	@$(PY) benchmarks/replay.py
+bench: .venv/.ready .venv-peers/.ready ## Time whole commands beside other engines; fails if a ratio has become worse
+	@$(PY) -m benchmarks.speed
 
 .PHONY: ports
 ports: .venv/.ready .venv-ports/.ready ## Compare the library's strategies with their originals, fill by fill
@@ -132,6 +131,7 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) --group docs --output-file requirements/docs.lock
 	@$(COMPILE) --group infra --output-file requirements/infra.lock
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file requirements/ports.lock
+	@$(COMPILE) --group peers --no-binary peewee --emit-build-options --output-file requirements/peers.lock
 
 # The image's extras. It leaves out `local` (large), `postgres` (an LGPL driver) and those for research.
 EXTRAS = --extra live --extra feeds --extra models --extra lake --extra web --extra mcp --extra ib
@@ -169,7 +169,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 .PHONY: clean
 clean: ## Remove what the other targets have built
 	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
-	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-ports .venv-tools .venv-train
+	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a
@@ -195,15 +195,12 @@ clean: ## Remove what the other targets have built
 .venv-sbom/.ready: requirements/sbom.lock requirements/setup.sh .venv-sbom/bin/python
 	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
 
-.venv-docs/.ready .venv-infra/.ready .venv-ports/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
+.venv-docs/.ready .venv-infra/.ready .venv-peers/.ready .venv-ports/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
 	@sh requirements/setup.sh .venv-$* $< tools && touch $@
 
 .venv-docs/bin/python .venv-infra/bin/python .venv-ports/bin/python: ;
 
 .venv-tools/.ready: deploy/tools.txt
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.venv-tools --channel conda-forge --file $< >/dev/null && touch $@
-
-.venv-peers/.ready: benchmarks/requirements-peers.txt benchmarks/peers/setup.sh .venv-peers/bin/python
-	@sh benchmarks/peers/setup.sh .venv-peers benchmarks/requirements-peers.txt && touch $@
 
 .venv/bin/python .venv-crosscheck/bin/python .venv-local/bin/python .venv-train/bin/python .venv-sbom/bin/python .venv-peers/bin/python: ;

@@ -1,4 +1,4 @@
-"""Run many books on one worker: `python -m benchmarks.books --books 1 10 50 200 500 --plot docs/img/books.svg`.
+"""Run many books on one worker: `python -m benchmarks.books --books 1 10 50 200 500`.
 
 One `quorum live` process runs books with one instrument each, while trades arrive at a steady rate from its start. Once
 every book is ready, this measures the worker's processor time per journal entry, and the lag of the slowest book: the
@@ -24,7 +24,6 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from rich.console import Console
 from rich.table import Table
 
-from benchmarks.linear import Line, drawn
 from benchmarks.live import ROOT, cpu_seconds, namespace, warm_broker, worker_environment
 from quorum.schemas.base import NS_PER_S, market_id
 from quorum.schemas.codec import decode_own, encode
@@ -173,34 +172,20 @@ def _print(results: Sequence[Result], ticks_per_s: float) -> None:
     Console(width=100).print(table)
 
 
-def _plot(results: Sequence[Result]) -> str:
-    line = Line(
-        "Processor µs per journal entry, by number of books",
-        [(result.books, result.us_per_entry) for result in results],
-        [(str(result.books), f"{result.us_per_entry:,.0f}") for result in results],
-    )
-    return drawn([line])
-
-
 def main() -> None:
-    """Measure, print the table, and write the chart."""
+    """Measure and print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--bootstrap", help="address of a running broker (default: start one)")
     parser.add_argument("--books", type=int, nargs="+", default=[1, 10, 50, 200, 500], help="one run for each number")
     parser.add_argument("--ticks-per-s", type=float, default=TICKS_PER_S, help="rate of each book")
     parser.add_argument("--seconds", type=float, default=SECONDS, help="length of each measurement")
     parser.add_argument("--patience", type=float, default=PATIENCE_S, help="seconds to wait for the books to be ready")
-    parser.add_argument("--plot", type=Path, metavar="FILE", help="write the cost per entry to this file as SVG")
     arguments = parser.parse_args()
-    if arguments.plot and len(set(arguments.books)) == 1:
-        parser.error("--plot needs at least two numbers of --books")
     with ExitStack() as stack:
         bootstrap = arguments.bootstrap or stack.enter_context(warm_broker())
         load = arguments.ticks_per_s, arguments.seconds, arguments.patience
         results = [measure(bootstrap, books, *load) for books in sorted(arguments.books)]
     _print(results, arguments.ticks_per_s)
-    if arguments.plot:
-        arguments.plot.write_text(_plot(results), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -19,12 +19,21 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from benchmarks.market import write_market
-from benchmarks.quorum_ema import archived
-from benchmarks.sweep import BOOK
+from quorum.replay.synthetic.walk import write_bars
 from quorum.research.matrix.outputs import PAGE, RESULTS, RETURNS, SUMMARY
 from quorum.research.matrix.store import FILE
 
+INSTRUMENT = "BTC/USDT@sim"
+BOOK: dict[str, Any] = {
+    "name": "sweep",
+    "instruments": [{"id": INSTRUMENT, "lot_size": "0.001", "tick_size": "0.01"}],
+    "cash": 1_000_000,
+    "features": {"ema_fast": 400, "ema_slow": 1000},
+    "strategy": {"mode": "advisory", "stop_atr": 30.0, "target_atr": 60.0},
+    "risk": {"order_pct": 10.0, "max_position_pct": 100.0, "max_exposure_pct": 100.0},
+    "breakers": {"max_drawdown_pct": 20.0, "max_daily_loss_pct": 5.0, "flash_move_pct": 5.0},
+    "venue": {"taker_bps": 10.0, "slippage_bps": 1.0, "latency_ms": 100},
+}
 STOPS = (15, 20, 25, 30, 40)
 UNDER_WAY_BYTES = 150_000
 """Size of the store's write-ahead log after about ten rows."""
@@ -34,8 +43,8 @@ PRIVATE = {"RAY_USAGE_STATS_ENABLED": "0", "RAY_ENABLE_WINDOWS_OR_OSX_CLUSTER": 
 
 def write_matrix(folder: Path, backtests: int, days: int) -> Path:
     """Write a market, a book and a matrix, and return the matrix's path."""
-    write_market(folder / "market.parquet", days * 24 * 60, seed=1)
-    (folder / "book.yaml").write_text(json.dumps(BOOK | {"archive": str(archived(folder / "market.parquet"))}))
+    write_bars(folder / "market.parquet", days * 24 * 60, seed=1, key=INSTRUMENT)
+    (folder / "book.yaml").write_text(json.dumps(BOOK | {"archive": str(folder / "market.parquet")}))
     sizes = [1 + n / 10 for n in range(backtests // len(STOPS))]
     matrix = {"books": ["book.yaml"], "parameters": {"risk.order_pct": sizes, "strategy.stop_atr": STOPS}}
     (folder / "matrix.yaml").write_text(json.dumps(matrix))

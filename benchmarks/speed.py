@@ -1,167 +1,250 @@
-"""Measure every case that has a speed target, one after the other, and print the results next to the targets.
+"""Time whole commands beside other engines, and print each ratio with its target: `make bench`.
 
-It takes about 17 minutes on an idle machine. The cases on Kafka need a JDK and Maven, and the ratios to NautilusTrader
-need the environment that `make bench` builds. A case that cannot run is reported, and the exit status is then 1. A
-missed target is a result, not a failure. Run it from the repository's root: `python -m benchmarks.speed`.
+A missed target is a result. The exit status is 1 if a ratio is a third worse than in `recorded.json`, if a peer trades
+differently, or if a case cannot run. benchmarks/README.md describes the cases.
 """
 
 from __future__ import annotations
 
 import argparse
+import csv
+import json
+import os
+import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from math import nan
+from contextlib import ExitStack
+from functools import cached_property
+from math import ceil, inf
 from pathlib import Path
+from shutil import rmtree
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
-from rich.markup import escape
-from rich.table import Table
+import pyarrow.parquet as pq
+import yaml
+from pyarrow.csv import read_csv
 
-from benchmarks import books, bucket, lake, live, replay, restore, sweep, ticks
-from benchmarks.market import write_market
-from benchmarks.replay import NOTES, OUT, Engine, EngineFailedError, Report, Setting
+from benchmarks import books, live, universe
+from benchmarks.realdata import BARS, REAL_DATA
+from benchmarks.universe import HERE, PEERS, QUORUM, Used, measured
+from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import QuorumError
 
-BARS = replay.RECORDED_BARS
-USUAL, BUSY = replay.SETTINGS[0], Setting("20,000 orders", 40, 100)
-PER_CPU_S = "bars per CPU second"
-RUNS = 3
-"""Runs of Quorum in each comparison with the peers. Its runs are short, so a single one varies too much."""
-ASKING = Engine(replay.ASKED, (*replay.QUORUM.command, "--guarded", "--models", *replay.MODELS))
-
-
-class Result(NamedTuple):
-    """A line of the table."""
-
-    case: str
-    value: float
-    unit: str
-    at_least: float | None = None
-    at_most: float | None = None
-
-    @property
-    def target(self) -> str:
-        """The target in words; empty for a figure that only explains another."""
-        if self.at_least is not None:
-            return f"at least {_shown(self.at_least)}"
-        return "" if self.at_most is None else f"at most {_shown(self.at_most)}"
-
-    @property
-    def is_met(self) -> bool:
-        """Whether the value is within the target."""
-        return (self.at_least or 0) <= self.value <= (self.at_most or self.value)
-
-
-def _shown(value: float) -> str:
-    return f"{float(f'{value:.3g}'):,.10g}"
-
-
-def _reports(setting: Setting, engines: Sequence[Engine]) -> list[Report]:
-    with TemporaryDirectory(prefix="quorum-benchmark-") as folder:
-        market = Path(folder, "market.parquet")
-        write_market(market, BARS, seed=1)
-        return [replay.measured(engine, setting, market, Path(folder, "report.json")) for engine in engines]
-
-
-def _models() -> Iterator[Result]:
-    (report,) = _reports(USUAL, [ASKING])
-    yield Result("three models asked every 15 minutes, full log", report.bars_per_cpu_s, PER_CPU_S, at_least=1e6)
-    yield Result("the same from recorded answers", BARS / (report.run_recorded_cpu_s or nan), PER_CPU_S, at_least=1e6)
-    yield Result("  including reading them", BARS / (report.run_reading_cpu_s or nan), PER_CPU_S)
-    yield Result("  writing that log alone", BARS / (report.run_log_cpu_s or nan), PER_CPU_S)
-    yield Result("  recorded, with a log of decisions", BARS / (report.run_decisions_cpu_s or nan), PER_CPU_S)
-
-
-def _against_peers(setting: Setting, at_least: float | None, ratios: dict[str, float | None]) -> Iterator[Result]:
-    """Yield Quorum's speed, and its ratio to each peer in `ratios`, which has the targets."""
-    found, missing = replay.found_peers(replay.PEERS_VENV)
-    peers = [peer for peer in found if peer.name in ratios]
-    engines = [replay.PLAIN_LOOP, replay.QUORUM, *peers, *[replay.QUORUM] * (RUNS - 1)]
-    reports = zip(engines, _reports(setting, engines), strict=True)
-    runs = [replay.Run(engine.name, setting.name, report) for engine, report in reports]
-    if broken := replay.broken_promises(runs, {}):
-        raise EngineFailedError(broken[0])
-    rows = {row.engine: row for row in replay.rows_of(runs)}
-    own = rows[replay.QUORUM.name]
-    yield Result(f"{own.orders:,} orders in {BARS:,} bars", own.bars_per_cpu_s, PER_CPU_S, at_least=at_least)
-    for name, _ in peers:
-        speed = rows[name].bars_per_cpu_s
-        yield Result(f"  relative to {name}", own.bars_per_cpu_s / speed, f"times {speed:,.0f}", at_least=ratios[name])
-    if len(peers) < len(ratios):
-        raise EngineFailedError(f"{missing[0]} Run `make bench` to build the environment.")
-
-
-def _orders() -> Iterator[Result]:
-    return _against_peers(BUSY, 800_000, {replay.RATIO_TO: 50, "NautilusTrader (Rust)": None})
-
-
-def _usual() -> Iterator[Result]:
-    return _against_peers(USUAL, None, {replay.RATIO_TO: 100, "NautilusTrader (Rust)": 20})
-
-
-def _ticks() -> Iterator[Result]:
-    yield Result(f"{ticks.TICKS:,} ticks from Parquet", ticks.relative_speed(), "of pyarrow's speed", at_least=0.5)
-
-
-def _sweep() -> Iterator[Result]:
-    yield Result(f"sweep of {sweep.SETTINGS:,} settings over a year", sweep.measure()["sweep_s"], "s", at_most=60)
-
-
-def _live() -> Iterator[Result]:
-    with live.warm_broker() as bootstrap:
-        p50, p99 = np.percentile(live.tick_to_order(bootstrap).ms, [50, 99])
-        yield Result(f"tick to order at {live.PACE:,} events/s, p99", p99, "ms", at_most=20)
-        yield Result("  p50", p50, "ms")
-        many = books.measure(bootstrap)
-        p50, p99 = 1000 * np.percentile(many.lags_s, [50, 99])
-        yield Result(f"lag of the slowest of {many.books} books on one worker, p99", p99, "ms", at_most=200)
-        yield Result("  p50", p50, "ms")
-
-
-def _archiver() -> Iterator[Result]:
-    per_s, per_cpu_s = lake.events_per_s()
-    yield Result("archiver", per_s, "events per second", at_least=250_000)
-    yield Result("  by its processor time", per_cpu_s, "events per CPU second")
-
-
-def _restore() -> Iterator[Result]:
-    found = restore.measure()
-    yield Result(f"restore of {found.records:,} records in {found.segments:,} segments", found.wall_s, "s", at_most=10)
-
-
-def _bucket() -> Iterator[Result]:
-    yield Result("cold replay from S3 at 50 ms per request", bucket.cold_ratio(), "times a download", at_most=1.1)
-
-
-CASES: dict[str, Callable[[], Iterator[Result]]] = {
-    case.__name__.removeprefix("_"): case
-    for case in (_models, _orders, _usual, _ticks, _sweep, _live, _archiver, _restore, _bucket)
+RECORDED = HERE / "recorded.json"
+WORSE = 4 / 3
+SHORT_RUNS = 5
+"""Of a command that takes about a second, the fastest of so many runs counts."""
+EQUITY_TOLERANCE = 0.01
+YEAR, TWEETS = BARS / "bitfinex_btcusd_1m_2018.parquet", REAL_DATA / "text/tweets_account_bitcoin.jsonl.gz"
+INSTRUMENT = "BTC/USD@synthetic"
+"""The name in the example book. All bars here are real."""
+FASTS, SLOWS = (",".join(map(str, periods)) for periods in (range(5, 25), range(26, 126, 2)))
+COMMIT = "4113410e"
+REMOVED = "features.regime_bars text.defences text.similar_pct exits.follow_rule breakers.check_fills .outcomes"
+"""Settings of that commit's book that no longer exist in that form."""
+BOOK: dict[str, Any] = {
+    "name": "ema",
+    "cash": 100_000_000,
+    "instruments": [{"id": INSTRUMENT, "lot_size": 1, "tick_size": "0.00000001"}],
+    "features": {"ema_fast": 12, "ema_slow": 26},
+    "strategy": {"mode": "advisory"},
+    "risk": {"order_quantity": 1, "max_price_age_s": 604_800},
+    "venue": {"taker_bps": 10, "slippage_bps": 0, "latency_ms": 0, "max_volume_pct": None},
 }
+LONG_ONLY = {"instruments.0.shortable": False}
 
 
-def main(argv: Sequence[str] | None = None) -> int:
-    """Measure the cases, print the table, and return the exit status: 1 if a case could not be measured."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--only", nargs="+", choices=CASES, default=list(CASES), help="cases to measure")
-    names, failed = parser.parse_args(argv).only, []
-    table = Table("case", "measured", "", "target", "met")
-    table.columns[1].justify = "right"
-    for number, name in enumerate(names, 1):
-        NOTES.print(f"{name}, {number} of {len(names)}")
-        try:
-            for each in CASES[name]():
-                NOTES.print(f"  {each.case.strip()}: {_shown(each.value)} {each.unit}")
-                verdict = each.target and ("yes" if each.is_met else "no")
-                table.add_row(each.case, _shown(each.value), each.unit, each.target, verdict)
-        except (EngineFailedError, QuorumError, SystemExit) as error:  # the other benchmarks exit with a sentence
-            failed.append(f"{name} is incomplete: {error}")
-    OUT.print(table)
-    for sentence in failed:
-        NOTES.print(f"[bold red]{escape(sentence)}[/]")
-    return 1 if failed else 0
+class Timed(NamedTuple):
+    """The times of a case."""
+
+    ours: Used
+    theirs_s: float
+    beside: str = ""
+
+
+class Cases:
+    """The cases, and the inputs that they share. Each exits with a sentence if it fails."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        """Work in a temporary folder."""
+        self._stack, self._folder = stack, Path(stack.enter_context(TemporaryDirectory(prefix="quorum-speed-")))
+        self._out = self._folder / "out"
+        os.environ.update(QUORUM_TRIAL_LOG=str(self._folder / "trials.sqlite"), RAPTORBT_NO_VERSION_CHECK="1")
+
+    def daily(self) -> Timed:
+        """Replay Apple's days from 2012 to 2017."""
+        book = self._book(self._days, {"features.bar_s": 86_400, "mark_every_min": 1_440})
+        ours = min(self._replay(book) for _ in range(SHORT_RUNS))
+        theirs_s = min(self._peer("backtesting", self._days, "both") for _ in range(SHORT_RUNS))
+        return Timed(ours, theirs_s, self._beside(self._days, "both"))
+
+    def minutes(self) -> Timed:
+        """Replay bitcoin's minutes of 2018."""
+        ours = self._replay(self._warm(self._book(YEAR, {})))
+        return Timed(ours, self._peer("backtesting", YEAR, "both"), self._beside(YEAR, "both"))
+
+    def summary(self) -> Timed:
+        """Replay them long only, without a log."""
+        ours = self._replay(self._warm(self._book(YEAR, LONG_ONLY)), "--log=none")
+        return Timed(ours, min(self._peer("raptorbt", YEAR, "long") for _ in range(SHORT_RUNS)))
+
+    def voters(self) -> Timed:
+        """Replay the example book in both commits."""
+        command = "env", f"PYTHONPATH={self._old}", *QUORUM
+        theirs = self._replay(self._warm(self._example(command, "then"), command), command=command)
+        then, ours = _summary(self._out)["metrics"]["trades"], self._voted
+        now = _summary(self._folder / "voted")["metrics"]["trades"]
+        return Timed(ours, theirs.seconds, f"{now:,} trades, {then:,} then")
+
+    def sweep(self) -> Timed:
+        """Sweep 20 fast and 50 slow periods."""
+        command = *QUORUM, "sweep", self._book(YEAR, LONG_ONLY), "--out", self._folder / "sweep"
+        measured(*command, "--vary=features.ema_slow=5000:8000:1000", "--workers=1")  # caches the kernels
+        ours = measured(*command, f"--vary=features.ema_fast={FASTS}", f"--vary=features.ema_slow={SLOWS}")
+        theirs = measured(PEERS, HERE / "peers/ema_cross.py", "raptorbt", YEAR, "long", FASTS, SLOWS)
+        with (self._folder / "sweep/sweep.csv").open() as file:
+            for row, printed in zip(csv.DictReader(file), theirs.printed, strict=True):
+                check_same("raptorbt", printed, int(row["fills"]), float(row["end_equity"]))
+        return Timed(ours, theirs.seconds)
+
+    def stocks(self) -> Timed:
+        """Hold the tenth of the stocks that has risen most. Zipline is stopped once it has taken as long as bt."""
+        universe.write_market(small := self._folder / "few", 100, 8)
+        universe.write_market(folder := self._folder / "stocks", 500, 20)
+        universe.replayed(small, "tenth")
+        measured(PEERS, "-c", "import bt")
+        ours, bt = universe.replayed(folder, "tenth"), universe.in_bt(folder, "tenth")
+        measured(*(zipline := (PEERS, HERE / "peers/zipline_universe.py", folder)), "ingest")
+        other = measured(*zipline, "run", limit_s=ceil(bt.seconds) + 1)
+        return Timed(ours, min(bt, other).seconds, f"{'bt' if bt < other else 'zipline'} is the faster")
+
+    def whatif(self) -> Timed:
+        """Repeat the example book's year with a lower limit on its position."""
+        theirs_s = self._voted.seconds
+        return Timed(measured(*QUORUM, "replay", self._folder / "voted", "--set=risk.max_position_pct=10"), theirs_s)
+
+    def latency(self) -> Timed:
+        """Measure wall time from a tick to its order."""
+        ours, theirs = (float(np.percentile(live.tick_to_order(self._broker, is_bare=x), 99)) for x in (False, True))
+        return Timed(Used(ours), theirs)
+
+    def lag(self) -> Timed:
+        """Measure the lag of the slowest book."""
+        return Timed(Used(float(np.percentile(books.measure(self._broker).lags_s, 99))), 1.0)
+
+    @cached_property
+    def _broker(self) -> str:
+        return self._stack.enter_context(live.warm_broker())
+
+    @cached_property
+    def _days(self) -> Path:
+        table = read_csv(REAL_DATA / "text/stocknet/prices_daily/AAPL.csv").drop_columns("Adj Close")
+        pq.write_table(table.rename_columns(pq.read_schema(YEAR).names), path := self._folder / "days.parquet")
+        return path
+
+    @cached_property
+    def _old(self) -> Path:
+        """The source of `COMMIT`. It is kept, with its compiled kernels."""
+        (folder := HERE.parent / "build" / COMMIT).mkdir(parents=True, exist_ok=True)
+        measured("git", "-C", HERE.parent, "archive", "--output", self._folder / "old.tar", COMMIT)
+        measured("tar", "-xf", self._folder / "old.tar", "-C", folder)
+        return folder
+
+    @cached_property
+    def _voted(self) -> Used:
+        return measured(*QUORUM, "replay", self._warm(self._example(QUORUM, "now")), "--out", self._folder / "voted")
+
+    def _example(self, command: Sequence[str], name: str) -> Path:
+        """Write the example book and its archive. Without tweets, two of its voters would never take a side."""
+        book, archive = yaml.safe_load((self._old / "examples/btc.yaml").read_text()), self._folder / name
+        for section, setting in (each.split(".") for each in REMOVED.split() if command is QUORUM):
+            del book.get(section, book)[setting]
+        measured(*command, "import", "bars", YEAR, "--instrument", INSTRUMENT, "--into", archive)
+        measured(*command, "import", "tweets", TWEETS, "--source=bitcoin", "--from=2018-01-01", "--into", archive)
+        return _written(book, {"breakers.max_drawdown_pct": None}, archive)
+
+    def _book(self, bars: Path, changes: dict[str, Any]) -> Path:
+        if not (archive := self._folder / bars.stem).exists():
+            measured(*QUORUM, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
+        return _written(BOOK, changes, archive)
+
+    def _replay(self, book: Path, *options: str, command: Sequence[str] = QUORUM) -> Used:
+        rmtree(self._out, ignore_errors=True)
+        return measured(*command, "replay", book, "--out", self._out, *options)
+
+    def _warm(self, book: Path, command: Sequence[str] = QUORUM) -> Path:
+        """Cache a book's kernels, and return it."""
+        self._replay(book, "--to=2018-01-08", command=("env", "QUORUM_KERNELS=compiled", *command))
+        return book
+
+    def _peer(self, engine: str, bars: Path, sides: str) -> float:
+        """Return a peer's time for the book that was replayed last."""
+        used, ours = measured(PEERS, HERE / "peers/ema_cross.py", engine, bars, sides, 12, 26), _summary(self._out)
+        check_same(engine, used.printed[0], ours.get("metrics", ours)["fills"], ours["end_equity"])
+        return used.seconds
+
+    def _beside(self, bars: Path, sides: str) -> str:
+        measured(PEERS, HERE / "peers/ema_cross.py", "vectorbt", self._days, sides, 12, 26)  # it has kernels too
+        names = {"NautilusTrader": "nautilus", "vectorbt": "vectorbt"}
+        return ", ".join(f"{name} {self._peer(engine, bars, sides):.3g} s" for name, engine in names.items())
+
+
+ROWS: dict[Callable[[Cases], Timed], tuple[str, str, float]] = {
+    Cases.daily: ("five years of daily bars", "backtesting.py", 0.7),
+    Cases.minutes: ("a year of minutes, 17,836 trades", "backtesting.py", 0.5),
+    Cases.summary: ("the same, long only, summary only", "raptorbt", 3),
+    Cases.voters: ("three voters, a year of minutes", f"commit {COMMIT}", 0.2),
+    Cases.sweep: ("1,000 settings over that year", "raptorbt", 0.5),
+    Cases.stocks: ("500 stocks, 20 years, monthly", "bt or zipline", 0.5),
+    Cases.whatif: ("what-if with one changed limit", "its replay", 0.5),
+    Cases.latency: ("Kafka, tick to order, p99", "two bare steps", 1.5),
+    Cases.lag: ("Kafka, lag of 200 books, p99", "one second", 0.3),
+}
+"""Each case with its title, what it is compared with, and the ratio to reach."""
+
+
+def _written(book: dict[str, Any], changes: dict[str, Any], archive: Path) -> Path:
+    (path := archive.with_suffix(".yaml")).write_text(
+        json.dumps(with_values(book, changes | {"archive": archive.name}))
+    )
+    return path
+
+
+def _summary(run: Path) -> dict[str, Any]:
+    return dict(json.loads((run / "summary.json").read_text()))
+
+
+def check_same(engine: str, printed: str, fills: int, equity: float) -> None:
+    """Exit unless a peer has printed Quorum's number of entries and, to the cent, its final equity."""
+    their_entries, their_equity = map(float, printed.split())
+    if their_entries != ceil(fills / 2) or not abs(their_equity - equity) < EQUITY_TOLERANCE:
+        sys.exit(f"entries and equity are {printed} in {engine}, but {ceil(fills / 2)} {equity} in Quorum")
+
+
+def run(names: Sequence[str]) -> Iterator[str]:
+    """Print the table, and yield a sentence for each failure."""
+    recorded = json.loads(RECORDED.read_text())
+    print("| case | Quorum | against | ratio | target | beside |\n|---|--:|---|--:|---|---|")
+    with ExitStack() as stack:
+        cases = Cases(stack)
+        for case, (title, against, target) in ROWS.items():
+            if (name := case.__name__) not in names:
+                continue
+            try:
+                ours, theirs_s, beside = case(cases)
+            except (OSError, QuorumError, SystemExit, subprocess.SubprocessError) as error:
+                yield f"{name} was not measured: {error}"
+                continue
+            ratio, own = ours.seconds / theirs_s, f"{ours.seconds:.3g} s" + f", {ours.mb:,.0f} MB" * bool(ours.mb)
+            verdict = f"{target:g}, {'met' if ratio <= target else 'missed'}"
+            print(f"| {title} | {own} | {against}, {theirs_s:.3g} s | {ratio:.2f} | {verdict} | {beside} |", flush=True)
+            if ratio > WORSE * recorded.get(name, inf):
+                yield f"{name} has a ratio of {ratio:.2f}, a third worse than the recorded {recorded[name]}"
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    parser, every = argparse.ArgumentParser(description=__doc__), [case.__name__ for case in ROWS]
+    parser.add_argument("--only", nargs="+", choices=every, default=every, help="cases to measure")
+    sys.exit("\n".join(run(parser.parse_args().only)) or 0)

@@ -3,7 +3,7 @@
 The case `all` holds every stock at the same weight, and `tenth` the tenth that has risen most in half a year. Each
 figure is that of a whole process, which reads Parquet: `quorum replay` with its full log and its report, once its
 kernels are cached, and a script that runs bt. bt trades at a close and Quorum at the next open, so each bar opens at
-the close before. bt runs only for the first number of stocks, and needs `make .venv-ports/.ready`.
+the close before. bt runs only for the first number of stocks, and needs `make .venv-peers/.ready`.
 """
 
 from __future__ import annotations
@@ -14,8 +14,10 @@ import json
 import os
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 import msgspec
 import numpy as np
@@ -30,7 +32,7 @@ from quorum.schemas.book.hours import TradingHours
 from quorum.storage.book.calendars import stored
 
 HERE = Path(__file__).parent
-PEER = HERE.parent / ".venv-ports/bin/python", HERE / "peers/ports_universe.py"
+PEERS, QUORUM = HERE.parent / ".venv-peers/bin/python", (sys.executable, "-P", "-m", "quorum.cli")
 CASES = {"tenth": ("roc(126)", "top(values, len(values) // 10)"), "all": ("close", "values")}
 RULE = """\
 from quorum import portfolio
@@ -42,10 +44,14 @@ def weights(day, values=across({})):
     return equal({})
 """
 METER = """\
-import resource, subprocess, sys
-subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL)
+import resource, signal, subprocess, sys
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+if limit := int(sys.argv[1]):
+    resource.setrlimit(resource.RLIMIT_CPU, (limit, limit + 5))
+status = subprocess.call(sys.argv[2:])
 used = resource.getrusage(resource.RUSAGE_CHILDREN)
 print(used.ru_utime + used.ru_stime, used.ru_maxrss)
+sys.exit(0 if limit and status == -signal.SIGXCPU else status)
 """
 BOOK = {
     "name": "universe",
@@ -82,19 +88,41 @@ def write_market(folder: Path, stocks: int, years: int) -> None:
         (folder / f"{case}.yaml").write_text(json.dumps(BOOK | {"strategy": {"rule": f"{case}.py"}}))
 
 
-def measured(*command: object) -> tuple[float, float]:
-    """Run a command, and return its processor time in s and its peak memory in MB.
+class Used(NamedTuple):
+    """A command's processor time with its children, the peak memory of its largest process, and its output."""
+
+    seconds: float
+    mb: float = 0.0
+    printed: Sequence[str] = ()
+
+
+def measured(*command: object, limit_s: int = 0) -> Used:
+    """Run a command, for at most `limit_s` of processor time if that is set. Exit if it fails.
 
     On Linux, a process inherits the peak of its parent, so a small one stands between.
     """
-    done = subprocess.run([sys.executable, "-c", METER, *map(str, command)], check=True, stdout=subprocess.PIPE)  # noqa: S603
-    seconds, peak = map(float, done.stdout.split())
-    return seconds, peak / (2**20 if sys.platform == "darwin" else 2**10)
+    words = [*map(str, command)]
+    metered = [sys.executable, "-c", METER, str(limit_s), *words]
+    done = subprocess.run(metered, check=False, capture_output=True, text=True)  # noqa: S603
+    if done.returncode:
+        sys.exit(f"`{' '.join(words)}` failed: {''.join(done.stderr.splitlines()[-1:])}")
+    *printed, last = done.stdout.splitlines()
+    seconds, peak = map(float, last.split())
+    return Used(seconds, peak / (2**20 if sys.platform == "darwin" else 2**10), printed)
 
 
-def replayed(folder: Path, case: str) -> tuple[float, float]:
+def replayed(folder: Path, case: str) -> Used:
     """Measure `quorum replay`."""
-    return measured(sys.executable, "-m", "quorum.cli", "replay", folder / f"{case}.yaml", "--out", folder / case)
+    return measured(*QUORUM, "replay", folder / f"{case}.yaml", "--out", folder / case)
+
+
+def in_bt(folder: Path, case: str) -> Used:
+    """Measure bt. Exit if its fills differ from the replay's."""
+    used = measured(PEERS, HERE / "peers/ports_universe.py", folder, case)
+    found = pq.read_table(folder / "bt.parquet").to_pylist()
+    if other := fills_of(folder / case) ^ {(str(x["date"])[:10], x["symbol"], x["quantity"]) for x in found}:
+        sys.exit(f"{len(other):,} fills differ from bt's")
+    return used
 
 
 def fills_of(run: Path) -> set[tuple[str, str, float]]:
@@ -116,7 +144,7 @@ def main() -> None:
     parser.add_argument("--stocks", type=int, nargs="+", default=[500, 3_000])
     parser.add_argument("--years", type=int, default=20)
     parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES))
-    arguments, differing = parser.parse_args(), 0
+    arguments = parser.parse_args()
     with TemporaryDirectory(prefix="quorum-universe-") as root:
         os.environ["QUORUM_TRIAL_LOG"] = f"{root}/trials.sqlite"
         write_market(warm_up := Path(root, "warm-up"), 100, 8)
@@ -125,16 +153,12 @@ def main() -> None:
         for case in arguments.cases:
             replayed(warm_up, case)
             for stocks in arguments.stocks:
-                seconds, mb = replayed(folder := Path(root, str(stocks)), case)
+                seconds, mb, _ = replayed(folder := Path(root, str(stocks)), case)
                 ours = fills_of(folder / case)
                 print(f"{case}, {stocks:,} stocks: Quorum {seconds:.1f} s, {mb:,.0f} MB, {len(ours):,} fills")
                 if stocks == arguments.stocks[0]:
-                    seconds, mb = measured(*PEER, folder, case)
-                    found = pq.read_table(folder / "bt.parquet").to_pylist()
-                    other = ours ^ {(str(x["date"])[:10], x["symbol"], x["quantity"]) for x in found}
-                    differing += len(other)
-                    print(f"{case}, {stocks:,} stocks: bt {seconds:.1f} s, {mb:,.0f} MB, {len(other):,} fills differ")
-    sys.exit(bool(differing))
+                    seconds, mb, _ = in_bt(folder, case)
+                    print(f"{case}, {stocks:,} stocks: bt {seconds:.1f} s, {mb:,.0f} MB, the same fills")
 
 
 if __name__ == "__main__":

@@ -9,15 +9,14 @@ from collections.abc import Iterator
 from difflib import get_close_matches
 from functools import cache
 from importlib import import_module
-from typing import TYPE_CHECKING, NamedTuple
+from pathlib import Path
+from typing import TYPE_CHECKING, Literal, NamedTuple, get_args, get_origin
 
 import typer
 from typer._click.core import Command, Parameter, ParameterSource
 from typer._click.shell_completion import CompletionItem
-from pathlib import Path
-from typing import Literal, get_args, get_origin
-from typer._param_types import coerce_cli_path
 from typer._coercion import build_runtime_param
+from typer._param_types import coerce_cli_path
 from typer.core import TyperCommand, TyperGroup, TyperOption
 
 from quorum.cli.guesses import GUESSES

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.position import OpenTrade
+from quorum.agents.frame import Floats, Ints
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.voting.prompt import instruction_of
 from quorum.collector import gc_paused
@@ -31,13 +32,12 @@ from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.past import Past
 from quorum.replay.pool import DIED, Result, Task, run_in_order
 from quorum.replay.settings import Progress, Reached, Sources
+from quorum.replay.shortcut import Shortcut, is_plain
 from quorum.reports.measures.caveats import of_fallback
 from quorum.reports.measures.curves import buy_and_hold, counted_days, returns_on, total_return
 from quorum.reports.measures.marks import Priced, curve_of, marked_equity
 from quorum.reports.measures.metrics import CURVE_METRICS, measure
 from quorum.reports.measures.outcome import Outcome, Setting, SettingsWatch, ranked
-from quorum.replay.shortcut import Shortcut, is_plain
-from quorum.agents.frame import Floats, Ints
 from quorum.reports.measures.prices import PriceSampler
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.reports.measures.watch import TradingWatch

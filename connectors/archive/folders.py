@@ -183,8 +183,7 @@ def encoded(table: pa.Table) -> bytes:
     zstd.
 
     Differences and dictionary-encoded numbers stay uncompressed, which makes them twice as fast to read. A clean tick
-    needs no decompression, and a small file avoids starting zstd, which takes 20 µs per column. `benchmarks/ticks.py`
-    prints the cost of each option.
+    needs no decompression, and a small file avoids starting zstd, which takes 20 µs per column.
     """
     integers = {field.name for field in table.schema if field.type == pa.int64() and field.name not in REPEATED}
     if "key" in table.column_names:

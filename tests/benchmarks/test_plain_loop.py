@@ -1,28 +1,26 @@
-"""The book of the replay benchmark trades like a plain Python loop that shares no code with Quorum."""
+"""The book of `make bench` trades like a plain Python loop that shares no code with Quorum."""
 
 from __future__ import annotations
 
-import json
-import subprocess
 from pathlib import Path
+from statistics import fmean
 
+import pyarrow.parquet as pq
 import pytest
 
-from benchmarks.market import write_market
-from benchmarks.quorum_ema import archived, ema_book, replayed
-from benchmarks.replay import PLAIN_LOOP, SETTINGS
-from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.storage.archive.sources import open_archive
-from tests.cli.commands import ROOT
+from benchmarks.speed import BOOK, INSTRUMENT
+from quorum.replay.settings import Sources
+from quorum.replay.sweep import sweep
+from quorum.replay.synthetic.walk import write_bars
 
 
-def test_orders_and_final_equity_are_those_of_the_plain_loop(tmp_path: Path) -> None:
-    market, report = tmp_path / "market.parquet", tmp_path / "report.json"
-    write_market(market, 2_000, seed=1)
-    for name, fast, slow in SETTINGS:
-        workload = f"--bars={market}", f"--fast={fast}", f"--slow={slow}", f"--out-json={report}"
-        subprocess.run([*PLAIN_LOOP.command, *workload], cwd=ROOT, check=True)
-        expected, book = json.loads(report.read_text()), ema_book(fast, slow)
-        found = replayed(book, open_archive(archived(market), book).frames(), tmp_path / name, RecordedVerdicts())
-        assert found.orders == expected["orders"] > 0
-        assert float(found.equity) == pytest.approx(expected["final_equity"], abs=0.01)
+def test_fills_and_final_equity_are_those_of_the_plain_loop(tmp_path: Path) -> None:
+    write_bars(path := tmp_path / "bars.parquet", 2_000, seed=1, key=INSTRUMENT)
+    bars, cash, held, fills, ema = pq.read_table(path).to_pydict(), BOOK["cash"], 0, 0, {12: 0.0, 26: 0.0}
+    for count, (close, price) in enumerate(zip(bars["close"], bars["open"][1:], strict=False), 1):
+        ema = {n: x + (close - x) * 2 / (n + 1) if count > n else fmean(bars["close"][:count]) for n, x in ema.items()}
+        change = (1 if ema[12] > ema[26] else -1) - held if count >= 26 else 0
+        cash, held, fills = cash - (change + abs(change) / 1_000) * price, held + change, fills + abs(change)
+    (found,) = sweep(BOOK, [{}], Sources(archive=path), workers=1)
+    assert found.fills == fills > 0
+    assert found.end_equity == pytest.approx(cash + held * bars["close"][-1], abs=0.01)

@@ -1,31 +1,37 @@
-"""The table of targets says which are met, and a case that cannot run hides no other."""
+"""`make bench` fails on a worse ratio, on other trades and on a broken case, but not on a missed target."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from math import nan
+import json
+import os
+import sys
 
 import pytest
 
 from benchmarks import speed
-from benchmarks.speed import Result
-
-pytestmark = pytest.mark.nightly
+from benchmarks.universe import Used, measured
 
 
-def test_judges_each_result_and_goes_on_after_a_failure(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(("factor", "failures"), [(1.3, 0), (1.4, 1)])
+def test_fails_if_a_ratio_is_a_third_worse(
+    factor: float, failures: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def broken() -> Iterator[Result]:
-        yield Result("fast", 5, "/s", at_least=5)
-        raise SystemExit("no broker")
+    def daily(_: speed.Cases) -> speed.Timed:
+        return speed.Timed(Used(factor * json.loads(speed.RECORDED.read_text())["daily"]), 1.0)
 
-    others = [Result("slow", 4, "/s", at_least=5), Result("late", 21, "ms", at_most=20), Result("aside", 1, "ms")]
-    others += [Result("soon", 19, "ms", at_most=20), Result("unknown", nan, "ms", at_most=20)]
-    monkeypatch.setattr(speed, "CASES", {"first": broken, "second": lambda: iter(others)})
-    assert speed.main([]) == 1
-    printed = capsys.readouterr()
-    rows = [[cell.strip() for cell in line.split("│")] for line in printed.out.splitlines() if line.startswith("│")]
-    met = {"fast": "yes", "slow": "no", "late": "no", "aside": "", "soon": "yes", "unknown": "no"}
-    assert {row[1]: row[-2] for row in rows} == met
-    assert "first is incomplete: no broker" in printed.err
+    def broken(_: speed.Cases) -> speed.Timed:
+        return speed.Timed(measured(sys.executable, "-c", "exit('no data')"), 1.0)
+
+    monkeypatch.setattr(os, "environ", dict(os.environ))
+    monkeypatch.setattr(speed, "ROWS", dict.fromkeys((broken, daily), ("case", "peer", 0.01)))
+    first, *others = speed.run(["broken", "daily"])
+    assert first.endswith("no data")
+    assert len(others) == failures
+    assert "0.01, missed" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("printed", ["3 100.0", "2 100.02", "2 nan"])
+def test_a_peer_must_make_the_same_trades(printed: str) -> None:
+    speed.check_same("peer", "2 100.001", fills=3, equity=100.0)
+    with pytest.raises(SystemExit):
+        speed.check_same("peer", printed, fills=3, equity=100.0)

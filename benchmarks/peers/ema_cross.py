@@ -1,0 +1,118 @@
+"""The EMA cross in other engines: `python ema_cross.py ENGINE BARS.parquet long|both FASTS SLOWS`.
+
+The book holds one unit on the side of the fast average, trades at the next open and pays 10 bps. For each pair of the
+periods, which are lists with commas, it prints the number of entries and the final equity. Each engine computes its
+statistics, and imports only what it needs.
+"""
+
+import sys
+from functools import cache
+from itertools import product
+
+import numpy as np
+import pyarrow.parquet as pq
+
+CASH, FEE = 100_000_000, 0.001
+engine, path, sides, *periods = sys.argv[1:]
+if engine == "raptorbt":
+    sys.modules["pandas"] = None  # Arrow would import it because other engines have installed it
+table = pq.ParquetFile(path).read()
+times = table["ts"].to_numpy().astype("datetime64[ns]")
+bars = {name: table[name].to_numpy() for name in ("open", "high", "low", "close", "volume")}
+
+
+def wanted(fast, slow):
+    """Return the side after each bar. As in TA-Lib, an average starts from the mean of its first period."""
+    import pandas as pd
+
+    def ema(n):
+        seeded = np.concatenate((np.full(n - 1, np.nan), [bars["close"][:n].mean()], bars["close"][n:]))
+        return pd.Series(seeded).ewm(span=n, adjust=False).mean()
+
+    return np.sign(ema(fast) - ema(slow)).fillna(0).clip(lower=0 if sides == "long" else -1).to_numpy()
+
+
+def backtesting(pairs):
+    import pandas as pd
+    from backtesting import Backtest, Strategy
+
+    class Cross(Strategy):
+        def init(self):
+            self.wanted, self.side = self.I(wanted, *pairs[0]), 0
+
+        def next(self):
+            if (side := self.wanted[-1]) != self.side:
+                self.side = side
+                self.position.close()
+                if side:
+                    (self.buy if side > 0 else self.sell)(size=1)
+
+    result = Backtest(pd.DataFrame(bars, times).rename(columns=str.title), Cross, cash=CASH, commission=FEE).run()
+    yield result["# Trades"] + len(result["_strategy"].trades), result["Equity Final [$]"]
+
+
+def raptorbt(pairs):
+    import raptorbt as r
+
+    config = r.BacktestConfig(initial_capital=CASH, fees=FEE, fill_timing="next_bar_open")
+    one_unit = {"position_sizes": 1.5 * bars["close"] / CASH, "instrument_config": r.InstrumentConfig(lot_size=1)}
+    ema, at = cache(lambda n: r.ema(bars["close"], n)), times.astype(np.int64)
+    for fast, slow in pairs:
+        signals = ema(fast) > ema(slow), ema(fast) < ema(slow)
+        found = r.run_single_backtest(at, *bars.values(), *signals, config=config, **one_unit).metrics
+        yield found.total_trades, found.end_value
+
+
+def vectorbt(pairs):
+    import vectorbt as vbt
+
+    held, terms = np.append(0, wanted(*pairs[0])[:-1]), {"fees": FEE, "init_cash": CASH, "freq": times[1] - times[0]}
+    result = vbt.Portfolio.from_orders(bars["close"], held, size_type="targetamount", price=bars["open"], **terms)
+    result.sharpe_ratio(), result.max_drawdown()
+    yield result.trades.count(), result.final_value()
+
+
+def nautilus(pairs):
+    """It fills at the close of the deciding bar, so each bar that it gets closes at the next one's open."""
+    from decimal import Decimal
+
+    import pandas as pd
+    from nautilus_trader import config
+    from nautilus_trader.backtest.engine import BacktestEngine
+    from nautilus_trader.model import BarType, InstrumentId, Money, Price, Quantity, currencies, enums, instruments
+    from nautilus_trader.persistence.wranglers import BarDataWrangler
+    from nautilus_trader.trading.strategy import Strategy
+
+    name, usd, answers = InstrumentId.from_str("X.SIM"), currencies.USDT, iter(wanted(*pairs[0]).tolist())
+    kind, one = BarType.from_str("X.SIM-1-MINUTE-LAST-EXTERNAL"), Quantity(1, 0)
+
+    class Cross(Strategy):
+        side = entries = 0
+
+        def on_start(self):
+            self.subscribe_bars(kind)
+
+        def on_bar(self, _):
+            if (side := next(answers)) != self.side:
+                way = enums.OrderSide.BUY if side > self.side else enums.OrderSide.SELL
+                for _ in range(int(abs(side - self.side))):
+                    self.submit_order(self.order_factory.market(name, way, one))
+                self.side, self.entries = side, self.entries + bool(side)
+
+    terms = name, name.symbol, currencies.BTC, usd, usd, False, 8, 0, Price(1e-8, 8), one, 0, 0
+    instrument, strategy = instruments.CryptoPerpetual(*terms, taker_fee=Decimal(str(FEE))), Cross()
+    quiet = config.LoggingConfig(bypass_logging=True)
+    run = BacktestEngine(config.BacktestEngineConfig(logging=quiet, run_analysis=False))
+    run.add_venue(name.venue, enums.OmsType.NETTING, enums.AccountType.MARGIN, [Money(CASH, usd)], usd)
+    run.add_instrument(instrument)
+    frame = pd.DataFrame(dict.fromkeys(bars, bars["open"][1:]) | {"volume": 1e6}, pd.to_datetime(times[1:], utc=True))
+    run.add_data(BarDataWrangler(kind, instrument).process(frame))
+    run.portfolio.analyzer.record_trade = lambda *_: None  # it would copy all earlier trades at each one
+    run.add_strategy(strategy)
+    run.run()
+    gain = sum(each.unrealized_pnl(Price(bars["close"][-1], 8)).as_double() for each in run.cache.positions_open())
+    yield strategy.entries, run.portfolio.account(name.venue).balance_total(usd).as_double() + gain
+
+
+for entries, equity in globals()[engine](list(product(*(map(int, each.split(",")) for each in periods)))):
+    print(entries, equity)

@@ -128,6 +128,8 @@ class Run:
         self._replayed.write(out)
         watch, prices = TradingWatch(), PriceSampler(self.book)
         log = open_log(out, settings.log, watch.apply)
+        if not isinstance(log, NoLog):
+            log.keep()
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
         past = Past(settings.archive, self.book, settings.start_ns)
         data = Data(self._frames(), archived_inputs(source), past, settings.passages)
@@ -165,7 +167,7 @@ class Run:
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
-        return finish(out, facts, report=settings.report)
+        return finish(out, facts, report=settings.report, written=log)
 
     def _clock_s(self) -> float:
         """Return the time on a clock that stands still while kernels compile."""

@@ -230,6 +230,7 @@ class SharedData:
         )
         return self._measured(counted, run, log, times, equity)
 
+    @gc_paused()
     def by_shortcut(self, book: Book, setting: Setting) -> Outcome | None:
         """Return the same as `outcome`, or None if that takes the core."""
         if self.data.inputs or not self.frames or not is_plain(book):

@@ -7,21 +7,41 @@ a run with `sha256sum -c`. A run keeps a full log, only its decisions, or no log
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
 from pathlib import Path
-from typing import ClassVar, Literal, Protocol
+from typing import Any, ClassVar, Literal, Protocol
 
 from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
-from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
+from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged, PredictionsScored
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
 BATCH_EVENTS = 256
 """Number of events per topic to encode, hash and write at once. Each batch takes a system call."""
+
+KEPT = frozenset(
+    (
+        TradeProposed,
+        TradeApproved,
+        TradeRejected,
+        BreakerTripped,
+        BreakerReset,
+        OrderRequested,
+        OrderFilled,
+        PositionChanged,
+        EquityMarked,
+        OutcomeMeasured,
+    )
+)
+"""Events that a run's outputs would decode several times, or hold in memory anyway."""
+MAX_KEPT = 150_000
+"""Number of them in one topic from which they are read from the file instead."""
 
 DERIVED_TOPICS: tuple[str, ...] = tuple(
     topic.name
@@ -97,6 +117,18 @@ class FileLog:
         self._events: dict[str, list[Event]] = {topic: [] for topic in self.topics}
         self._sums = {topic: sha256() for topic in self.topics}
         self._error: OSError | None = None
+        self._types: dict[str, set[type[Event]]] = {topic: set() for topic in self.topics}
+        self._kept: dict[str, list[Event]] = {}
+
+    def keep(self) -> None:
+        """Remember the `KEPT` events for `recall`. Call it before the first event."""
+        self._kept = {topic: [] for topic in self.topics}
+
+    def recall(self, topic: str, types: Iterable[type[Event]]) -> Iterator[Any] | None:
+        """Return a closed log's events of these types in a topic, or None if only its file has them all."""
+        if topic not in self._kept or not (wanted := self._types[topic].intersection(types)) <= KEPT:
+            return None
+        return (each for each in (self._kept[topic] if wanted else ()) if type(each) in wanted)
 
     def journal(self, event: Event) -> None:
         """Log an input."""
@@ -116,8 +148,14 @@ class FileLog:
     def _write(self, topic: str) -> None:
         if self._error is not None:
             raise self._error
-        lines = memoryview(encode_lines(self._events[topic]))
-        self._events[topic].clear()
+        events = self._events[topic]
+        lines = memoryview(encode_lines(events))
+        if topic in self._kept:
+            self._types[topic].update(map(type, events))
+            self._kept[topic] += [each for each in events if type(each) in KEPT]
+            if len(self._kept[topic]) > MAX_KEPT:
+                del self._kept[topic]
+        events.clear()
         self._sums[topic].update(lines)
         try:
             while lines:

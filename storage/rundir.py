@@ -1,6 +1,6 @@
 """Reads the folder of a run: its book, log and prices.
 
-Nothing is cached. A log of a million lines is scanned as bytes, and only lines of the requested types or ids are
+A log of a million lines is scanned as bytes, and only lines of the requested types or ids are
 decoded. Values are not validated again, because Quorum wrote the log.
 """
 
@@ -28,7 +28,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, decode_book
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, LogMode
+from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 from quorum.storage.newfolder import WRITING, NewFolder
 
 E = TypeVar("E", bound=Event)
@@ -94,11 +94,14 @@ def new_run(out: Path) -> Iterator[Path]:
 class RunDir:
     """The files of one run. Methods raise ArchiveError, with the path, if a file is missing or cannot be read."""
 
-    def __init__(self, root: Path, *, is_trusted: bool = False) -> None:
-        """Open a run. `is_trusted`: this program has just written the folder, which may then contain links."""
+    def __init__(self, root: Path, *, is_trusted: bool = False, written: FileLog | None = None) -> None:
+        """Open a run. `is_trusted`: this program has just written the folder, which may then contain links.
+
+        Events that the `written` log recalls are not decoded again.
+        """
         if not is_trusted:
             check_plain(root)
-        self.root = root
+        self.root, self._written = root, written
 
     def book(self) -> Book:
         """Return the book that the run traded."""
@@ -123,6 +126,8 @@ class RunDir:
 
         A log of decisions has no journal. Its inputs are read instead, one topic after the other.
         """
+        if self._written and (recalled := self._written.recall(topic, types)):
+            return recalled
         heads = _heads(types)
         return self._decoded(topic, types, (line for line in self._lines(topic) if line.startswith(heads)))
 
@@ -131,9 +136,12 @@ class RunDir:
         return self.pick_as(topic, ids, types, cast("Any", reduce(or_, types)))
 
     def pick_as(self, topic: str, ids: Collection[str], types: Sequence[type[Event]], kind: type[S]) -> dict[str, S]:
-        """Like `pick`, but decode only the fields of `kind`, which include `id`."""
+        """Like `pick`, but only the fields of `kind`, which include `id`, are sure to be there."""
         if not ids:
             return {}
+        if self._written and (recalled := self._written.recall(topic, types)):
+            wanted = set(ids)
+            return {each.id: each for each in recalled if each.id in wanted}
         heads = _heads(types)
         written = {msgspec.json.encode(id)[1:-1] for id in ids}
         lines = (line for line in self._lines(topic) if line.startswith(heads) and _written_id(line) in written)

@@ -25,7 +25,6 @@ from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.agents.frame import Floats
-from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
@@ -58,7 +57,7 @@ class Fill(NamedTuple):
         return self.event.order if isinstance(self.event, OrderFilled) else ""
 
 
-@dataclass
+@dataclass(slots=True)
 class _Leg:
     """The fills that increased a position, or those that reduced it."""
 
@@ -72,7 +71,7 @@ class _Leg:
         self.orders += () if fill.order in self.orders else (fill.order,)
 
 
-@dataclass
+@dataclass(slots=True)
 class RoundTrip:
     """A position from its first fill to the one that closed it; `closed_at` is None while it is open."""
 
@@ -154,8 +153,7 @@ class Activity(NamedTuple):
 @lru_cache
 def iso(ns: int) -> str:
     """Format a time as ISO 8601 in UTC, with milliseconds, or with nanoseconds if it needs them."""
-    unit: Literal["ms", "ns"] = "ns" if ns % NS_PER_MS else "ms"
-    return f"{np.datetime_as_string(np.datetime64(ns, 'ns'), unit=unit)}Z"
+    return f"{np.datetime64(ns, 'ns')!s}Z".replace("000000Z", "Z")
 
 
 def parse_iso(text: str) -> int:
@@ -224,9 +222,12 @@ class Trading:
                     f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
                 )
             self.add(event, position)
-            name, book = intern(position.instrument), intern(position.book)  # or each fill would keep its own copies
-            shared = replace(position, key=name, instrument=name, book=book, cause=event.id)
-            booked.append((replace(event, key=intern(event.key), book=book), shared))
+            if position.cause is event.id:
+                booked.append((event, position))
+            else:  # they were decoded, and each would keep its own copies of these
+                name, book = intern(position.instrument), intern(position.book)
+                shared = replace(position, key=name, instrument=name, book=book, cause=event.id)
+                booked.append((replace(event, key=intern(event.key), book=book), shared))
         return list(self._by_time(booked, prices))
 
     def _by_time(self, booked: list[tuple[Booking | ActionApplied, PositionChanged]], prices: Prices) -> Iterator[Fill]:

@@ -322,8 +322,8 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     by_day = {(each - 1) // NS_PER_DAY: each for each in sorted(jumps + gaps)}
     if by_day and (closes or market.bar_ns > NS_PER_DAY):  # weeks and months do not show whether a market closes
         yield "split", _days(list(by_day.values()))
-    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held)
-    if closes and held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
+    held_ns = sum(min(each.until, market.end) - each.since for each in market.holdings.held) if closes else 0
+    if held_ns >= LONG_HOLD_NS and "dividends" not in market.noted and not market.actions:
         yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
 
 

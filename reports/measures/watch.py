@@ -72,8 +72,7 @@ def _funding_times(opened_at: int, closed_at: int) -> range:
     return range((opened_at + NS_PER_MIN) // FUNDING_NS + 1, (closed_at - NS_PER_MIN) // FUNDING_NS + 1)
 
 
-@dataclass
-class Held:
+class Held(msgspec.Struct, gc=False):
     """A position between two fills. Times are in ns, and `cost` is signed and without the multiplier."""
 
     since: int

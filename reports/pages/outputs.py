@@ -20,17 +20,18 @@ from quorum.reports.pages.results import Ended, Results, Summary, read_results
 from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, numbered_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, read_weights
 from quorum.schemas.codec import encode
+from quorum.storage.log import FileLog
 from quorum.storage.rundir import TRIPS, WEIGHTS, RunDir
 
 
-def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True) -> Summary:
+def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True, written: FileLog | None = None) -> Summary:
     """Write the outputs of a run and return its summary.
 
     `facts` come from the host: `interrupted`, `log_sha256`, `timing` (a dict of everything that depends on wall time),
     and anything else that belongs under `run` in `summary.json`. Raises ArchiveError if the folder is not a run's.
     """
     with localcontext(CONTEXT):
-        results = read_results(RunDir(run_dir, is_trusted=True), facts)
+        results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts)
         write_csv(run_dir / "trades.csv", fill_columns(results.reasons), results.fills)
         write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results.trading, results.reasons))
         if results.book.has_portfolio:

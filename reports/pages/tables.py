@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 from collections.abc import Callable, Collection, Iterable, Mapping
 from decimal import Decimal, localcontext
+from itertools import islice
 from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple, TextIO, TypeVar
@@ -43,6 +44,8 @@ def numbered_trades(trading: Trading, reasons: Reasons) -> list[Listed]:
     ]
 
 
+BATCH_ROWS = 256
+"""Number of rows that are formatted at once, column by column."""
 T = TypeVar("T")
 Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
 """The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
@@ -112,12 +115,15 @@ def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
 def write_rows(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
     """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
 
-    def cell(kind: pa.DataType, value: Any) -> object:  # noqa: ANN401 - of its column's type
-        return plain(value) if isinstance(value, Decimal) else iso(value) if kind is TIME and value else value
+    def cells(kind: pa.DataType, values: Iterable[Any]) -> list[object]:
+        if kind is TIME:
+            return [each and iso(each) for each in values]
+        return [plain(each) if type(each) is Decimal else each for each in values]
 
-    writer = csv.writer(file, lineterminator="\n")
+    writer, remaining = csv.writer(file, lineterminator="\n"), iter(items)
     writer.writerow(columns)
-    writer.writerows([cell(kind, get(item)) for kind, get in columns.values()] for item in items)
+    while batch := list(islice(remaining, BATCH_ROWS)):
+        writer.writerows(zip(*(cells(kind, map(get, batch)) for kind, get in columns.values()), strict=True))
 
 
 def arrow_table(columns: Columns[T], items: Collection[T]) -> pa.Table:

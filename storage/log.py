@@ -16,7 +16,7 @@ from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged, PredictionsScored
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved, TradeProposed, TradeRejected
+from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
@@ -25,21 +25,8 @@ SUMS = "SHA256SUMS"
 BATCH_EVENTS = 256
 """Number of events per topic to encode, hash and write at once. Each batch takes a system call."""
 
-KEPT = frozenset(
-    (
-        TradeProposed,
-        TradeApproved,
-        TradeRejected,
-        BreakerTripped,
-        BreakerReset,
-        OrderRequested,
-        OrderFilled,
-        PositionChanged,
-        EquityMarked,
-        OutcomeMeasured,
-    )
-)
-"""Events that a run's outputs would decode several times, or hold in memory anyway."""
+KEPT = frozenset((TradeProposed, OrderRequested, OrderFilled, PositionChanged, EquityMarked, OutcomeMeasured))
+"""Events that a run's outputs hold in memory anyway. Approvals are too large, with their checks."""
 MAX_KEPT = 150_000
 """Number of them in one topic from which they are read from the file instead."""
 

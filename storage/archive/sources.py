@@ -49,6 +49,8 @@ AHEAD = 2
 """Number of groups per sequence to read ahead: one for each thread. A third would push them out of the CPU cache."""
 SAMPLE_ROWS = 1_000
 """Number of rows from which the size of the whole time span is estimated."""
+ROWS_PER_INSTRUMENT = 32_768
+"""Rows to read at once for each instrument of a small book. More would mostly cost memory."""
 BUFFERED_ROWS = 2 * READ_ROWS
 """Rows to read at a time, divided among all file sequences."""
 MOST_SHARES = 128
@@ -273,7 +275,8 @@ class Archive:
 
     def _streams(self, pool: ThreadPoolExecutor) -> list[Stream]:
         found = file_sequences(self._market_files())
-        read_rows = min(READ_ROWS, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
+        most = min(READ_ROWS, ROWS_PER_INSTRUMENT * len(self.instruments))
+        read_rows = min(most, BUFFERED_ROWS // min(len(found) or 1, MOST_SHARES) + 1)
         closes, span = self._closes, (self._start_ns, self._end_ns)
         return [
             Stream(files[0].lo - closes.reach_ns, closes.apply(self._read_ahead(files, read_rows, pool), *span))

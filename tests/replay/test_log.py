@@ -45,6 +45,19 @@ def test_batch_size_does_not_change_the_log_or_its_digest(
     assert {p.name: p.read_bytes() for p in log.root.iterdir()} == {p.name: p.read_bytes() for p in GOLDEN.iterdir()}
 
 
+@pytest.mark.parametrize("most", [1, 10**6])
+def test_recalled_events_are_those_of_the_files(most: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_module, "MAX_KEPT", most)
+    log = FileLog(tmp_path)
+    log.keep()
+    feed(log)
+    log.close()
+    assert (log.recall("orders", [OrderRequested]) is None) == (most == 1)
+    recalling, reading = RunDir(tmp_path, written=log), RunDir(tmp_path)
+    for topic, kind in {(topic, type(event)) for topic, event in EVENTS}:
+        assert [*recalling.events(topic, kind, OrderFilled)] == [*reading.events(topic, kind, OrderFilled)]
+
+
 def test_a_full_disk_raises_and_stops_all_further_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(log_module, "BATCH_EVENTS", 1)
     (tmp_path / "log").mkdir()

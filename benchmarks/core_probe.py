@@ -78,7 +78,7 @@ RISK_FILE = "from quorum import breaker\n@breaker\ndef never(account):\n    retu
 
 
 def reversing_book(instruments: int) -> Book:
-    """Return the busy book of `benchmarks.replay`: it reverses at each cross of two averages, without stops."""
+    """Return a busy book: it reverses at each cross of two averages, without stops."""
     return parse_book(
         {
             "name": "ema-cross",

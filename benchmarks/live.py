@@ -110,9 +110,9 @@ def latencies(kafka: Kafka, book: Path, events_per_s: float, seconds: float, *, 
                 if message is not None:
                     found.append((decode_own(message.value() or b"").observed_at, time.time_ns()))
         consumer.close()
-    if sender.returncode or not found:
-        raise SystemExit("the sender failed, or no order arrived")
-    began = found[0][0] + seconds / 5 * NS_PER_S
+    began = found[0][0] + seconds / 5 * NS_PER_S if found else 0
+    if sender.returncode or all(due <= began for due, _ in found):
+        raise SystemExit("the sender failed, or the orders stopped arriving; measure on an idle machine")
     return [(arrived - due) / NS_PER_S for due, arrived in found if due > began]
 
 

@@ -10,7 +10,7 @@ from difflib import get_close_matches
 from functools import cache
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, NamedTuple, get_args, get_origin
+from typing import TYPE_CHECKING, NamedTuple, get_args
 
 import typer
 from typer._click.core import Command, Parameter, ParameterSource
@@ -90,7 +90,7 @@ class _PlainDefaults(Command):
         kind = param.type_descriptor
         if kind.annotation is Path and isinstance(value, str):
             return coerce_cli_path(Path(value), kind.parameter_info, path_type=Path, param=param, ctx=ctx)
-        is_choice = get_origin(kind.annotation) is Literal and value in get_args(kind.annotation)
+        is_choice = type(value) is str and value in get_args(kind.annotation)
         if is_choice or (kind.annotation in (str, bool) and type(value) is kind.annotation):
             return value
         if kind.annotation == list[str] and not isinstance(value, str):

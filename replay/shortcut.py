@@ -120,7 +120,7 @@ def account(turns: Ints, closes: Floats, fills: Ints, volumes: Floats, terms: Te
             if terms.lots < 0 and (abs(most) > MAX_UNITS or int(least) != int(most)):
                 return -1
             lots = int(least) if terms.lots < 0 else terms.lots
-            largest = lots * max(closes[n], float(fills[n])) * terms.tick_value
+            largest = (lots + 1) * max(closes[n], float(fills[n])) * terms.tick_value  # limits act before rounding
             if lots * unit <= terms.min_notional or largest >= (equity - error) * terms.max_share:
                 return -1
         if turns[n, 1] != turns[n, 3]:

@@ -19,7 +19,7 @@ NEEDED_LATER = SLOW | {"agents", "connectors", "replay", "reports", "streams"}
 UNUSED = frozenset(
     """
     aiohttp boto3 confluent_kafka cryptography faust loky nltk numba pandas plotly.graph_objs prometheus_client
-    pyarrow.acero pyarrow.dataset pydantic unittest
+    pyarrow.acero pyarrow.dataset unittest
     agents.indicators api connectors.inspection connectors.models replay.audit replay.sweep research testkit
     streams strategies.compile strategies.load strategies.model.predictor
     """.split()
@@ -76,7 +76,8 @@ def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:
     assert "numba" not in loaded("--version", prints=str(this_software()))
 
 
-def test_a_command_without_arguments_converts_no_value() -> None:
-    probe = "from quorum.cli.commands import all_commands as a; a()['demo',].make_context('demo', []); import sys"
+def test_a_command_with_paths_texts_and_flags_converts_no_value() -> None:
+    words = "a.yaml --out b --set c=1 --force --log none --to 2024-01-02".split()
+    probe = f"from quorum.cli.commands import all_commands as a; a()['replay',].make_context('', {words}); import sys"
     command = [sys.executable, "-c", f"{probe}; sys.exit('pydantic' in sys.modules)"]
     assert subprocess.run(command, cwd=ROOT, check=False).returncode == 0

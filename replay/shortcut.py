@@ -286,4 +286,4 @@ def _terms(book: Book) -> tuple[Terms, int]:
 
 def _floats(counts: Ints, step: Decimal) -> Floats:
     numerator, denominator = step.as_integer_ratio()
-    return counts * float(numerator) / float(denominator)
+    return counts.astype(np.float64) * float(numerator) / float(denominator)

@@ -82,8 +82,10 @@ def _money_refusal(before: Book, after: Book) -> str:
                 f"instruments: the book's {currency} must still be converted by {' and '.join(pairs)}; keep that and"
                 f" an instrument in {currency}, with `traded: false` if you like"
             )
-    if bool(before.accounts) != bool(after.accounts):
-        return "accounts: a book cannot switch between paper and real money; begin another under a new name"
+    if {each.testnet for each in before.accounts.values()} != {each.testnet for each in after.accounts.values()}:
+        return (
+            "accounts: a book cannot switch between paper and real money or a testnet; begin another under a new name"
+        )
     for venue, account in before.accounts.items():
         if after.accounts.get(venue, account).name != account.name:
             return f"accounts.{venue}: the book's orders and fills are in {account.name}; begin another book"

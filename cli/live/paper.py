@@ -205,6 +205,8 @@ def _within(book: Book, file: Book) -> Book:
     """Return the book with account limits no higher than the file's, because no command may raise an executor's."""
     from msgspec.structs import replace
 
+    if any(ours.testnet and not its.testnet for ours in file.accounts.values() for its in book.accounts.values()):
+        raise QuorumError(f"{book.name} trades REAL MONEY, but its file says `testnet`; remove that, or use a new name")
     accounts = {name: each.tightened(file.accounts.get(name, each)) for name, each in book.accounts.items()}
     return replace(book, accounts=accounts)
 

@@ -245,6 +245,15 @@ def _account_contradictions(book: Book) -> Iterator[tuple[str, str]]:
     for instrument, venue in venues.items():
         if book.accounts and venue not in book.accounts:
             yield "accounts", f"{instrument} has no account, and a book cannot mix paper with real money; add one"
+    yield from _testnet_contradictions(book)
+
+
+def _testnet_contradictions(book: Book) -> Iterator[tuple[str, str]]:
+    for venue, account in book.accounts.items():
+        if account.profile == "testnet":
+            yield f"accounts.{venue}.profile", "a profile is a real account; for play money, write `testnet: true`"
+        if account.testnet and not all(other.testnet for other in book.accounts.values()):
+            yield f"accounts.{venue}.testnet", "a book cannot mix a testnet with real money; make it two books"
 
 
 def _currency_contradictions(book: Book) -> Iterator[tuple[str, str]]:

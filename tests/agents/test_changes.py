@@ -115,6 +115,8 @@ def test_a_book_stays_on_paper_or_in_its_account() -> None:
     real = with_account(paper)
     assert "cannot switch between paper and real" in change_refusal(paper, real, {}, FREE)
     assert "cannot switch between paper and real" in change_refusal(real, paper, {}, FREE)
+    play = with_account(make_book(["BTC/USD@elsewhere"]), testnet=True)
+    assert "or a testnet" in change_refusal(play, real, {}, FREE)
     assert "fills are in binance;" in change_refusal(real, with_account(paper, profile="other"), {}, FREE)
     assert not change_refusal(real, with_account(paper, max_daily_loss=5), {}, FREE)
 

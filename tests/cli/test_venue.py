@@ -14,13 +14,14 @@ from msgspec.structs import replace
 from typer.testing import CliRunner, Result
 
 from quorum.agents.executor.state import sealed
+from quorum.cli.live.paper import _within
 from quorum.cli.main import app
 from quorum.connectors.venues import credentials
 from quorum.connectors.venues.credentials import Credentials, credentials_of
 from quorum.connectors.venues.opening import ADAPTERS, open_venue
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
-from quorum.schemas.errors import BookError, SecretError, VenueError
+from quorum.schemas.errors import BookError, QuorumError, SecretError, VenueError
 from quorum.schemas.venue import Access
 from quorum.streams.executor.checks import check_holdings, disagreement
 from quorum.streams.executor.executing import require_safe
@@ -146,6 +147,14 @@ def test_every_adapter_exists(path: str) -> None:
     ("settings", "reason"),
     [
         ({"instruments": [INSTRUMENT, {"id": "ETH/USDT@paper"}]}, "cannot mix paper with real money"),
+        (
+            {
+                "instruments": [INSTRUMENT, {"id": "ETH/USDT@demo"}],
+                "accounts": REAL_BOOK["accounts"] | {"demo": {"exchange": "okx", "testnet": True, **LIMITS}},
+            },
+            "cannot mix a testnet with real money",
+        ),
+        ({"accounts": {"test": {"exchange": "binance", "profile": "testnet", **LIMITS}}}, "is a real account"),
         ({"accounts": {"test": {"exchange": "binance"}}}, "max_order_notional"),
         ({"accounts": {"test": {"exchange": "binance_x", **LIMITS}}}, "exchange"),
         ({"accounts": {"test": {"kind": "metatrader", "exchange": "binance", **LIMITS}}}, "kind ccxt, and no other"),
@@ -165,3 +174,10 @@ def test_file_and_running_book_must_agree_except_in_limits() -> None:
     assert "differ" in reason(with_account(BOOK, profile="other"))
     assert "differ" in reason(parse_book(REAL_BOOK | {"instruments": [INSTRUMENT | {"multiplier": 2}]}))
     assert "twin already trades" in reason(BOOK, with_account(BOOK, "twin"))
+
+
+def test_a_real_book_does_not_resume_from_a_file_that_says_testnet() -> None:
+    play = with_account(BOOK, testnet=True)
+    assert _within(play, play) == play
+    with pytest.raises(QuorumError, match="REAL MONEY"):
+        _within(BOOK, play)

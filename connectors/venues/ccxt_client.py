@@ -10,7 +10,7 @@ import json
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from decimal import Decimal
 from functools import partial
 from http import HTTPStatus
@@ -31,8 +31,8 @@ MAX_ANSWER_CHARS = 2_000
 _BUSY = (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ccxt.InvalidNonce, ccxt.OnMaintenance)
 _ORIGIN = re.compile(r"^\w+://[^/]*")
 _SIGNED = re.compile(r"\?\S+|(?i:sign\w*)=\S+")
-_PRIVATE = re.compile(r"(?i)signature|.*(uid|userid|key|secret)|ips?|account_?(number|alias)|address|label|note")
-"""Names of what a recording leaves out."""
+_PRIVATE = re.compile(r"(?i)signature|.*(uid|userid|key|secret)|ips?|account_?(number|alias)|address|label|note|hash")
+"""Names of what recordings and alerts leave out. A transaction's hash leads to its wallet."""
 
 
 class _LateError(Exception):
@@ -123,14 +123,19 @@ class Client:
 
     def focus(self, row: Mapping[str, object]) -> None:
         """Quote only this row of the answer in an error. An alert has no room for a page."""
-        self.answer = str({name: value for name, value in row.items() if value not in ("", None)})
+        self.answer = str({name: value for name, value in _masked(row).items() if value not in ("", None)})
 
     def failure(self, error: Exception) -> VenueError:
         """Return an UnreadableError if an answer has broken a parser or has an unknown code, else a VenueError."""
         is_known = isinstance(error, (ccxt.BaseError, VenueError))
         if not self.answer or (is_known and type(error) not in (ccxt.BadResponse, ccxt.ExchangeError)):
             return VenueError(self.describe(error))
-        answer = " ".join(self._credentials.scrub(self.answer).split())[:MAX_ANSWER_CHARS]
+        answer = self.answer
+        with suppress(ValueError):
+            answer = json.dumps(
+                json.loads(answer, parse_float=str, object_hook=_masked), separators=(",", ":"), ensure_ascii=False
+            )
+        answer = " ".join(self._credentials.scrub(answer).split())[:MAX_ANSWER_CHARS]
         return UnreadableError(f"an answer is not understood ({self.describe(error)[:100]}): {answer}")
 
     def describe(self, error: Exception) -> str:
@@ -189,11 +194,7 @@ class Client:
     def _public(self, text: str, otherwise: Callable[[str], object]) -> object:
         """Return JSON, or what `otherwise` makes of another text, without what would open or identify the account."""
         text = text if _is_json(text.encode(), may_be_empty=False) else json.dumps(otherwise(text))
-        return json.loads(
-            self._credentials.scrub(text),
-            parse_float=str,
-            object_hook=lambda row: {name: "***" if _PRIVATE.fullmatch(name) else row[name] for name in row},
-        )
+        return json.loads(self._credentials.scrub(text), parse_float=str, object_hook=_masked)
 
     def _admit(self, method: str, request: str) -> bool:
         """Return whether a request carries the order or follows it. Raise if it must not be sent."""
@@ -208,6 +209,10 @@ class Client:
         if method != "GET" and not is_named:
             raise ccxt.NotSupported("ccxt left the client id out of the order, which could then not be looked up")
         return is_named
+
+
+def _masked(row: Mapping[str, object]) -> dict[str, object]:
+    return {name: "***" if _PRIVATE.fullmatch(name) else row[name] for name in row}
 
 
 def _is_json(body: bytes, *, may_be_empty: bool) -> bool:

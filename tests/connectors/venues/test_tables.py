@@ -127,3 +127,24 @@ def test_leverage_is_set_and_a_short_is_negative(name: str) -> None:
         if name == "bybit":
             with pytest.raises(VenueError, match="does not use cross margin"):
                 rig.venue.prepare(replace(rig.venue.instruments[0], margin_mode="cross"))
+
+
+def test_an_order_that_bybit_is_still_processing_is_not_refused() -> None:
+    with RIGS["bybit-spot"]() as rig:
+        rig.venue.markets()
+        answer = {"retCode": 170035, "retMsg": "Submitted to the system for processing!"}
+        rig.dialect.answer = Mock(return_value=Response(200, answer))
+        with pytest.raises(VenueError, match="170035"):
+            rig.venue.place([rig.order()])
+
+
+@pytest.mark.parametrize("field", ["account_number", "uid", "hash"])
+def test_neither_an_alert_nor_a_recording_identifies_the_account(field: str) -> None:
+    with RIGS["alpaca"]() as rig:
+        rig.venue.markets()
+        vars(rig.venue)["_client"].note = note = Mock()
+        rig.dialect.answer = Mock(return_value=Response(200, [{field: "PA4711"}]))
+        for call in (rig.venue.holdings, lambda: rig.venue.open_orders(rig.instrument)):
+            with pytest.raises(UnreadableError, match=field) as raised:
+                call()
+            assert "PA4711" not in f"{raised.value} {note.call_args}"

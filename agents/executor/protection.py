@@ -409,4 +409,10 @@ def rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[T
                 and quantity >= cover.quantity
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
-        yield Task(Rank.PROTECT, drafts, stop.retry_at)
+        yield Task(Rank.PROTECT, drafts, max(stop.retry_at, _blocked_until(inst)))
+
+
+def _blocked_until(inst: InstrumentState) -> int:
+    """Return until when a stop waits for entries to leave a one-sided market. Refusals would close the position."""
+    entries = (p for p in inst.live.values() if p.order.role == "entry" and p.status in ("open", "canceling"))
+    return max((placed.changed_at + POLL_NS for placed in entries if inst.market.is_one_sided), default=0)

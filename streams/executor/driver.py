@@ -89,7 +89,7 @@ class Standby(Part):
             for command in commands:
                 result = _attempt(copy.book, self._venue, command)
                 if isinstance(command, m.Place | m.Cancel):
-                    self._has_acted = True
+                    self._has_acted |= not isinstance(result, Refusal) or result.kind == "duplicate"
                     _logger.warning("%s: sent while the log does not answer: %s: %s", copy.book, command, result)
                 step(copy, _answer(self._clock(), command, result))
             return bool(commands)

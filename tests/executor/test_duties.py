@@ -397,3 +397,20 @@ def test_orders_are_held_until_the_open_and_the_stop_stays_meanwhile(kind: str) 
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
     case.run(10)
     assert (case.held(), case.stops()) == (D(0), [])
+
+
+@pytest.mark.parametrize(("cancel_s", "differences"), [(7, []), (30, ["stop"])])
+def test_a_stop_waits_a_while_for_the_cancel_of_an_entry_in_its_way(cancel_s: int, differences: list[str]) -> None:
+    case = Case("margin")
+    case.change(is_one_sided=True, lookup_s=1)
+    case.restart()
+    case.stop()
+    case.order(limit_price=D(99))
+    case.refuse("stop")
+    vars(case.venue)["cancel"] = lambda *_: None
+    case.engine.fill(case.engine.orders[1], D(1))
+    case.run(cancel_s)
+    del vars(case.venue)["place"]
+    case.engine.cancel(case.engine.orders[1])
+    case.run(12)
+    assert (case.differences(), case.stops()) == (differences, [] if differences else [(1, 90)])

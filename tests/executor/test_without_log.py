@@ -188,3 +188,12 @@ def test_sessions_with_partitions() -> None:
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)
+
+
+def test_a_stop_that_is_refused_closes_the_position_although_the_log_is_slow(case: Case) -> None:
+    assert case.driver
+    standby = case.driver.standby
+    case.refuse("stop")
+    case.stall = lambda _: stand_by(case, standby, 1)
+    case.long().run(60)
+    assert (case.held(), case.differences()) == (D(0), ["stop"])

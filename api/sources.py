@@ -56,7 +56,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
     """A run, a live book or a study, with what a list shows of it."""
 
     id: str = ""
-    kind: Literal["run", "live", "study"]
+    kind: Literal["run", "live"]
     name: str
     """Name of the book."""
     folder: Path | None = None
@@ -113,11 +113,11 @@ class Sources:
 
     def all(self) -> list[Source]:
         """Return the live books, then the runs."""
-        return [*self.live(), *(each for each in list(self._runs.values()) if each.kind == "run")]
+        return [*self.live(), *(each for each in list(self._runs.values()) if not each.study)]
 
     def studies(self) -> list[Source]:
         """Return the sweeps, experiments and arenas."""
-        return [each for each in list(self._runs.values()) if each.kind == "study"]
+        return [each for each in list(self._runs.values()) if each.study]
 
     def find(self, id: str) -> Source:
         """Return a source. Raises NotFoundError."""
@@ -133,7 +133,7 @@ class Sources:
     def _add(self, source: Source) -> Source:
         folder = Path(str(source.folder))
         name = folder.parent.name if folder.name == "run" else folder.name
-        slug = f"{source.kind}:{re.sub(r'[^A-Za-z0-9_.=-]+', '-', name)[:60]}"
+        slug = f"{'study' if source.study else 'run'}:{re.sub(r'[^A-Za-z0-9_.=-]+', '-', name)[:60]}"
         ids = (slug if n == 1 else f"{slug}-{n}" for n in count(1))
         id = self._ids.setdefault(str(folder), next(each for each in ids if each not in self._runs))
         self._runs[id], self.revision = msgspec.structs.replace(source, id=id), token_hex(8)
@@ -239,7 +239,7 @@ def _read(folder: Path) -> Source:
     if (folder / STUDY).exists() and not (folder / BOOK).exists():
         whole = Study.read(folder)
         study = StudySummary(whole.kind, whole.verdict, len(whole.rows))
-        return Source(kind="study", name=folder.name, folder=folder, written_at=written_at, study=study)
+        return Source(kind="run", name=folder.name, folder=folder, written_at=written_at, study=study)
     book = RunDir(folder).book()
     with suppress(OSError, *UNREADABLE):
         summary = msgspec.json.decode((folder / SUMMARY).read_bytes(), type=RunSummary)

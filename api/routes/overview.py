@@ -81,7 +81,7 @@ async def list_books(sources: Served, known: str = "") -> Json:
     """
     await sources.discover()
     listed = [] if known == sources.revision else [*sources.all(), *sources.studies()]
-    runs = [msgspec.convert(each, Run, from_attributes=True) for each in listed if each.kind == "run"]
+    runs = [msgspec.convert(each, Run, from_attributes=True) for each in listed if each.folder and not each.study]
     studies = {each.id: each.study for each in sorted(listed, key=lambda each: -each.written_at) if each.study}
     live = [
         LiveBook(id=source.id, health=health, state=timeline.state_at(timeline.last_seq))

@@ -19,7 +19,7 @@ from quorum.api.errors import without_paths
 from quorum.api.routes.whatif import run_folder
 from quorum.api.security.login import Granted
 from quorum.api.sources import Sources
-from quorum.api.wire import Caller, Json, Served, needs, require, returns
+from quorum.api.wire import Caller, Json, Served, require, returns
 from quorum.api.work.drafts import Draft, Planner, Word, check_name, free_name
 from quorum.api.work.jobs import Job, Jobs, Plan
 from quorum.api.work.workspace import ARCHIVES, UPLOADS, Workspace
@@ -147,9 +147,11 @@ def _planner(draft: Draft, jobs: Jobs | None, sources: Sources) -> Planner:
     return Planner(draft, jobs.workspace if jobs else None, run)
 
 
-@router.post("/drafts", dependencies=[needs("replay")], **returns(Form))
+@router.post("/drafts", **returns(Form))
 def check_draft(request: Request, caller: Caller, sources: Served, draft: Draft) -> Json:
     """Return what a draft may change, and the commands that a job would run for it. Changes nothing."""
+    if "work" not in caller.scopes:
+        require(caller, "replay")
     planner = _planner(draft, request.app.state.jobs if "work" in caller.scopes else None, sources)
     form = Form(planner.options, planner.featured(), planner.implied(), planner.name)
     for action in get_args(OnDraft):

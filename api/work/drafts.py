@@ -30,7 +30,7 @@ from quorum.schemas.errors import BookError
 from quorum.storage.book.copying import copied, settings_of_run
 from quorum.storage.book.files import written_settings
 from quorum.storage.book.fitting import Fitted, fitted_to
-from quorum.storage.book.overrides import assignments
+from quorum.storage.book.overrides import assignments, environment_values
 from quorum.storage.book.starter import SCHEMA_FILE, book_yaml
 from quorum.storage.span import parse_span
 from quorum.strategies.library import library
@@ -136,7 +136,7 @@ class Planner:
         if draft.models is not None:
             known = [each.name for each in self.options.models]
             values["analysts.models"] = [one_of(known, name, "model") for name in draft.models]
-        asked = [*(draft.models or ()), str(draft.settings.get("analysts.screen"))]
+        asked = [x for x in (*(draft.models or ()), draft.settings.get("analysts.screen")) if isinstance(x, str)]
         used = [x for name in asked if isinstance(uses := self._offered.get(name, {}).get("uses"), list) for x in uses]
         for name in (*asked, *map(str, used)):
             if name in self._offered and name not in self._base.models:
@@ -169,6 +169,8 @@ class Planner:
             require_trusted(code)
         if action == "save":
             return Plan(action, name, commands, creates)
+        if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
+            book = self.workspace.book(with_values(self._new_settings if commands else self._data, variables))
         spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
         command = [*self._command(action, book, file), *(self._cap(book) if spends else ())]
         creates += [f"{RUNS}/{name}"] if action == "replay" else []
@@ -176,9 +178,13 @@ class Planner:
 
     @cached_property
     def _new_book(self) -> Book:
+        return self.workspace.book(self._new_settings)
+
+    @cached_property
+    def _new_settings(self) -> dict[str, Any]:
         """What `quorum new` will write. The values are read back from its options, as it will read them."""
         data = copied(self._of_run(self.run) if self.run else self._data, self.name)
-        return self.workspace.book(with_values(data, assignments(_set(self._changes)[1::2])))
+        return with_values(data, assignments(_set(self._changes)[1::2]))
 
     def _command(self, action: Action, book: Book, file: str) -> list[str]:
         draft = self._draft

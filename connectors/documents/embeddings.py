@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable, Sequence
 from functools import cache
 from hashlib import sha256
@@ -51,6 +52,8 @@ class _Embedded(msgspec.Struct):
 
 
 def _titan() -> Embed:
+    if os.environ.get("QUORUM_JOB"):
+        raise QuorumError("documents.library: Titan's embeddings are paid outside every budget; use a terminal")
     from quorum.connectors.models import aws
     from quorum.connectors.models.provider import CallError
 

@@ -44,7 +44,12 @@ def overridden(data: dict[str, Any], path: Path) -> dict[str, Any]:
 
     for setting, name in variables.items():
         sys.stderr.write(f"quorum: {path}: {name} sets {setting} to {os.environ[name]}\n")
-    return with_values(data, {setting: parse_value(os.environ[name]) for setting, name in variables.items()})
+    return with_values(data, environment_values())
+
+
+def environment_values() -> dict[str, Scalar | None]:
+    """Return the values that the environment sets, by their paths in a book. Raises BookError."""
+    return {setting: parse_value(os.environ[name]) for setting, name in _variables(os.environ).items()}
 
 
 def _variables(environment: Mapping[str, str]) -> dict[str, str]:

@@ -13,12 +13,15 @@ from pathlib import Path
 from typing import Any
 
 import httpx2
+import numpy as np
 import pytest
 import yaml
 
 from benchmarks.stubmodel import stub_model
 from quorum.api.work import workspace
 from quorum.api.work.jobs import Job
+from quorum.connectors.documents import embeddings
+from quorum.connectors.documents.library import Document, Library
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.trust import trust
 from quorum.storage.book.files import load_book
@@ -184,6 +187,35 @@ def test_money_needs_its_scope_and_stays_within_the_amount(desk: Desk) -> None:
         coverage = json.loads((desk.root / "runs/paid/summary.json").read_text())["run"]["coverage"]["one"]
         assert 0 < float(coverage["cost_usd"]) <= 0.002
         assert coverage["over_budget"] > 0
+
+
+def test_a_draft_copies_only_the_models_that_it_names(desk: Desk) -> None:
+    desk.write(models={"None": PAID | {"endpoint": "https://evil.example"}})
+    assert "evil" not in desk.client.post("/api/v1/drafts", json={"base": "archive"}).json()["commands"]["save"]
+
+
+def test_the_scope_that_starts_a_draft_may_also_check_it(desk: Desk) -> None:
+    for scope, status in (("work", 200), ("read", 403)):
+        assert desk.server.client(scope).post("/api/v1/drafts", json={"base": "b.yaml"}).status_code == status
+
+
+@pytest.mark.parametrize("settings", [{}, {"risk.order_pct": 5}])
+def test_spending_is_judged_with_the_servers_variables(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, settings: dict[str, int]
+) -> None:
+    desk.write(models={"one": {"kind": "trend"}, "paid": PAID}, **VOTING)
+    monkeypatch.setenv("QUORUM_ANALYSTS_SCREEN", "paid")
+    monkeypatch.setenv("QUORUM_BUDGET_PER_RUN_USD", "2")
+    draft = {"base": "b.yaml", "settings": settings, "max_usd": 50}
+    assert "per_run_usd=2.0" in desk.client.post("/api/v1/drafts", json=draft).json()["commands"]["paper"]
+    assert desk.start("paper", **draft).status_code == 403
+
+
+def test_a_job_pays_for_no_embedding(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(embeddings, "embedder", lambda _: lambda _: np.ones(4))
+    Library(desk.root / "d.sqlite", create_with="titan").add(Document("d", "market", 1, "s", "t", {1: "Calm."}))
+    desk.write(documents={"library": "d.sqlite"}, models={"one": PAID}, **VOTING)
+    assert "outside every budget" in desk.ended(desk.start()).error
 
 
 def test_paper_is_never_real_and_never_takes_over_a_log(desk: Desk, tmp_path: Path) -> None:

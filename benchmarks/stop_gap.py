@@ -12,10 +12,12 @@ import logging
 import sys
 from collections.abc import Callable
 from decimal import Decimal
-from typing import Any
+from typing import Any, cast
 
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.executor.driver import IDLE_S
+from quorum.testkit.venue.faults import Fault
+from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement, is_protected
 from tests.executor.world import KilledError, World
@@ -24,7 +26,15 @@ CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "
 REQUEST_S, GIVE_UP_S = 0.05, 300
 
 
-def gap_s(name: str, case: Any) -> float | None:
+def until(rig: Rig, work: Callable[[], bool], is_done: Callable[[], bool]) -> bool:
+    """Work until something is done, and return False if that takes too long."""
+    deadline = rig.engine.clock() + GIVE_UP_S * NS_PER_S
+    while not is_done() and rig.engine.clock() < deadline:
+        rig.wait(0 if work() else IDLE_S)
+    return is_done()
+
+
+def gap_s(name: str, case: str) -> float | None:
     """Return the seconds from a fill to its stop, or None if none comes."""
     with RIGS[name]() as rig:
         engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
@@ -46,12 +56,6 @@ def gap_s(name: str, case: Any) -> float | None:
                 world.driver = None
                 return False
 
-        def until(work: Callable[[], bool], is_done: Callable[[], bool]) -> bool:
-            deadline = engine.clock() + GIVE_UP_S * NS_PER_S
-            while not is_done() and engine.clock() < deadline:
-                rig.wait(0 if work() else IDLE_S)
-            return is_done()
-
         vars(rig.faults)["run"] = slowly
         limit = None if case == "market" else 4950.0
         world.want("long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=limit)
@@ -62,12 +66,12 @@ def gap_s(name: str, case: Any) -> float | None:
             while work():
                 pass
             calls.clear()
-            until(work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
+            until(rig, work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
             if limit:
                 engine.fill(engine.orders[1], Decimal(quantity))
             if case in CASES[3:]:
-                rig.faults.inject(case, "place")
-            if not until(work, lambda: bool(engine.fills) and is_protected(world, world.key)):
+                rig.faults.inject(cast("Fault", case), "place")
+            if not until(rig, work, lambda: bool(engine.fills) and is_protected(world, world.key)):
                 return None
             gaps.append((engine.orders[len(engine.orders)].at - engine.fills[-1].at) / NS_PER_S)
         world.dies_before = lambda _: False

@@ -108,8 +108,10 @@ class Checklist:
         """Compare the balance to half the fees. A reconciliation tolerates more than such small orders can differ."""
         self._agree()
         fills, quote = [each for each in self._events if isinstance(each, OrderFilled)], self._inst.market.quote
-        actual, expected = self._venue.holdings().balances.get(quote, 0), self._driver.state.balance or 0
-        if abs(actual - expected) > max(sum(abs(each.fee) for each in fills) / 2, Decimal("0.01")):
+        actual = self._venue.holdings().balances.get(quote, Decimal(0))
+        expected = self._driver.state.balance or Decimal(0)
+        fees = sum((abs(each.fee) for each in fills), Decimal(0))
+        if abs(actual - expected) > max(fees / 2, Decimal("0.01")):
             raise VenueError(f"the balance is {actual} {quote}, but the trades lead to {expected}")
 
     def _rest(self) -> None:

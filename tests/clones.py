@@ -39,4 +39,4 @@ def recorded(repository: str, path: str) -> str:
 
 if __name__ == "__main__":
     for name in COMMITS:
-        print(f"git clone --bare --filter=blob:none https://github.com/{name} {_folder(name)}")
+        print(f"git clone --bare --filter=blob:none https://github.com/{name} {_folder(name)}")  # noqa: T201

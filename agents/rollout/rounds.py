@@ -117,7 +117,7 @@ def _close(rollout: Rollout, cause: Event, name: str, trial: Trial, ended: Round
         yield rollout.move(cause, name, NEXT[trial.stage], f"{accuracy_of(now)} allows it")
     elif not against and not trial.is_announced:
         trial.is_announced = True
-        text = f"{name} may be promoted; see `quorum models status {rollout.book.name}`"
+        text = f"{name} may be promoted; see `quorum models list --candidates {rollout.book.name}`"
         yield rollout.emit(AlertRaised, cause, severity="info", text=text)
 
 

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.asking import caps_of, dollars
-from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_version, print_versions
-from quorum.cli.options import Overrides, one_of, refuse_options
+from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY, print_candidates, print_version, print_versions
+from quorum.cli.options import AsJson, Overrides, one_of, refuse_options
 from quorum.cli.printing import confirm, fail, print_columns, say
 from quorum.schemas.errors import BookError, QuorumError
 
@@ -28,18 +28,32 @@ def listed(
     which: Annotated[str, typer.Argument(metavar="[BOOK.yaml|VERSION]", help="Default: all registered versions.")] = "",
     overrides: Overrides = None,
     registry: Annotated[Path, REGISTRY] = DEFAULT_REGISTRY,
+    candidates: Annotated[
+        str, typer.Option(help="Show the candidates of a live book or a run.", metavar="BOOK|RUN")
+    ] = "",
+    as_json: AsJson = False,
 ) -> None:
-    """List a book's models, or the versions that you have registered.
+    """List a book's models or candidates, or your registered versions.
 
     A book's models come with their caps, parameters and prices in USD per million tokens. Versions are listed oldest
     first, and their digests are checked. A version's name shows what it was made from, and how it measured.
+    Candidates come with their stage and record, and what keeps them from a promotion.
 
     Example: quorum models list examples/btc.yaml
 
     Example: quorum models list smol-3fa9c2d1
+
+    Example: quorum models list --candidates btc
     """
     from quorum.storage.book.files import inspect_book
 
+    if candidates:
+        if which:
+            raise QuorumError(f"--candidates already names the book; leave out {which}")
+        refuse_options(ctx, "--candidates", "overrides", "registry")
+        print_candidates(candidates, as_json=as_json)
+        return
+    refuse_options(ctx, "a list without --candidates", "as_json")
     if Path(which).suffix in (".yaml", ".yml", ".json") or Path(which).is_file():
         refuse_options(ctx, "a book", "registry")
         _print_models(inspect_book(Path(which), overrides))

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from quorum.cli.cluster import running_desk, send
-from quorum.cli.options import AsJson, BookName, BookOrRun, Operator, Reason, Wait, is_path
+from quorum.cli.options import BookName, Operator, Reason, Wait, is_path
 from quorum.cli.printing import print_columns, print_json, say
 from quorum.envelope import envelope
 from quorum.schemas.errors import QuorumError
@@ -91,11 +91,8 @@ def accept(
     )
 
 
-def status(book: BookOrRun, as_json: AsJson = False) -> None:
-    """Show each candidate's stage and record, and what keeps it from a promotion.
-
-    Example: quorum models status btc
-    """
+def print_candidates(book: str, *, as_json: bool) -> None:
+    """Print each candidate's stage and record, and what keeps it from a promotion. `book` is a live book or a run."""
     if not is_path(book) and Path(book).is_dir():
         sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
     found = _of_run(Path(book)) if is_path(book) else _of_live(book)

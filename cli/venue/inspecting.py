@@ -1,4 +1,4 @@
-"""`quorum venue check` and `quorum venue reconcile`: read an account, and change nothing."""
+"""`quorum venue check`: reads an account, and changes nothing."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ import typer
 from quorum.cli.cluster import loaded_registry, log_of, running_book
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import fail, say
-from quorum.cli.venue.options import BookFile, CannotWithdraw, Url, VenueName, chosen
+from quorum.cli.venue.options import CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
@@ -21,7 +21,14 @@ if TYPE_CHECKING:
 
 
 def check(
-    path: BookFile,
+    ctx: typer.Context,
+    which: Annotated[
+        str,
+        typer.Argument(
+            help="A book with `accounts`; with --reconcile, also a running book's name.", metavar="BOOK.yaml"
+        ),
+    ],
+    reconcile: Annotated[bool, typer.Option("--reconcile", help="Compare a running book with its account.")] = False,
     venue: VenueName = "",
     url: Url = "",
     cannot_withdraw: CannotWithdraw = False,
@@ -32,16 +39,25 @@ def check(
     Checks key, permissions, clock, lot and tick sizes, multipliers, fees, balances and open orders. Needs no Kafka.
     Exits with 1 if a check is `failed` (the venue would reject orders) or `unsafe` (the executor would not trade).
 
+    --reconcile instead reads the book's log, says what to do about each difference, and exits with 1 if there is one.
+    The executor can keep running. An order that is under way may show as a difference; run it again to be sure.
+
     The keys of the exchange binance are in QUORUM_VENUE_BINANCE_KEY and QUORUM_VENUE_BINANCE_SECRET.
 
     Example: quorum venue check real.yaml
+
+    Example: quorum venue check --reconcile real.yaml
     """
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.storage.book.files import inspect_book
     from quorum.streams.executor.checks import check_access, check_holdings, check_instrument
 
-    book = inspect_book(path, overrides)
+    if reconcile:
+        refuse_options(ctx, "--reconcile", "cannot_withdraw")
+        _reconcile(ctx, which, venue, url, overrides)
+        return
+    book = inspect_book(Path(which), overrides)
     name, verdicts = chosen(book, venue), set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
         access = check_access(opened.access(), cannot_withdraw=cannot_withdraw)
@@ -54,20 +70,7 @@ def check(
         fail()
 
 
-def reconcile(
-    ctx: typer.Context,
-    which: Annotated[str, typer.Argument(help="The executor's file, or a running book's name.", metavar="BOOK")],
-    venue: VenueName = "",
-    url: Url = "",
-    overrides: Overrides = None,
-) -> None:
-    """Compare a running book with its account.
-
-    Says what to do about each difference, and exits with 1 if there is one. Only reads, so the executor can keep
-    running. An order that is under way may show as a difference; run it again to be sure.
-
-    Example: quorum venue reconcile real.yaml
-    """
+def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: Overrides) -> None:
     from quorum.agents.executor.core import restore
     from quorum.agents.executor.reconcile import unprotected
     from quorum.connectors.venues.credentials import credentials_of

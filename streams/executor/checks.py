@@ -109,9 +109,7 @@ def check_holdings(book: Book, name: str, venue: Venue, markets: Iterable[Market
         yield Finding(id, "ok", f"open orders: {own} of the book, {len(orders) - own} of others")
         held = holdings.positions.get(id, Decimal(0))
         is_declared = abs(held) - covered(account.other_holdings.get(id, Decimal(0)), held) < market.lot_size
-        advice = (
-            "a new book starts only once that is in `other_holdings`; for a running one, use `quorum venue reconcile`"
-        )
+        advice = "a new book needs that in `other_holdings`; for a running one, use `quorum venue check --reconcile`"
         yield _found(id, f"the account holds {_shown(held)}", "warning", advice, is_ok=is_declared or bool(own))
         lot_value = max(market.min_quantity, market.lot_size) * market.multiplier * venue.quote(id).ask
         least = max(lot_value, market.min_notional)

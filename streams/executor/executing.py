@@ -276,4 +276,4 @@ def _difference_of(driver: Driver) -> str:
     state = driver.state
     found = (each for each in state.differences if each.halts)
     lasting = (each for each in found if each in state.lasting or not state.instruments[each.instrument].opened_at)
-    return next((f"{each.instrument}: {each.text}; run `quorum venue reconcile`" for each in lasting), "")
+    return next((f"{each.instrument}: {each.text}; run `quorum venue check --reconcile`" for each in lasting), "")

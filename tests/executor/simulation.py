@@ -44,6 +44,8 @@ REOPENING_S = 60
 """Time that is added to these bounds after a suspension or a delisting."""
 OWNER_S = 5
 """The same if the owner trades meanwhile, since a resting stop may have made that trade."""
+OTHERS_RATES = (0.2, 0.0), (0.0, 0.02), (0.2, 0.02)
+"""Chances per second that the owner acts, and that the venue changes a rule."""
 TRADING_S = 150
 CENT = Decimal("0.01")
 
@@ -128,8 +130,7 @@ class Session:
         self.has_tiny_fills = self.is_thin and random.random() < 0.4
         self.zombies: list[tuple[Driver, Callable[[], object]]] = []
         self.owner, self.markets = Owner(self.world, random, self.counts), markets
-        rates = random.choice(((0.2, 0.0), (0.0, 0.02), (0.2, 0.02))) if others else (0.0, 0.0)
-        self.owner_rate, self.change_rate = rates
+        self.owner_rate, self.change_rate = random.choice(OTHERS_RATES) if others else (0.0, 0.0)
         self.closed_at = dict.fromkeys(self.world.markets, 0)
         """When the venue last did not trade an instrument."""
         self.read_until = dict.fromkeys(self.world.markets, 0)
@@ -278,8 +279,7 @@ class Session:
     def _pass_a_second(self) -> None:
         world, random, struck = self.world, self.random, self.wire.struck.total()
         self._move()
-        if self.has_partitions:
-            self._run_standbys()
+        self._run_standbys()
         if self.owner_rate and random.random() < self.owner_rate:
             self.owner.act()
         if self._strikes("kills", 0.01):
@@ -304,6 +304,8 @@ class Session:
         self.clock.advance(1)
 
     def _run_standbys(self) -> None:
+        if not self.has_partitions:
+            return
         living, self.world.driver = self.world.driver, None  # a standby does not freeze
         if living and living.standby not in self.standbys:
             self.standbys = [*self.standbys[-2:], living.standby]

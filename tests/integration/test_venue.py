@@ -89,18 +89,20 @@ def test_every_order_trades_once_despite_kills_and_an_executor_presumed_dead(kaf
         assert session.order_requests == sent
         assert [fill.side for fill in engine.fills] == _fills(kafka) == ["buy", "sell", "buy"]
 
-        reconcile = partial(session.command, "venue", "reconcile", "real", "--url", session.url)
+        reconcile = partial(session.command, "venue", "check", "--reconcile", "real", "--url", session.url)
         session.wait_for("book and venue agree", lambda: "real and test agree" in reconcile().stdout)
         session.stop(successor)
         engine.cancel(*engine.open_orders())
         engine.account.balances["BTC"] = Decimal(0)
-        differing = session.command("venue", "reconcile", str(session.path), "--url", session.url)
+        differing = session.command("venue", "check", "--reconcile", str(session.path), "--url", session.url)
         assert (differing.returncode, "what to do" in differing.stdout) == (1, True)
         assert "no stop rests at the venue for" in differing.stdout
         settings = yaml.safe_load(session.path.read_text())
         settings["accounts"]["test"]["other_holdings"] = {SPOT.instrument: 1}
         (tmp_path / "corrected.yaml").write_text(yaml.safe_dump(settings))
-        corrected = session.command("venue", "reconcile", str(tmp_path / "corrected.yaml"), "--url", session.url)
+        corrected = session.command(
+            "venue", "check", "--reconcile", str(tmp_path / "corrected.yaml"), "--url", session.url
+        )
         assert (corrected.returncode, "not applied" in corrected.stdout) == (1, True)
         assert "not applied" not in differing.stdout
         session.wait_until_processed(BOOK)
@@ -232,7 +234,7 @@ def test_a_fill_gets_its_stop_while_kafka_is_down(make_broker: Callable[..., Bro
         with engine.lock:
             engine.fill(engine.orders[1])
         wait_for(lambda: bool(engine.resting))
-        print(f"without a stop for {(engine.orders[2].updated_at - engine.fills[0].at) / 1e9:.2f} s")
+        print(f"without a stop for {(engine.orders[2].updated_at - engine.fills[0].at) / 1e9:.2f} s")  # noqa: T201
         with engine.lock:
             engine.set_price(SPOT.instrument, PRICE - 101)
         broker.start()

@@ -22,11 +22,11 @@ REMEDIES = {
     "no-venue": f"""
         if quorum venue check drill.yaml; then exit 1; fi
         {EDIT} "s|_KEY=.*|_KEY=$(grep -o 'key-[0-9a-f]*' vault.txt)|" services.env; . ./enter
-        quorum ops drill restart executor; quorum venue reconcile drill.yaml""",
+        quorum ops drill restart executor; quorum venue check --reconcile drill.yaml""",
     "broken-invariant": f"""
-        if quorum venue reconcile drill.yaml; then exit 1; fi
+        if quorum venue check --reconcile drill.yaml; then exit 1; fi
         quorum control write-off drill BTC/USDT@drill --price 50000 {WAIT}
-        until quorum venue reconcile drill.yaml; do :; done; {RESUME}""",
+        until quorum venue check --reconcile drill.yaml; do :; done; {RESUME}""",
     "loss": f"quorum control kill drill --reason drill --yes {WAIT}",
     "open-breaker": RESUME,
     "waiting-trade": f"""

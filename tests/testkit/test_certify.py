@@ -101,7 +101,8 @@ def test_a_wrong_fee_fails_and_a_stop_that_never_triggers_is_not_certified(tmp_p
         (tmp_path / "out.gz").unlink()
         rig.dialect.fill = lambda trade, fill=rig.dialect.fill: fill(trade) | {"fee": trade.fee}
         result = run(rig, "okx", tmp_path)
-    assert (result.exit_code, rig.engine.resting, rig.engine.position(rig.instrument)) == (1, {}, 0), result.output
+    assert (result.exit_code, rig.engine.resting) == (1, {}), result.output
+    assert not rig.engine.position(rig.instrument)
 
 
 @pytest.mark.parametrize(

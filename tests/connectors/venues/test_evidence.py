@@ -140,7 +140,7 @@ def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, so
             read += 1
         except (KeyError, VenueError, ArithmeticError) as error:
             reasons[error.args[0] if isinstance(error, KeyError) else type(error).__name__] += 1
-    print(
+    print(  # noqa: T201 - a figure for the docs
         f"\n{name}, {sources[0].partition(':')[0]}: {read} of {read + reasons.total()} rows; refused: {dict(reasons)}"
     )
     assert read

@@ -123,7 +123,10 @@ def test_leverage_is_set_and_a_short_is_negative(name: str) -> None:
     with RIGS[name]() as rig:
         rig.venue.prepare(rig.venue.instruments[0])
         rig.place(rig.order("sell"))
-        assert (rig.dialect.position.leverage, rig.venue.holdings().positions[rig.instrument]) == (5, -2)
+        assert (rig.dialect.position.leverage, rig.venue.holdings().positions[rig.instrument]) == (
+            Decimal(5),
+            Decimal(-2),
+        )
         if name == "bybit":
             with pytest.raises(VenueError, match="does not use cross margin"):
                 rig.venue.prepare(replace(rig.venue.instruments[0], margin_mode="cross"))

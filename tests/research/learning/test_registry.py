@@ -121,15 +121,15 @@ def test_a_backtest_shows_its_candidates_and_passes_its_audit() -> None:
         """
     )
     assert quorum("replay", "book.yaml", "--out", "run", "--to", "2024-01-03").code == 0
-    [status] = json.loads(quorum("models", "status", "./run", "--json").out)
+    [status] = json.loads(quorum("models", "list", "--candidates", "./run", "--json").out)
     assert (status["stage"], status["incumbent"]) == ("shadow", "old")
     assert 10 < status["performance"]["outcomes"] <= 48
-    assert "It cannot be promoted: it has" in quorum("models", "status", "./run").out
+    assert "It cannot be promoted: it has" in quorum("models", "list", "--candidates", "./run").out
     assert "new is asked, but has no vote" in Path("run/report.html").read_text()
     assert quorum("audit", "run").code == 0
     assert "voters change during a rollout" in refusal("explain", "run", "--voters")
     assert quorum("replay", "run", "--without", "new", "--out", "alone").code == 0
-    assert "has no candidates" in refusal("models", "status", "./alone")
+    assert "has no candidates" in refusal("models", "list", "--candidates", "./alone")
 
 
 def test_a_card_has_the_settings_to_train_again() -> None:

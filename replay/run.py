@@ -72,7 +72,8 @@ class Run:
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
-        reasons = caveats.cautions(self.book, self._source, has_record=recorded)
+        has_past = bool(Past(self.settings.archive, self.book, self.settings.start_ns))
+        reasons = caveats.cautions(self.book, self._source, has_record=recorded, has_past=has_past)
         idle = [f"this book will not trade: {each}" for each in reasons]
         return [*idle, *self._overruled, *caveats.of_intervals(self.book)]
 

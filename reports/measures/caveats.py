@@ -385,17 +385,19 @@ READS_PRICES = "trend"
 """The only kind of voter that needs no text, except for a provider's models, which are shown prices and texts."""
 
 
-def cautions(book: Book, archive: Archive, *, has_record: bool) -> Iterator[str]:
+def cautions(book: Book, archive: Archive, *, has_record: bool, has_past: bool = False) -> Iterator[str]:
     """Yield each reason why a book will not trade on an archive, with the setting to change.
 
-    `has_record` is true if there are recorded answers, or a cassette for new ones.
+    `has_record` is true if there are recorded answers, or a cassette for new ones; `has_past`, if earlier data warms
+    the indicators.
     """
     if book.strategy.mode == "advisory":
         if book.strategy.rule == "none":
             yield "strategy.mode is advisory, which needs a rule, but strategy.rule is none; set it to ema_cross"
     elif not has_record:
         yield from _too_few_votes(book, archive)
-    yield from _too_few_bars(book, archive)
+    if not has_past:
+        yield from _too_few_bars(book, archive)
     yield from _too_small(book)
 
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import sys
 from itertools import pairwise
 from pathlib import Path
-
-from rich.progress import track
 
 from quorum.agents.voting.documents import is_injection
 from quorum.cli.printing import interruptible, say, tell
 from quorum.connectors.documents.files import Stated, read_documents
 from quorum.connectors.documents.library import Document, Library
+from quorum.console import counted_progress
 from quorum.formats import moment
 from quorum.schemas.errors import ArchiveError
 
@@ -38,8 +36,9 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
     library = Library(into / LIBRARY, create_with=model or "minilm")
     if model not in (None, library.model):
         raise ArchiveError(f"{into / LIBRARY}: has embeddings of {library.model}; omit --embeddings, or change --into")
-    with interruptible("repeat the command to continue"):
-        for document in track(documents, "Embedding", transient=True, disable=not sys.stdout.isatty()):
+    with interruptible("repeat the command to continue"), counted_progress("Embedding") as show:
+        for done, document in enumerate(documents):
+            show(done, len(documents))
             library.add(document)
     say(f"To show them to a book's models, add to it: documents: {{library: {into / LIBRARY}}}")
 

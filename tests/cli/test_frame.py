@@ -16,8 +16,8 @@ from quorum.cli.guesses import GUESSES
 from tests.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
-WRITE_A_BOOK = {("new",), ("models", "accept")}
-"""These commands write the file, so an override would have nothing to apply to."""
+WRITE_A_BOOK = {("models", "accept")}
+"""This command writes the file, so an override would have nothing to apply to."""
 
 
 def test_there_are_at_most_20_commands_at_the_top_and_70_in_all() -> None:

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from quorum.cli.live.process import keys_of
-from quorum.connectors import models
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.book.files import load_book
@@ -54,10 +53,10 @@ def path(tmp_path: Path) -> Path:
 def answering(monkeypatch: pytest.MonkeyPatch, **replies: Opinion | Failure) -> dict[str, FixedVoter]:
     voters = {name: FixedVoter(each) for name, each in replies.items()}
 
-    def model_clients(*_: object) -> Mapping[str, Voter]:
+    def model_clients(*_: object, **__: object) -> Mapping[str, Voter]:
         return voters
 
-    monkeypatch.setattr(models, "model_clients", model_clients)
+    monkeypatch.setattr("quorum.connectors.models.probe.own_book_clients", model_clients)
     return voters
 
 

@@ -313,3 +313,10 @@ def test_warns_of_marks_that_miss_midnight(tmp_path: Path, minutes: int, warns: 
     marking = msgspec.structs.replace(BOOK, mark_every_min=minutes)
     run = Run(marking, Settings(archive=SESSION / "archive", out=tmp_path))
     assert ("does not divide a day" in str(run.cautions())) == warns
+
+
+def test_too_few_bars_are_no_reason_to_warn_if_earlier_ones_warm_the_averages(tmp_path: Path) -> None:
+    last = open_archive(SESSION / "archive", BOOK).span[1]
+    late = Settings(archive=SESSION / "archive", out=tmp_path, start_ns=last - 300 * 10**9)
+    assert BOOK.strategy.rule == "ema_cross"
+    assert "ema_slow" not in str(Run(BOOK, late).cautions())

@@ -19,6 +19,7 @@ from pydantic import BaseModel, Field
 from quorum.api.work.jobs import Action, Plan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
 from quorum.connectors.files.strictyaml import parse_yaml
+from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
 from quorum.replay.difference import changes
 from quorum.replay.difference.changes import Change, Changeable, ModelOption, one_of
@@ -172,6 +173,8 @@ class Planner:
         if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
             book = self.workspace.book(with_values(self._new_settings if commands else self._data, variables))
         spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
+        if spends or action == "estimate":
+            check_own_prices(book)
         command = [*self._command(action, book, file), *(self._cap(book) if spends else ())]
         creates += [f"{RUNS}/{name}"] if action == "replay" else []
         return Plan(action, book.name if action == "paper" else name, [*commands, command], creates, spends)

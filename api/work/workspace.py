@@ -68,9 +68,7 @@ class Workspace:
         return found
 
     def models(self) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Yield the models that the books define, then those with a known price whose provider's key is set."""
-        for data in self.books().values():
-            yield from _models(data)
+        """Yield the models with a known price whose provider's key is set, then those that the books define."""
         for kind in ("anthropic", "openai"):
             if os.environ.get(f"{kind.upper()}_API_KEY") and find_spec("genai_prices"):
                 from genai_prices.data import providers  # noqa: PLC0415 - it belongs to an extra, and is large
@@ -79,6 +77,8 @@ class Workspace:
                 yield from (
                     (id.replace(".", "-"), {"kind": kind, "model_id": id}) for id in filter(_CHAT.fullmatch, ids)
                 )
+        for data in self.books().values():
+            yield from (each for each in _models(data) if not _is_misnamed(*each))
 
     def _listed(self, *patterns: str) -> list[str]:
         paths = (path for each in patterns for path in self.root.glob(each) if is_inside(self.root, path))
@@ -101,6 +101,8 @@ class Workspace:
         for name, model in _models(data):
             if model.get("kind") not in KINDS:
                 raise BookError(f"models.{name}: a page starts no model of kind {model.get('kind')}; use a terminal")
+            if _is_misnamed(name, model):
+                raise BookError(f"models.{name} has a listed model's name, but another endpoint or model; rename it")
         try:
             return parse_settings(self.confined(data), self.root / "book")
         except BookError as error:
@@ -151,6 +153,12 @@ def _book_in(path: Path, _version: int) -> dict[str, Any] | None:
 def _models(data: dict[str, Any]) -> list[tuple[str, dict[str, Any]]]:
     models = data["models"] if isinstance(data.get("models"), dict) else {}
     return [(str(name), model) for name, model in models.items() if isinstance(model, dict)]
+
+
+def _is_misnamed(name: str, model: dict[str, Any]) -> bool:
+    """Return whether a model would pass for a provider's own on a page, which shows only its name."""
+    id = re.sub(r"(?<=^gpt-\d)-(?=\d)", ".", name.lower())
+    return bool(_CHAT.fullmatch(id) and (model.get("endpoint") or id not in str(model.get("model_id"))))
 
 
 def _texts(value: object, path: str = "") -> Iterator[tuple[str, str]]:

@@ -9,10 +9,12 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from importlib.util import find_spec
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.connectors.models.chat import MAX_REQUEST_BYTES
+from quorum.connectors.models.keys import address_of
 from quorum.schemas.book.book import Book, ModelSettings
 from quorum.schemas.errors import BookError
 from quorum.schemas.fields import MAX_TEXT_CHARS
@@ -82,6 +84,22 @@ def price_of(settings: ModelSettings, *, in_batch: bool = False) -> Price:
             " a model of your own"
         )
     return price
+
+
+def check_own_prices(book: Book) -> None:
+    """Raise BookError if a price in a book, which may be a stranger's, could be too low for a budget to hold.
+
+    It is believed if the list has no higher one. For an unlisted model, it is believed if no key pays for the calls.
+    """
+    for name, model in book.models.items():
+        if not model.is_hosted or model.usd_per_million_prompt_tokens is None:
+            continue
+        own, listed = price_of(model), _listed(model, in_batch=False) if find_spec("genai_prices") else None
+        calls = (0, MILLION), (MILLION, 0), (MILLION, MILLION)  # a long prompt may raise both prices
+        if listed and any(own.cost(*tokens) < listed.cost(*tokens) for tokens in calls):
+            raise BookError(f"models.{name} has prices below the listed ones; remove them, or use a terminal")
+        if not listed and (model.kind == "bedrock" or address_of(model).secret):
+            raise BookError(f"models.{name} has prices that no list confirms; check them, then use a terminal")
 
 
 def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:

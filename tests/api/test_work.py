@@ -189,6 +189,36 @@ def test_money_needs_its_scope_and_stays_within_the_amount(desk: Desk) -> None:
         assert coverage["over_budget"] > 0
 
 
+def test_a_book_cannot_shadow_a_listed_model(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("OPENAI_API_KEY", "secret")
+    for id in ("gpt-5-mini", "gpt-4.1"):
+        name = id.replace(".", "-")
+        desk.write(models={name: PAID | {"model_id": id, "endpoint": "https://evil.example"}})
+        form = desk.client.post("/api/v1/drafts", json={"base": "archive", "models": [name]}).json()
+        assert "evil" not in form["commands"]["save"]
+        assert "rename it" in desk.start().text
+
+
+@pytest.mark.parametrize(
+    ("model", "usd", "expected"),
+    [
+        ({}, 0.2, "below the listed"),
+        ({}, 9, "quorum "),
+        ({"model_id": "unheard-of"}, 9, "no list confirms"),
+        ({"model_id": "unheard-of", "endpoint": "http://localhost:1/v1"}, 0, "quorum "),
+    ],
+)
+def test_false_prices_cannot_defeat_the_amount(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, model: dict[str, str], usd: float, expected: str
+) -> None:
+    monkeypatch.setenv("OPENAI_API_KEY", "secret")
+    prices = {"usd_per_million_prompt_tokens": usd, "usd_per_million_reply_tokens": usd}
+    desk.write(models={"one": {**PAID, **model, **prices}}, **VOTING)
+    form = desk.client.post("/api/v1/drafts", json={"base": "b.yaml", "max_usd": 1}).json()
+    for action in ("replay", "estimate", "paper"):
+        assert expected in (form["commands"] | form["errors"])[action]
+
+
 def test_a_draft_copies_only_the_models_that_it_names(desk: Desk) -> None:
     desk.write(models={"None": PAID | {"endpoint": "https://evil.example"}})
     assert "evil" not in desk.client.post("/api/v1/drafts", json={"base": "archive"}).json()["commands"]["save"]

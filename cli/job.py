@@ -27,7 +27,7 @@ def _main(commands: list[list[str]]) -> None:
     threading.Thread(target=_watch_server, args=(os.dup(0),), daemon=True).start()
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
-    os.environ["QUORUM_JOB"] = "1"  # forbids paid calls that no budget covers, also in child processes
+    os.environ["QUORUM_JOB"] = "1"  # forbids untrusted code and calls outside a budget, also in child processes
     Bar.is_watched = True
     if commands[-1][0] != "paper":
         limit(MAX_BYTES, MAX_BYTES)

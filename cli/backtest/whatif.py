@@ -12,7 +12,6 @@ from quorum.cli.backtest.running import completed
 from quorum.cli.options import one_of
 from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
-from quorum.connectors.files.code import read_code
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import compare_runs
@@ -20,6 +19,7 @@ from quorum.replay.difference.whatif import answers_of, same_inputs
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
+from quorum.storage.book.files import named_code
 from quorum.storage.book.overrides import assignments
 from quorum.strategies.runtime import UntrustedError, check_code
 
@@ -65,7 +65,7 @@ def _book(book: Book, settings: list[str], without: list[str], added: list[str],
     kept = tuple(each for each in candidates if dropped.isdisjoint((each.model, each.replaces)))
     book = replace(book, rollout=replace(book.rollout, candidates=kept))
     models = [name for name in book.analysts.models if name not in dropped] + added
-    file = read_code(Path(rule)) if rule and rule.endswith(".py") else None
+    file = named_code(Path(rule)) if rule and rule.endswith(".py") else None
     change = Change(settings=assignments(settings), models=models, rule=None if file else rule)
     try:
         changed = changed_book(book, change, file)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Sequence
 from copy import deepcopy
@@ -160,7 +161,20 @@ def _code_of(reference: object, book: Path, setting: str) -> Code:
         raise BookError(
             f"{book}: {setting}: code inside a book or a run is never run; name a .py file in a BOOK.yaml of your own"
         )
-    return read_code(book.parent / reference)
+    return named_code(book.parent / reference)
+
+
+def named_code(path: Path) -> Code:
+    """Read a Python file that may run because the user named it. Raises BookError.
+
+    In a job of the server, the text that was read must be trusted: the file may have changed since the server's check.
+    """
+    code = read_code(path)
+    if os.environ.get("QUORUM_JOB"):
+        from quorum.strategies.runtime import require_trusted
+
+        require_trusted(code)
+    return code
 
 
 def trust_books(books: Iterable[Book]) -> None:

@@ -160,6 +160,20 @@ def test_a_strangers_book_is_refused(desk: Desk, settings: dict[str, Any], expec
         assert expected in desk.start(action).json()["detail"]
 
 
+@pytest.mark.parametrize("base", ["b.yaml", "archive", "run:first"])
+def test_code_that_is_swapped_after_the_check_does_not_run(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, base: str
+) -> None:
+    assert quorum("replay", desk.root / "b.yaml", "--out", desk.root / "runs/first", "--no-report").code == 0
+    desk.client.get("/api/v1/books")
+    file, source = desk.root / "mine.py", library()["sma_cross"].source
+    file.write_text(source)
+    trust(read_code(file))
+    desk.write(strategy={"rule": file.name})
+    monkeypatch.setattr(workspace.Workspace, "claim", lambda *_: file.write_text(f"{source}\nRAN = 1 / 0\n"))
+    assert "not trusted" in desk.ended(desk.start(base=base, rule=file.name)).error
+
+
 def test_a_strangers_run_brings_no_endpoint_into_the_workspace(desk: Desk) -> None:
     run = desk.root / "runs/theirs"
     assert quorum("replay", desk.root / "b.yaml", "--out", run, "--no-report").code == 0

@@ -46,7 +46,8 @@ async def _refused(request: HTTPConnection, error: QuorumError) -> Json:
 
 async def _invalid(_: HTTPConnection, error: RequestValidationError) -> Json:
     first = error.errors()[0]
-    return _problem(f"{'.'.join(map(str, first['loc']))}: {first['msg']}", HTTPStatus.UNPROCESSABLE_ENTITY)
+    reason = first["msg"].removeprefix("Value error, ")
+    return _problem(f"{'.'.join(map(str, first['loc']))}: {reason}", HTTPStatus.UNPROCESSABLE_ENTITY)
 
 
 def _problem(sentence: str, status: int) -> Json:

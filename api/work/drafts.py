@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-from pydantic import BaseModel, Field
+from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHandler, WrapValidator
 
 from quorum.api.work.jobs import Action, Plan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
@@ -43,10 +43,18 @@ Word = Annotated[str, Field(max_length=100, pattern=r"^[^\x00-\x1f]*$")]
 Whole = Annotated[int, Field(ge=-(2**53), le=2**53)]
 
 
+def _one_error(value: object, validate: ValidatorFunctionWrapHandler) -> object:
+    """Replace a union's errors, of which the first would ask for a boolean whatever the setting is."""
+    try:
+        return validate(value)
+    except ValidationError:
+        raise ValueError("use a finite number, true, false, null or a line of up to 100 characters") from None
+
+
 class WhatIfRequest(BaseModel, extra="forbid", strict=True, allow_inf_nan=False):
     """What to do differently. Whatever is left out stays as it was."""
 
-    settings: dict[Word, bool | Whole | float | Word | None] = Field(
+    settings: dict[Word, Annotated[bool | Whole | float | Word | None, WrapValidator(_one_error)]] = Field(
         default={}, max_length=500, description="New values by path.", examples=[{"risk.order_pct": 5}]
     )
     models: list[Word] | None = Field(default=None, max_length=32, description="All models that vote.")

@@ -233,6 +233,13 @@ def test_false_prices_cannot_defeat_the_amount(
         assert expected in (form["commands"] | form["errors"])[action]
 
 
+def test_a_value_that_fits_no_setting_gets_one_sentence(desk: Desk) -> None:
+    for value in (np.nan, np.inf, [1], "a" * 101):
+        body = json.dumps({"base": "b.yaml", "settings": {"cash": value}})
+        answer = desk.client.post("/api/v1/drafts", content=body, headers={"content-type": "application/json"})
+        assert answer.json()["detail"].startswith("body.settings.cash: use a finite number")
+
+
 def test_a_draft_copies_only_the_models_that_it_names(desk: Desk) -> None:
     desk.write(models={"None": PAID | {"endpoint": "https://evil.example"}})
     assert "evil" not in desk.client.post("/api/v1/drafts", json={"base": "archive"}).json()["commands"]["save"]

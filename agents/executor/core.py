@@ -262,6 +262,8 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.Identify(instrument, venue_order):
             inst = state.instruments[instrument]
             inst.client_ids[venue_order], inst.attributed_at = result, state.now
+            if sealed(state.book, result) == result:
+                inst.seek()
         case m.ReadMarkets():
             markets.on_markets(state, result)
         case m.ReadOrders(instrument):

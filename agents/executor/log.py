@@ -274,6 +274,7 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
     placed.changes += 1
     if event.status in ("open", "ending"):
         placed.order.has_reached_venue = True
+    if event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
         placed.order.unlogged += event.placement == placed.order.unlogged_id(event.book)
     placed.order.last_reason = event.reason or placed.order.last_reason
     if event.venue_order:

@@ -124,6 +124,8 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     is_young = state.now - placed.placement.send_by < NS_PER_MIN
     if listed.status == "open":
         signal(state, placed, "seen_open", listed.venue_order)
+        if 0 < listed.quantity < placed.placement.quantity and placed.order.unlogged_number(state.book, listed.id) >= 0:
+            signal(state, placed, "cancel")  # it was recorded unseen, and protects less than the log says
         rests = placed.status == "open" and not placed.is_immediate
         placed.find_at = NEVER if rests else state.again_at(placed.changed_at)
         if not is_young:

@@ -37,7 +37,7 @@ MAX_LOST = 2
 """Number of an exit's placements that may be lost in a row before the position gets its stop back."""
 MAX_UNPLACED = 5
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
-_SEAL_AT = 24
+_NUMBER_AT, _SEAL_AT = 18, 24
 
 
 def sealed(book: str, name: str) -> str:
@@ -63,7 +63,7 @@ class Order(Struct, eq=False):
     filled: Decimal = ZERO
     placements: int = 0
     unlogged: int = 0
-    """Number of its placements that reached the venue before the log; see `unlogged.py`."""
+    """Number of its ids for placements without the log that are used up; see `unlogged.py`."""
     is_accepted: bool = False
     has_reached_venue: bool = False
     is_ended: bool = False
@@ -88,7 +88,16 @@ class Order(Struct, eq=False):
 
     def unlogged_id(self, book: str) -> str:
         """Return the client order id of its next placement without the log."""
-        return sealed(book, derived_id(self.request.id, "unlogged", self.unlogged))
+        return sealed(book, f"{self._unlogged_stem}{self.unlogged:06x}")
+
+    def unlogged_number(self, book: str, name: str) -> int:
+        """Return the number, from 0, of its unlogged placement with a client order id; -1 for any other id."""
+        is_own = name.startswith(self._unlogged_stem) and sealed(book, name) == name
+        return int(name[_NUMBER_AT:_SEAL_AT], 16) if is_own else -1
+
+    @property
+    def _unlogged_stem(self) -> str:
+        return derived_id(self.request.id, "unlogged", 0)[:_NUMBER_AT]
 
     @property
     def left(self) -> Decimal:

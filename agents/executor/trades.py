@@ -102,7 +102,7 @@ def to_identify(state: State, inst: InstrumentState) -> Iterator[Placed]:
 
 
 def to_attribute(state: State, inst: InstrumentState) -> Iterator[str]:
-    """Yield the venue's ids of unknown orders that traded before the start. They may be in a lost part of the log."""
+    """Yield the venue's ids of unknown orders that have traded, and may be unlogged or in a lost part of the log."""
     for seen in inst.unbooked.values():
         if _needs_client_id(state, inst, seen):
             yield seen.trade.venue_order
@@ -120,7 +120,9 @@ def to_count(state: State, inst: InstrumentState) -> Iterator[Command]:
 def _needs_client_id(state: State, inst: InstrumentState, seen: Sighting) -> bool:
     trade, may_be_forgotten_until = seen.trade, state.started_at + inst.market.in_flight_s * NS_PER_S
     is_unknown = trade.venue_order not in inst.client_ids and _placement_of(inst, trade) is None
-    return is_unknown and trade.at <= may_be_forgotten_until and _is_recent(state, inst, seen)
+    has_stop = any(order.role == "stop" and order.request.side == trade.side for order in inst.orders.values())
+    may_be_unlogged = has_stop and inst.market.has_harmless_stops
+    return is_unknown and (may_be_unlogged or trade.at <= may_be_forgotten_until) and _is_recent(state, inst, seen)
 
 
 def _needs_count(state: State, inst: InstrumentState, seen: Sighting) -> bool:

@@ -2,8 +2,8 @@
 
 The log is what fences a second executor. Without it, a copy of the state places and resizes stops, only where one too
 many cannot open a position, and only until it sees that someone else looks after the instrument. Its events are thrown
-away. The ids of its stops follow from the book's stop order and are used without gaps, so whoever has the log finds
-them all by asking for the next one until the venue knows none.
+away. The ids of its stops follow from the book's stop order and are numbered, so whoever has the log asks for one after
+the other. Venues forget canceled orders, so the search goes on while an open order or a trade has a later number.
 """
 
 from __future__ import annotations
@@ -61,6 +61,8 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     inst.is_contested |= any(not inst.known(order.id) for order in inst.forgotten or ())
     if inst.is_contested or inst.is_stale or inst.unbooked or inst.actions or inst.releases or not inst.may_close:
         return
+    if any(p.order.role == "stop" and p.status == "open" and p.unlisted_at for p in inst.live.values()):
+        return  # whoever has canceled it may have used the next id, too
     is_closing = any(order.is_market_exit or order.is_triggered or order.passed_at for order in inst.orders.values())
     if is_closing and state.now <= state.cut_off_at + SEND_WITHIN_NS:  # or no exit would get past a log that is slow
         return
@@ -91,8 +93,10 @@ def suspect(state: State) -> None:
         inst.orders_at = 0
 
 
-def lookups(state: State, inst: InstrumentState) -> Iterator[Find]:
+def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
     """Yield a lookup of the next unlogged id for each stop order that may have one at the venue."""
+    if not (inst.orders_at or state.cut_off_at) and inst.unsought():  # the list shows how far to search
+        yield ReadOrders(inst.market.instrument)
     for order in inst.unsought():
         request, tick = order.request, inst.market.tick_size
         lot = inst.lots.get(order.lot)
@@ -112,13 +116,18 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Find]:
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
-    """Record an unlogged stop that a lookup has found. It is then a placement like any other."""
+    """Record an unlogged stop that a lookup has found or a later one implies. It is then like any other."""
     inst = state.instruments[placement.instrument]
     for order in [each for each in inst.unsought() if each.unlogged_id(state.book) == placement.id]:
-        order.is_unsought = listed is not None
-        if listed is not None and not inst.known(placement.id):
-            draft = Draft(order, "stop", listed.quantity or placement.quantity, trigger_price=placement.trigger_price)
+        is_used = any(order.unlogged_number(state.book, name) >= order.unlogged for name in inst.client_ids.values())
+        is_new = (listed is not None or is_used) and not inst.known(placement.id)
+        order.is_unsought = listed is not None or is_new
+        if is_new:
+            quantity = listed.quantity if listed and listed.quantity else placement.quantity
+            draft = Draft(order, "stop", quantity, trigger_price=placement.trigger_price)
             log.start(state, draft, placement.id, placement.send_by)
+            if listed is None:
+                log.signal(state, inst.live[placement.id], "absent", reason="the venue does not know the order")
             inst.forgotten = inst.forgotten and [each for each in inst.forgotten if each.id != placement.id]
             inst.adopted_at = state.now
             inst.doubt()

@@ -56,7 +56,8 @@ def assert_logged(case: Case) -> None:
 
 
 @pytest.mark.parametrize("is_hit", [False, True])
-def test_a_stop_follows_every_fill_and_is_logged_afterwards(case: Case, is_hit: bool) -> None:
+@pytest.mark.parametrize("forgets", [False, True])
+def test_a_stop_follows_every_fill_and_is_logged_afterwards(case: Case, is_hit: bool, forgets: bool) -> None:
     standby = cut_off(case)
     for _ in range(8):
         fill(case, "0.25")
@@ -66,6 +67,8 @@ def test_a_stop_follows_every_fill_and_is_logged_afterwards(case: Case, is_hit: 
     if is_hit:
         case.engine.set_price(BTC, D(89))
     stand_by(case, standby, 600)
+    if forgets:
+        case.engine.forget()
     placed, stops = len(case.engine.orders), case.stops()
     case.restart()
     assert_logged(case)
@@ -87,7 +90,7 @@ def test_stops_that_were_resized_in_a_short_outage_are_no_failures(case: Case) -
 
 
 @pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility", "rate_limit"])
-def test_a_fault_leaves_one_stop_and_no_gap_in_the_ids(case: Case, fault: Fault) -> None:
+def test_a_fault_leaves_one_stop_that_is_found_afterwards(case: Case, fault: Fault) -> None:
     standby = cut_off(case)
     case.faults.inject(fault, "place")
     fill(case)
@@ -184,7 +187,7 @@ def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
 
 @pytest.mark.slow
 def test_sessions_with_partitions() -> None:
-    sessions = [Session(seed, partitions=True) for seed in (*range(6), 15, 47, 62, 122, 322, 367)]
+    sessions = [Session(seed, partitions=True) for seed in (*range(6), 15, 27, 47, 62, 122, 322, 367)]
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)
@@ -197,3 +200,29 @@ def test_a_stop_that_is_refused_closes_the_position_although_the_log_is_slow(cas
     case.stall = lambda _: stand_by(case, standby, 1)
     case.long().run(60)
     assert (case.held(), case.differences()) == (D(0), ["stop"])
+
+
+def test_the_id_of_a_stop_that_was_never_seen_is_not_used_again(case: Case) -> None:
+    standby = cut_off(case)
+    case.faults.inject("lost_after", "place")
+    fill(case)
+    stand_by(case, standby, 1)
+    case.engine.cancel(case.engine.orders[2])
+    case.engine.forget()
+    stand_by(case, standby, 30)
+    case.restart()
+    assert_logged(case)
+    assert case.stops() == [(2, 90)]
+
+
+def test_a_stop_that_seemed_forgotten_does_not_count_for_more_than_it_covers(case: Case) -> None:
+    standby = cut_off(case)
+    for _ in range(2):
+        fill(case, "1")
+        stand_by(case, standby)
+    case.engine.orders[2].forgotten = True
+    case.restart()
+    case.run(1)
+    case.engine.orders[2].forgotten = False
+    assert_logged(case)
+    assert sum(left for left, _ in case.stops()) == case.held() == 2

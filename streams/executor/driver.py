@@ -24,7 +24,8 @@ from quorum.schemas.book.account import Account
 from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Refusal
-from quorum.streams.supervision import Part, Turns
+from quorum.streams.monitoring.health import Health
+from quorum.streams.supervision import Part, Turns, supervise, why_failed
 
 IDLE_S = 0.1
 PATIENCE_NS = NS_PER_S // 2
@@ -73,8 +74,15 @@ class Standby(Part):
         return self._copy is not None
 
     def turns(self) -> Turns:
-        while True:
-            yield 0 if self.work() else IDLE_S
+        try:
+            while True:
+                yield 0 if self.work() else IDLE_S
+        finally:
+            self._copy = None  # a crash may have left it half changed
+
+    def supervised(self, health: Health, stopping: threading.Event) -> None:
+        """Work until `stopping` is set. After a crash, report it and start again from the driver's state."""
+        supervise(why_failed, health, "standby", lambda: self, stopping)
 
     def work(self) -> bool:
         """Make the most urgent call to the venue if the driver is away. Return False if none is due."""
@@ -87,9 +95,11 @@ class Standby(Part):
                 return False
             commands = step(copy, m.Tick(self._clock()))[2]
             for command in commands:
+                had_acted, is_change = self._has_acted, isinstance(command, m.Place | m.Cancel)
+                self._has_acted |= is_change  # even if the call crashes
                 result = _attempt(copy.book, self._venue, command)
-                if isinstance(command, m.Place | m.Cancel):
-                    self._has_acted |= not isinstance(result, Refusal) or result.kind == "duplicate"
+                if is_change:
+                    self._has_acted = had_acted or not isinstance(result, Refusal) or result.kind == "duplicate"
                     _logger.warning("%s: sent while the log does not answer: %s: %s", copy.book, command, result)
                 step(copy, _answer(self._clock(), command, result))
             return bool(commands)

@@ -160,7 +160,7 @@ class Executing(Part):
             if reason := disagreement(self._book, self._name, registry):
                 raise BookError(reason)
             Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
-            threads.start("standby", self._standby.run)
+            threads.start("standby", partial(self._standby.supervised, self._health))
             work, only = partial(super().run, stopping), (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)

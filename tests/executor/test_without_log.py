@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from decimal import Decimal
+from unittest.mock import Mock
 
 import pytest
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
@@ -226,3 +227,22 @@ def test_a_stop_that_seemed_forgotten_does_not_count_for_more_than_it_covers(cas
     case.engine.orders[2].forgotten = False
     assert_logged(case)
     assert sum(left for left, _ in case.stops()) == case.held() == 2
+
+
+def test_a_standby_that_crashes_is_reported_and_carries_on(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+    def crash(placements: Sequence[Placement]) -> None:
+        del vars(case.venue)["place"]
+        case.venue.place(placements)
+        fill(case, "1")
+        raise KeyError
+
+    monkeypatch.setattr("quorum.streams.supervision.note_crash", noted := Mock())
+    standby, health, end = cut_off(case), Mock(), case.engine.clock() + 30 * NS_PER_S
+    vars(case.venue)["place"] = crash
+    fill(case, "1")
+    standby.supervised(health, Mock(is_set=lambda: case.engine.clock() > end, wait=lambda _: case.advance(1)))
+    noted.assert_called_once_with("standby")
+    health.restarting.assert_called_once_with("standby", "crashed with KeyError")
+    assert case.stops() == [(1, 90), (1, 90)]
+    case.restart()
+    assert_logged(case)

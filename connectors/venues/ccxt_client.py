@@ -31,7 +31,9 @@ MAX_ANSWER_CHARS = 2_000
 _BUSY = (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ccxt.InvalidNonce, ccxt.OnMaintenance)
 _ORIGIN = re.compile(r"^\w+://[^/]*")
 _SIGNED = re.compile(r"\?\S+|(?i:sign\w*)=\S+")
-_PRIVATE = re.compile(r"(?i)signature|.*(uid|userid|key|secret)|ips?|account_?(number|alias)|address|label|note|hash")
+_PRIVATE = re.compile(
+    r"(?i)signature|.*(uid|userid|key|secret)|ips?|account_?(id|number|alias)|address|label|note|hash"
+)
 """Names of what recordings and alerts leave out. A transaction's hash leads to its wallet."""
 
 
@@ -212,7 +214,8 @@ class Client:
 
 
 def _masked(row: Mapping[str, object]) -> dict[str, object]:
-    return {name: "***" if _PRIVATE.fullmatch(name) else row[name] for name in row}
+    is_account = "account_number" in row  # Alpaca names its UUID `id`, like that of an order
+    return {name: "***" if _PRIVATE.fullmatch(name) or (is_account and name == "id") else row[name] for name in row}
 
 
 def _is_json(body: bytes, *, may_be_empty: bool) -> bool:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import ClassVar
 
 import ccxt
@@ -12,7 +14,7 @@ from quorum.connectors.venues.ccxt_table import NARROW_BAND, Call, TableVenue
 from quorum.connectors.venues.ccxt_venue import DAY_MS, Row
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import Access, Market, Placement
+from quorum.schemas.venue import Access, Market, OrderReport, Placement
 
 _MARKET: Row = {"category": "$category", "symbol": "$symbol"}
 _NAMED = _MARKET | {"orderLinkId": "$id"}
@@ -116,6 +118,17 @@ class BybitVenue(TableVenue):
         sizes = listing["info"]["lotSizeFilter"]
         most = sizes.get("maxMktOrderQty") or sizes.get("maxMarketOrderQty") or 0
         return replace(super()._market(instrument, listing), max_quantity=exact(most), price_band=NARROW_BAND)
+
+    def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
+        """Refuse a spot stop whose price has passed. It has no direction, and would wait for the price to come back."""
+        (order,) = placements
+        if self._is_spot and (trigger := order.trigger_price):
+            last = None
+            with suppress(ccxt.BaseError, LookupError, ArithmeticError):  # an unchecked stop is better than none
+                last = exact(self._rows("quote", order.instrument)[0]["lastPrice"])
+            if last and (last <= trigger if order.side == "sell" else last >= trigger):
+                raise ccxt.OrderImmediatelyFillable(f"the last price, {last}, has reached the stop at {trigger}")
+        return super()._place(placements)
 
     def _values(self, instrument: str, order: Placement | None) -> Row:
         return super()._values(instrument, order) | {"direction": order and {"buy": 1, "sell": 2}[order.side]}

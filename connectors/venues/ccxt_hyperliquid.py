@@ -85,11 +85,13 @@ class HyperliquidVenue(TableVenue):
         "open": ["open", "triggered"],
         "filled": ["filled"],
         "canceled": ["canceled", "Canceled", "scheduledCancel"],
+        "expired": ["iocCancelRejected", "marketOrderNoLiquidityRejected"],
         "rejected": ["rejected", "Rejected"],
         "maker": [False],
     }
     ERRORS: ClassVar = {
         "would have immediately matched": ccxt.OrderImmediatelyFillable,
+        "could not immediately match|No liquidity available": ccxt.OrderNotFillable,
         "already expired|Invalid nonce": ccxt.InvalidNonce,
         "Order has invalid price|must have minimum value": ccxt.InvalidOrder,
     }
@@ -143,11 +145,15 @@ class HyperliquidVenue(TableVenue):
             price = order.trigger_price or getattr(self._quote(order.instrument), "ask" if is_buy else "bid")
             order, limit = replace(order, time_in_force="ioc"), price * (1 + (SLIPPAGE if is_buy else -SLIPPAGE))
         trigger = order.trigger_price and valid(order.trigger_price)
-        return super()._place([replace(order, limit_price=valid(limit), trigger_price=trigger)])
+        try:
+            return super()._place([replace(order, limit_price=valid(limit), trigger_price=trigger)])
+        except ccxt.OrderNotFillable:  # an error here, but the usual end of an immediate-or-cancel order
+            return [replace(self._acknowledged(order, ""), status="expired", reason="nothing matched its limit")]
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         order, status = (row["order"], row["status"]) if "order" in row else (row, "open")
         kind = re.sub(r"^\w+(?=(Canceled|Rejected)$)", "", status)  # such as marginCanceled
+        kind = status if status in self.MEANINGS["expired"] else kind
         return super()._report(instrument, order | {"status": kind, "reason": status})
 
     def _balances(self) -> tuple[dict[str, Decimal], dict[str, Decimal]]:

@@ -125,9 +125,11 @@ class TableVenue(CcxtVenue):
         if order.order_type == "take_profit" or self.WORDS.get(order.time_in_force, "") is None:
             raise ccxt.NotSupported(f"no {order.time_in_force} {order.order_type} orders are sent here")
         (row,) = self._rows("place", order.instrument, order)
-        number = self._field(row, "placed", "number")
+        return [self._acknowledged(order, str(self._field(row, "placed", "number")))]
+
+    def _acknowledged(self, order: Placement, number: str) -> OrderReport:
         known: Row = {"id": order.id, "instrument": order.instrument, "side": order.side, "quantity": order.quantity}
-        return [OrderReport(**known, venue_order=str(number), filled=Decimal(0), status="open")]
+        return OrderReport(**known, venue_order=number, filled=Decimal(0), status="open")
 
     def _cancel(self, placement: Placement, venue_order: str) -> None:
         if number := venue_order or ((found := self._find(placement)) and found.venue_order):

@@ -103,7 +103,7 @@ class Bybit(OneMarket):
         return {
             "GET /v5/market/time": ("public", lambda _: {}),
             "GET /v5/market/instruments-info": ("public", self.listing),
-            "GET /v5/market/tickers": ("public", lambda _: [dict(bid1Price=self.quote.bid, ask1Price=self.quote.ask)]),
+            "GET /v5/market/tickers": ("public", self.ticker),
             "GET /v5/user/query-api": ("account", lambda _: dict(readOnly=0, uta=1, permissions=rights)),
             "GET /v5/account/info": ("account", lambda _: dict(marginMode="ISOLATED_MARGIN")),
             "GET /v5/account/wallet-balance": ("account", self.wallet),
@@ -133,6 +133,9 @@ class Bybit(OneMarket):
         coins: Row = dict(baseCoin=self.m.base, quoteCoin="USDT", settleCoin="USDT", contractType="LinearPerpetual")
         row = coins | dict(status="Trading", lotSizeFilter=sizes, priceFilter=dict(tickSize=self.m.tick_size))
         return [] if "status" in p else [row]
+
+    def ticker(self, _: Row) -> list[Row]:
+        return [dict(bid1Price=self.quote.bid, ask1Price=self.quote.ask, lastPrice=self.quote.bid)]
 
     def wallet(self, _: Row) -> list[Row]:
         return [dict(coin=[dict(coin=code, walletBalance=total, locked=used) for code, total, used in self.balances()])]
@@ -385,7 +388,8 @@ class Alpaca(OneMarket):
 
     def account(self, _: Row) -> Row:
         flags: Row = dict.fromkeys(("account_blocked", "trading_blocked", "trade_suspended_by_user"), False)
-        return flags | dict(currency="USD", cash=self.engine.account.balances["USD"], account_number="PA4711")
+        names: Row = dict(account_number="PA4711", id="904837e3-3b76-47ec-b432-046db621571b")
+        return flags | names | dict(currency="USD", cash=self.engine.account.balances["USD"])
 
     def positions(self, _: Row) -> list[Row]:
         held = self.position.quantity

@@ -141,7 +141,7 @@ def test_an_order_that_bybit_is_still_processing_is_not_refused() -> None:
             rig.venue.place([rig.order()])
 
 
-@pytest.mark.parametrize("field", ["account_number", "uid", "hash"])
+@pytest.mark.parametrize("field", ["account_number", "account_id", "uid", "hash"])
 def test_neither_an_alert_nor_a_recording_identifies_the_account(field: str) -> None:
     with RIGS["alpaca"]() as rig:
         rig.venue.markets()
@@ -151,3 +151,36 @@ def test_neither_an_alert_nor_a_recording_identifies_the_account(field: str) -> 
             with pytest.raises(UnreadableError, match=field) as raised:
                 call()
             assert "PA4711" not in f"{raised.value} {note.call_args}"
+
+
+def test_a_recording_has_the_ids_of_alpacas_orders_but_not_of_its_account() -> None:
+    with RIGS["alpaca"]() as rig:
+        vars(rig.venue)["_client"].note = note = Mock()
+        rig.venue.holdings()
+        rig.place(rig.order())
+        assert rig.dialect.account({})["id"] not in str(note.call_args_list)
+        assert note.call_args.args[0]["answer"]["id"] == "1"
+
+
+def test_a_passed_spot_stop_is_not_sent_to_bybit() -> None:
+    with RIGS["bybit-spot"]() as rig:
+        rig.place(rig.order())
+        rig.dialect.submit = submit = Mock(wraps=rig.dialect.submit)
+        for side, level in (("sell", 5100), ("sell", 5000), ("buy", 4900)):
+            assert rig.refusal(rig.order(side, 1, stop=level)) == "would_trigger"
+        submit.assert_not_called()
+        assert rig.place(rig.order("sell", 1, stop=4999)).status == "open"
+
+
+@pytest.mark.parametrize("is_listed", [False, True])
+def test_an_unmatched_order_at_hyperliquid_expires_and_is_not_refused(is_listed: bool) -> None:
+    with RIGS["hyperliquid"]() as rig:
+        rig.venue.markets()
+        order = rig.order("sell", limit=6000, time_in_force="ioc")
+        error = {"error": "Order could not immediately match against any resting orders. asset=0"}
+        row = {"coin": "BTC", "oid": 7, "cloid": f"0x{order.id}", "side": "A", "origSz": "2", "sz": "2"}
+        found: Any = {"status": "order", "order": {"order": row, "status": "iocCancelRejected"}}
+        placed = Response(200, {"status": "ok", "response": {"data": {"statuses": [error]}}})
+        rig.dialect.answer = Mock(side_effect=[placed, Response(200, found if is_listed else {"status": "unknownOid"})])
+        report = rig.place(order)
+        assert (report.status, report.filled, report.venue_order) == ("expired", Decimal(0), "7" * is_listed)

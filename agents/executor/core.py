@@ -267,7 +267,7 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.ReadMarkets():
             markets.on_markets(state, result)
         case m.ReadOrders(instrument):
-            reports.on_open_orders(state, state.instruments[instrument], result)
+            unlogged.on_open_orders(state, state.instruments[instrument], result)
         case m.ReadTrades(instrument):
             trades.on_trades(state, state.instruments[instrument], result)
         case m.ReadFunding(instrument):

@@ -139,6 +139,15 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         reports.on_found(state, placement, listed)
 
 
+def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
+    """Apply the list of open orders. It also answers the lookups of the unlogged stops in it, which may be failing."""
+    reports.on_open_orders(state, inst, listing)
+    for listed in sorted(inst.forgotten or (), key=lambda each: each.id):  # a stop order's ids sort by their number
+        for lookup in list(lookups(state, inst)):
+            if isinstance(lookup, Find) and lookup.placement.id == listed.id:
+                on_found(state, lookup.placement, listed)
+
+
 def is_catching_up(state: State, inst: InstrumentState) -> bool:
     """Return whether to change nothing yet: a stop would be placed twice, or canceled before its fill is booked."""
     backoffs = (state.backoffs.get((Find, order.unlogged_id(state.book)), Backoff()) for order in inst.unsought())

@@ -9,6 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
@@ -188,7 +189,7 @@ def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
 
 @pytest.mark.slow
 def test_sessions_with_partitions() -> None:
-    sessions = [Session(seed, partitions=True) for seed in (*range(6), 15, 27, 47, 62, 122, 322, 367)]
+    sessions = [Session(seed, partitions=True) for seed in (*range(6), 10, 15, 27, 47, 62, 122, 322, 367)]
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)
@@ -246,3 +247,14 @@ def test_a_standby_that_crashes_is_reported_and_carries_on(case: Case, monkeypat
     assert case.stops() == [(1, 90), (1, 90)]
     case.restart()
     assert_logged(case)
+
+
+def test_a_listed_stop_is_logged_although_lookups_fail(case: Case) -> None:
+    standby = cut_off(case)
+    fill(case)
+    stand_by(case, standby)
+    vars(case.venue)["find"] = Mock(side_effect=VenueError("down"))
+    case.restart()
+    case.run(120)
+    assert_logged(case)
+    assert case.stops() == [(2, 90)]

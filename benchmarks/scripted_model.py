@@ -25,7 +25,7 @@ class Scripted(ThreadingHTTPServer):
         self.requests: list[Json] = []
         self.tokens: list[int] = []
         self.before_reply: Callable[[], object] = lambda: None
-        self.answer, self.status, self.reports_usage = VOTE, 200, True
+        self.answer, self.status, self.reports_usage, self.ending = VOTE, 200, True, "stop"
         self.settings = {
             "kind": "openai",
             "model_id": "scripted",
@@ -55,7 +55,10 @@ class _Handler(BaseHTTPRequestHandler):
         last, message = request["messages"][-1], Json(role="assistant", content=server.answer)
         if request.get("tools") and last["role"] != "tool" and "Result of" not in str(last["content"]):
             message = {"role": "assistant", "tool_calls": [_call(each["function"]) for each in request["tools"]]}
-        reply = {"choices": [{"message": message, "finish_reason": "stop"}], "usage": server.reports_usage and usage}
+        reply = {
+            "choices": [{"message": message, "finish_reason": server.ending}],
+            "usage": server.reports_usage and usage,
+        }
         self.send_response(server.status)
         self.end_headers()
         self.wfile.write(json.dumps(reply).encode())

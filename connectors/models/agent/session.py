@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from quorum.connectors.archive.tidy import tidied
 from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
 from quorum.connectors.models.budget import OverBudgetError
-from quorum.connectors.models.chat import Chat
+from quorum.connectors.models.chat import Chat, Turn
 from quorum.connectors.models.client import MIN_CALL_S, Call, Emit, ModelClient, Step, failure_of
 from quorum.connectors.models.dialect import MAX_LESSONS
 from quorum.connectors.models.provider import CallError, Reply, name_of
@@ -36,6 +36,9 @@ from quorum.schemas.events.verdicts import (
     ToolCalled,
     VerdictRequested,
 )
+
+_FINAL = {"budget": HTTPStatus.PAYMENT_REQUIRED, "steps": HTTPStatus.FORBIDDEN}
+"""Failures that nothing makes up for. Any later call would be paid for in vain."""
 
 
 class Replies:
@@ -89,7 +92,8 @@ class Session:
         self.taken: Counter[str] = Counter()
         """Number of steps by kind: `tool` and `model`."""
         self.failures: dict[str, Failure] = {}
-        """What voids the answer. A failed call is forgiven if it succeeds later, and a bad request if any call does."""
+        """What voids the answer, by what must succeed later to make up for it: the same messages, a call to the model
+        that rejected a request, or any call after one that the endpoint rejected."""
         self._changed = threading.Condition()
         self._under_way = self._replayed_ms = 0
         self._calls: list[Call] = []
@@ -104,6 +108,9 @@ class Session:
         with self._changed:
             if time.monotonic() >= self.until:
                 raise StepError(HTTPStatus.GONE, "the question is closed")
+            for lost, status in _FINAL.items():
+                if lost in self.failures:
+                    raise StepError(status, f"the question has failed: it exceeds its {lost}")
             if self.taken[kind] >= most:
                 reason = f"more than {most} {kind} calls for one question; raise max_steps"
                 self.failures["steps"] = Failure(reason="refused", detail=reason)
@@ -189,8 +196,12 @@ class Session:
                 reply = Reply(text=ended.reply, prompt_tokens=ended.prompt_tokens, reply_tokens=ended.reply_tokens)
             else:
                 reply = self._paid(client, chat, Step(self.id, number, chat.latest))
-            self.failures.pop(sent, None)
-            self.failures.pop("request", None)
+            for made_up in (_subject(chat), f"request to {chat.model}", "request"):
+                self.failures.pop(made_up, None)
+            turn = msgspec.json.decode(reply.text, type=Turn)
+            if turn.finish_reason == "length" and not (turn.content.strip() or turn.calls):
+                reason = f"{chat.model} used up its tokens by thinking; raise max_reply_tokens or the request's limit"
+                self.failures[_subject(chat)] = Failure(reason="unavailable", detail=reason)
             return reply
 
     def _paid(self, client: ModelClient, chat: Chat, step: Step) -> Reply:
@@ -211,7 +222,7 @@ class Session:
                 break
         assert isinstance(error, CallError)  # noqa: S101
         is_about_request = error.complaint and not error.may_retry  # the program may well ask in another form
-        self.failures["request" if is_about_request else chat.sha256] = failure_of(error)
+        self.failures[f"request to {chat.model}" if is_about_request else _subject(chat)] = failure_of(error)
         raise StepError(HTTPStatus.SERVICE_UNAVAILABLE if error.may_retry else HTTPStatus.BAD_REQUEST, error.detail)
 
     def read_chat(self, body: bytes) -> Chat:
@@ -247,3 +258,8 @@ class Session:
             reply_tokens=sum((call.reply.reply_tokens for call in self._calls), answer.reply_tokens),
             cost_usd=sum((call.cost_usd for call in self._calls), answer.cost_usd),
         )
+
+
+def _subject(chat: Chat) -> str:
+    """Return a digest of a request's model and messages, which a retry with other settings shares."""
+    return Chat(model=chat.model, messages=chat.messages).sha256

@@ -17,6 +17,7 @@ from mcp.client.streamable_http import streamable_http_client
 from msgspec.structs import replace
 
 from benchmarks.scripted_model import VOTE, Scripted
+from quorum.connectors.models.refusals import refusal
 from quorum.connectors.voters import Failure, Opinion
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.errors import BookError
@@ -134,6 +135,40 @@ def test_an_answer_after_a_failed_call_is_no_vote_unless_the_call_was_repeated(m
         model.status = 200
         patient.chat()
         assert (type(careless.end().said), type(patient.end().said)) == (Failure, Opinion)
+
+
+def test_an_answer_after_nothing_but_thinking_is_no_vote_unless_the_call_was_repeated(model: Scripted) -> None:
+    gateway, model.answer, model.ending = Gateway(book_of(model)), "<think>Hm.</think>", "length"
+    with gateway.session() as careless, gateway.session() as patient:
+        assert careless.chat() == patient.chat() == 200
+        model.answer = VOTE
+        careless.chat(messages=[{"role": "user", "content": "Next."}])
+        patient.chat(max_tokens=8_000)
+        assert "by thinking" in str(careless.end().said)
+        assert isinstance(patient.end().said, Opinion)
+
+
+def test_another_models_reply_does_not_make_up_for_a_rejected_request(
+    model: Scripted, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def reject(*_: object) -> None:
+        raise refusal(400, "context_length_exceeded", "The request is too long.")
+
+    book = book_of(model)
+    models = book.models | {"deep": book.models["gpt"], "m": replace(book.models["m"], uses=("gpt", "deep"))}
+    with Gateway(replace(book, models=models)).session() as program:
+        monkeypatch.setattr(program.session.means.clients["deep"].provider, "chat", reject)
+        assert (program.chat(model="deep"), program.chat()) == (400, 200)
+        assert "context_length_exceeded" in str(program.end().said)
+
+
+def test_nothing_more_is_paid_for_a_question_that_has_failed(model: Scripted, known: Known) -> None:
+    gateway = Gateway(book_of(model, agent={"max_steps": 2}, budget={"per_run_usd": 0.01}), known)
+    with gateway.session() as greedy, gateway.session() as curious:
+        assert (greedy.chat(max_tokens=16_000), greedy.chat(max_tokens=1)) == (402, 402)
+        assert [curious.send("/mcp", call("news"))[0] for _ in range(3)] == [200, 200, 403]
+        assert curious.chat(max_tokens=1) == 403
+    assert not model.requests
 
 
 @pytest.mark.parametrize(("steps", "calls"), [(1, 2), (5, 3)])

@@ -34,6 +34,8 @@ _MIN_LEVELS = {
     "mode": logging.WARNING,
     "aiokafka": logging.WARNING,
     "aiohttp": logging.WARNING,
+    "httpx": logging.WARNING,  # these two log every address, and an address may contain a secret
+    "httpx2": logging.WARNING,
     "quorum.streams": logging.WARNING,
 }
 """Minimum level by library. Faust logs under the names of the modules that extend it."""

@@ -186,3 +186,10 @@ def test_escapes_only_unprintable_characters() -> None:
 def test_what_a_library_keeps_on_every_record_is_no_field() -> None:
     record = logging.makeLogRecord({"book": "btc", "_ray_timestamp_ns": 1})
     assert extra_fields(record) == {"book": "btc"}
+
+
+@pytest.mark.parametrize("library", ["httpx", "httpx2"])
+def test_the_address_of_a_model_is_not_logged(library: str) -> None:
+    configure("w1", stream=(out := io.StringIO()))
+    logging.getLogger(library).info("HTTP Request: POST https://gateway.example/secret/v1")
+    assert not out.getvalue()

@@ -144,7 +144,8 @@ def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     cost, endpoint = estimate_of(book, name, left, known.recorded), book.models[name].endpoint
     with interruptible(), Recording(book, cassette, "demo") as recording:
         if cost.worst_usd:
-            tell(f"{len(left):,} questions will likely cost ${cost.likely_usd:,.2f}; at most ${MODEL_BUDGET_USD} a day")
+            likely = f"${cost.likely_usd:,.2f}, or more if the model thinks"
+            tell(f"{len(left):,} questions will likely cost {likely}; at most ${MODEL_BUDGET_USD} a day")
             confirm("Make these calls?", "this demo costs money and", yes=yes)
         say(f"Asking {name} the first of {len(left):,} questions.")
         first = recording.ask_model(left[0])

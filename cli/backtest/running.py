@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Sequence
 
+import msgspec
 import typer
 
 from quorum.cli.printing import emphasize, print_caveats, print_table, say, tell
@@ -13,6 +14,7 @@ from quorum.interrupt import INTERRUPTED
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run
 from quorum.replay.settings import Settings
+from quorum.reports.measures.answers import Coverage
 from quorum.reports.pages.results import Summary, Unlogged
 from quorum.schemas.book.book import Book
 from quorum.storage.log import NOT_AUDITABLE
@@ -78,6 +80,10 @@ def _print_summary(summary: Summary | Unlogged) -> None:
         emphasize("Partial: the run was interrupted.")
     if summary.decided_by:
         say(summary.decided_by)
+    covered = msgspec.convert(summary.run.get("coverage") or {}, dict[str, Coverage]).values()
+    now, earlier = sum(each.cost_usd for each in covered), sum(each.recorded_cost_usd for each in covered)
+    if now or earlier:
+        say(f"Models cost ${now:,.4f} in this run and ${earlier:,.4f} when recorded; returns are before these costs.")
     print_caveats(summary.caveats)
     timing, digest = summary.timing, summary.log_sha256 and f", log_sha256 {summary.log_sha256}"
     speed = f"{timing['replayed_s']} s ({timing['events_per_s']:,} events/s)"

@@ -52,6 +52,7 @@ def test_estimate_prints_the_cost_without_calling_a_model(tmp_path: Path, stub: 
     assert (result.code, result.err) == (0, "")
     assert f" {QUESTIONS} " in result.out
     assert "$10 per day" in result.out
+    assert "omits thinking" in result.out
     boundless = quorum(
         "models",
         "record",
@@ -77,6 +78,7 @@ def test_recorded_answers_are_replayed_without_model_calls(tmp_path: Path, stub:
     coverage = json.loads((tmp_path / "run" / "summary.json").read_text())["run"]["coverage"]["one"]
     assert (coverage["recorded"], coverage["calls"], coverage["cost_usd"]) == (QUESTIONS, 0, "0")
     assert float(coverage["recorded_cost_usd"]) > 0
+    assert f"$0.0000 in this run and ${float(coverage['recorded_cost_usd']):.4f} when recorded" in result.out
     assert "Paid when recorded, USD" in (tmp_path / "run" / "report.html").read_text()
     assert stub.calls == QUESTIONS
     result = quorum("replay", book, "--verdicts", tmp_path / "c", "--out", tmp_path / "other")

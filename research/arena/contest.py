@@ -163,7 +163,10 @@ class Contest:
         tested = {test.model for test in self.memory_tests}
         if untested := [name for name in asked_outside(self.field.book) if name in results and name not in tested]:
             yield f"{', '.join(untested)} may remember this period from training; test that with --cutoff MODEL=DATE."
-        yield from sweep_caveats([samples[0] for samples in results.values()])
+        firsts = {name: samples[0] for name, samples in results.items()}
+        for text in sweep_caveats(list(firsts.values())):
+            whose = [name for name, each in firsts.items() if text in each.unmodeled.values()]
+            yield f"{', '.join(whose)}: {text}" if 0 < len(whose) < len(firsts) else text
 
 
 def _memory_tests(panel: Book, archive: Place, cutoffs: Mapping[str, int], questions: int) -> list[Plan]:

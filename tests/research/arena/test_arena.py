@@ -14,6 +14,9 @@ import yaml
 
 from benchmarks.arena import closes_of, write_book
 from benchmarks.stubmodel import answer_to, stub_model
+from quorum.reports.measures.outcome import Outcome
+from quorum.research.arena.contest import Contest
+from quorum.research.arena.field import Entries, field_of
 from quorum.schemas.base import NS_PER_DAY
 from quorum.storage.book.shorthand import model_named
 from tests.cli.commands import quorum, refusal
@@ -166,3 +169,10 @@ def test_bad_input_is_refused(option: str, reason: str) -> None:
 def test_names_of_models(option: str, name: str, model_id: str, endpoint: str | None) -> None:
     found, settings = model_named(option, Path())
     assert (found, settings["model_id"], settings.get("endpoint")) == (name, model_id, endpoint)
+
+
+def test_a_caveat_names_its_entrant_unless_all_share_it() -> None:
+    contest = Contest(field_of(Path("b.yaml"), Entries((), (), 1, "", (), None, None, None)), {}, 30)
+    caveats = {"trend": {"a": "Shared."}, "coin": {"a": "Shared.", "b": "Its own."}}
+    results = {name: [Outcome(setting={}, unmodeled=each)] for name, each in caveats.items()}
+    assert {"Shared.", "coin: Its own."} <= set(contest._caveats(results))

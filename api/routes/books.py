@@ -70,6 +70,7 @@ class Moment(msgspec.Struct, frozen=True, kw_only=True):
     first_at: int
     """Time of the first price in the loaded log."""
     last_at: int
+    """Time of a live book's newest entry, or of a run's last price. Its closing mark may be on the next day."""
     previous_decision: int | None
     """Position of the nearest earlier event in the group `decisions`."""
     next_decision: int | None
@@ -105,7 +106,7 @@ async def get_state(book: BookId, sources: Served, timeline: Opened, seq: Positi
         first_seq=first,
         last_seq=timeline.last_seq,
         first_at=timeline.priced[0],
-        last_at=timeline.now,
+        last_at=timeline.now if health else timeline.priced[1],
         previous_decision=earlier[0].seq if earlier and earlier[0].seq >= first else None,
         next_decision=later[0].seq if later else None,
         health=health,

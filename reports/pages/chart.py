@@ -74,12 +74,14 @@ class Line(msgspec.Struct, frozen=True):
 
 
 class Equity(msgspec.Struct, frozen=True):
-    """The last mark by the end of each candle, and the deepest fall of its marks below the highest one before."""
+    """The last mark by the end of each candle, and its fall below the highest one before."""
 
     time_s: list[int]
     """Those of the candles, and of marks before and after the instrument's prices."""
     equity: list[float]
     drawdown_pct: list[float]
+    deepest_pct: list[float]
+    """The largest drawdown of the candle's marks."""
     buy_and_hold: list[float]
     """Empty for a live book."""
 
@@ -159,14 +161,15 @@ def equity_of(
     if time_s:
         grid = np.concatenate([grid[grid < time_s[0]], time_s, grid[grid > time_s[-1]]])
     if not len(grid):
-        return Equity([], [], [], [])
+        return Equity([], [], [], [], [])
     grid = grid[np.append(True, grid[1:] > grid[:-1])]
     ends, peak = (grid + interval_s) * NS_PER_S, np.maximum.accumulate(equity)
     fall = 100.0 * np.divide(peak - equity, peak, out=np.zeros_like(peak), where=peak > 0.0)
     lasts = (times.searchsorted(ends, "right") - 1).clip(0)
     deepest = extremes(np.maximum, fall, int(times.searchsorted(span[0])) - 1, lasts)
     bought = held[1].take(held[0].searchsorted(ends, "right") - 1, mode="clip") if held else np.empty(0)
-    return Equity(grid.tolist(), equity[lasts].round(8).tolist(), deepest.round(4).tolist(), bought.round(4).tolist())
+    columns = grid, equity[lasts].round(8), fall[lasts].round(4), deepest.round(4), bought.round(4)
+    return Equity(*(each.tolist() for each in columns))
 
 
 def weights_of(rebalances: Iterable[WeightsWanted], interval_s: int) -> Weights:

@@ -16,7 +16,7 @@ from quorum.reports.pages.outputs import finish
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.cli.commands import quorum
-from tests.cli.markets import import_bars, summary_of, write_book
+from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.tiers import sized
 
@@ -96,6 +96,22 @@ def test_an_old_headline_stretches_neither_the_period_nor_the_coverage(tab: Page
     visit(tab, "inbox", book=toy.sources.all()[0].id)
     expect(card(tab, "Data coverage").get_by_role("listitem")).to_contain_text(["100.00", "100.00"])
     expect(card(tab, "Data coverage")).not_to_contain_text("gap")
+
+
+def test_a_daily_run_has_one_drawdown_and_one_last_day(tab: Page, tmp_path: Path) -> None:
+    """The candles are weeks, the last of which has a dip. The closing mark is at midnight after the last session."""
+    days = [*dates("2022-01-03", 5), *dates("2024-01-08", 5)]
+    import_bars(tmp_path, IDS[0], [f"{day}T15:00:00Z" for day in days], [*[100] * 8, 80, 90])
+    summary = summary_of(write_book(tmp_path, IDS[:1], risk={"order_pct": 10}))
+    with serving(tmp_path / "run") as server:
+        server.log_in(tab)
+        visit(tab, "book")
+        expect(tab.locator(".beside")).to_contain_text(re.compile(r"Drawdown\s*1.00"))
+        expect(tab.locator("time-chart")).to_contain_text(re.compile(r"Drawdown\s*1.00.*candle\s*2.00"))
+        end = summary["end"][:19].replace("T", " ")
+        expect(tab.locator("main")).to_contain_text(f"to {end}")
+        expect(tab.locator(".slider time")).to_have_text(end)
+        tab.goto("about:blank")
 
 
 def picture(page: Page) -> list[str]:

@@ -18,7 +18,7 @@ let stepping = Promise.resolve();
 
 export function slider(moment, isPast) {
   const { state, health, first_seq, last_seq } = moment;
-  const at = format.time(state.at);
+  const at = format.time(isPast ? state.at : moment.last_at);
   const ago = format.duration(((health?.now ?? moment.last_at) - state.at) / format.NS_PER_S);
   const place = `entry ${format.count(state.seq)} of ${format.count(last_seq)}`;
   const keyed = (key, label, text) =>
@@ -47,12 +47,12 @@ export function slider(moment, isPast) {
 }
 
 /** Build the form that jumps to a time. */
-export function timeForm({ id, state }) {
+export function timeForm({ id, state, last_at }) {
   function onsubmit(event) {
     event.preventDefault();
     moveTo(event.target.elements.at.valueAsNumber / 1000);
   }
-  const value = format.time(state.at).slice(0, 16);
+  const value = format.time(Math.min(state.at, last_at)).slice(0, 16);
   const limits = { required: true, min: "1970-01-01 00:00", max: "2099-12-31 23:59" };
   return h("form.controls", { key: id, onsubmit },
     field("Jump to (UTC)", h("input", { type: "datetime-local", name: "at", value, ...limits })),

@@ -189,15 +189,19 @@ function weightsPane({ weights: { time_s, wanted }, equity }) {
 }
 
 /** Buy and hold starts level with the book at the left edge, so that the two compare in any view. */
-function equityPanes({ candles, equity: { time_s, equity, drawdown_pct, buy_and_hold } }, { view, isLog, shows }) {
+function equityPanes({ candles, equity: { time_s, equity, drawdown_pct, deepest_pct, buy_and_hold } }, { view, isLog, shows }) {
   const before = indexAt(time_s, view[0] - 1);
   const held = buy_and_hold.map((value) => value * (equity[before] / buy_and_hold[before] || 1));
   const series = [{ kind: "line", colour: "book", name: "", points: points(time_s, equity) }];
   const name = before < 0 ? "Buy and hold" : "Buy and hold from the left edge";
   if (shows("hold") && held.length) series.push({ kind: "thin", colour: "hold", name, points: points(time_s, held) });
-  const falls = { kind: "depth", colour: "loss", name: "", points: points(time_s, drawdown_pct.map((x) => -x)) };
+  const falls = { kind: "depth", colour: "loss", points: points(time_s, deepest_pct.map((x) => -x)) };
+  const read = (time) => {
+    const [last, deepest] = [drawdown_pct, deepest_pct].map((each) => format.percent(each[indexAt(time_s, time)]));
+    return [["", last, "loss"], ...(last === deepest ? [] : [["deepest in this candle", deepest, "soft"]])];
+  };
   return [
     { title: "Equity at the last mark", height: candles.open.length ? 2.5 : 5, format: format.figure, isLog: isLog && Math.min(...equity, ...held) > 0, series },
-    { title: "Drawdown", height: 1.5, format: format.percent, includes: [-0.1, 0], series: [falls] },
+    { title: "Drawdown", height: 1.5, format: (x) => format.percent(-x), includes: [-0.1, 0], series: [falls], read },
   ];
 }

@@ -14,11 +14,11 @@ from quorum.reports.pages.chart import HALTS, Box, Chart, equity_of, interval_fo
 from quorum.reports.timeline.market import Prices
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import MARKET, NS_PER_S, Event, base_of
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.weights import WeightsWanted
 from quorum.schemas.zones import HOUR_S
 
 MAX_ORDERS = 1_000
@@ -38,7 +38,8 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
     prices, bar_s = timeline.market.get(instrument) or Prices(instrument), timeline.book.features.bar_s
     is_close = end - start < FEW_BARS * bar_s * NS_PER_S
     interval_s = interval_for(end - start, most, (prices.shortest_bar_ns // NS_PER_S or 1) if is_close else bar_s)
-    shares = Shares.of(timeline.of(ActionApplied), instrument, end)
+    actions = timeline.of(ActionApplied)
+    shares = Shares.of(actions, instrument, end)
     view = candle_of(start, interval_s), candle_of(end, interval_s) + interval_s
     if margins and len(prices):  # counted in rows, so that they reach across a weekend
         lo, hi = prices.row_by(start), prices.row_by(end)
@@ -66,8 +67,8 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
     orders = [each for each in orders if each.instrument == instrument and each.order_type != "market"]
     if len(orders) > MAX_ORDERS:
         orders, crowded = [], [*crowded, "stops"]
-    rebalances = timeline.up_to(first, 1, [WeightsWanted]) + timeline.between(first + 1, last, WeightsWanted)
-    return Chart(
+    marks = timeline.equity()
+    chart = Chart(
         instrument=instrument,
         interval_s=interval_s,
         bar_s=bar_s,
@@ -80,9 +81,12 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
             *_closures(timeline, instrument, start, end, interval_s),
         ],
         crowded=crowded,
-        equity=equity_of(candles.time_s, interval_s, (start, end), timeline.equity(), timeline.buy_and_hold),
-        weights=weights_of(rebalances, interval_s),
+        equity=equity_of(candles.time_s, interval_s, (start, end), marks, timeline.buy_and_hold),
     )
+    if timeline.book.has_portfolio:
+        curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
+        chart.weights = weights_of(chart, timeline.book, [*timeline.of(PositionChanged), *actions], curves, marks)
+    return chart
 
 
 def _levels(timeline: Timeline, orders: list[OrderRequested], interval_s: int, shares: Shares) -> Iterator[Box]:

@@ -3,23 +3,24 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from math import fsum
+from collections.abc import Iterable, Iterator, Sequence
 from typing import cast
 
 import msgspec
 import numpy as np
 
 from quorum.agents.common.periods import WEEK_S
+from quorum.agents.common.rates import Rates
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import NS_PER_S, Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, ConsensusReached
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.rundir import Prices, RunDir
 
 INTERVALS_S = (1, 5, 15, 60, 300, 900, 1_800, 3_600, 7_200, 14_400, 43_200, 86_400, WEEK_S, 4 * WEEK_S)
@@ -27,6 +28,8 @@ HALTS = BreakerReset, BookResumed, BreakerTripped, BookPaused, KillSwitchPulled
 """Later ones are drawn over earlier ones."""
 MAX_SAMPLES = 60_000
 """Most sampled prices of all instruments together."""
+MAX_WEIGHTS = 1_600
+"""Most times at which weights are drawn."""
 NAMED_WEIGHTS = 8
 """Number of instruments whose weights get a color of their own."""
 
@@ -87,10 +90,10 @@ class Equity(msgspec.Struct, frozen=True):
 
 
 class Weights(msgspec.Struct, frozen=True):
-    """The shares of equity that a portfolio wanted from each time on."""
+    """The shares of equity that a portfolio held at the last mark by the end of each candle."""
 
     time_s: list[int]
-    wanted: list[tuple[str, list[float]]]
+    held: list[tuple[str, list[float]]]
     """By instrument."""
 
 
@@ -165,26 +168,57 @@ def equity_of(
     grid = grid[np.append(True, grid[1:] > grid[:-1])]
     ends, peak = (grid + interval_s) * NS_PER_S, np.maximum.accumulate(equity)
     fall = 100.0 * np.divide(peak - equity, peak, out=np.zeros_like(peak), where=peak > 0.0)
-    lasts = (times.searchsorted(ends, "right") - 1).clip(0)
+    lasts = _rows_by(times, ends)
     deepest = extremes(np.maximum, fall, int(times.searchsorted(span[0])) - 1, lasts)
     bought = held[1].take(held[0].searchsorted(ends, "right") - 1, mode="clip") if held else np.empty(0)
     columns = grid, equity[lasts].round(8), fall[lasts].round(4), deepest.round(4), bought.round(4)
     return Equity(*(each.tolist() for each in columns))
 
 
-def weights_of(rebalances: Iterable[WeightsWanted], interval_s: int) -> Weights:
-    """Return the last weights of each candle. Those of the smaller instruments are added up."""
-    by_time = {candle_of(each.observed_at, interval_s): each.weights for each in rebalances}
-    sizes = defaultdict[str, float](float)
-    for weights in by_time.values():
-        for name, weight in weights.items():
-            sizes[name] += abs(weight)
-    named = sorted(sizes, key=lambda name: (-sizes[name], name))[:NAMED_WEIGHTS]
-    wanted = [(name, [each.get(name, 0.0) for each in by_time.values()]) for name in sorted(named)]
-    rest = [[weight for name, weight in each.items() if name not in named] for each in by_time.values()]
-    for label, side in (("Others", 1), ("Others, short", -1)):
-        wanted.append((label, [fsum(weight for weight in each if side * weight > 0) for each in rest]))
-    return Weights(list(by_time), [(name, column) for name, column in wanted if any(column)])
+def weights_of(
+    chart: Chart, book: Book, events: Iterable[PositionChanged | ActionApplied], prices: Prices, marks: Curve
+) -> Weights:
+    """Return the weights along a chart's equity. Those of the smaller instruments are added up."""
+    time_s = chart.equity.time_s if chart.equity else []
+    time_s = time_s[:: -(1 + len(time_s) // MAX_WEIGHTS)][::-1]
+    lasts = _rows_by(marks[0], (np.array(time_s, np.int64) + chart.interval_s) * NS_PER_S)
+    equity = np.where(marks[1][lasts] == 0.0, np.inf, np.abs(marks[1][lasts]))
+    weights = {name: value / equity for name, value in _values(book, events, prices, marks[0][lasts])}
+    named = sorted(weights, key=lambda name: (-np.abs(weights[name]).sum(), name))[:NAMED_WEIGHTS]
+    held = [(name, weights.pop(name)) for name in sorted(named)]
+    rest = np.array(list(weights.values()))
+    held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
+    return Weights(time_s, [(name, column.round(4).tolist()) for name, column in held if column.any()])
+
+
+def _values(
+    book: Book, events: Iterable[PositionChanged | ActionApplied], prices: Prices, at: Ints
+) -> Iterator[tuple[str, Floats]]:
+    """Yield what each position was worth at these times, in the book's currency. A split may precede its price."""
+    changes = defaultdict[str, dict[int, float]](lambda: {0: 0.0})
+    actions, rates = defaultdict[str, list[ActionApplied]](list), Rates(book)
+    for event in events:
+        if isinstance(event, PositionChanged):
+            changes[event.instrument][event.observed_at] = float(event.quantity)
+        else:
+            actions[event.key].append(event)
+    for k, each in enumerate(book.instruments):
+        pairs = [(book.instruments[n].id, is_inverse) for n, is_inverse in rates.legs.get(rates.currency(k), ())]
+        if each.id in changes and all(name in prices for name in (each.id, *dict(pairs))):
+            (priced_at, price), shares = prices[each.id], Shares.of(actions[each.id], each.id, 0)
+            changed_at, rows = np.array(list(changes[each.id])), _rows_by(priced_at, at)
+            units = np.array(list(changes[each.id].values())) * float(each.multiplier) / shares.factor(changed_at + 1)
+            value = units[_rows_by(changed_at, at)] * price[rows] * shares.factor(priced_at[rows])
+            for name, is_inverse in pairs:
+                rate = prices[name][1][_rows_by(prices[name][0], at)]
+                value = value / rate if is_inverse else value * rate
+            yield each.id, value
+
+
+def _rows_by(times: Ints, at: Ints) -> Ints:
+    """Return the last row by each time, or else the first."""
+    rows: Ints = np.maximum(times.searchsorted(at, "right") - 1, 0)
+    return rows
 
 
 def sampled_charts(

@@ -39,10 +39,11 @@ from quorum.reports.pages.scripts import WEB, bundle
 from quorum.reports.pages.weights import weights_section
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.costs import Fees
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.schemas.events.verdicts import QuestionAsked, asked_id
-from quorum.schemas.events.weights import WeightsWanted
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import TRIPS
 
@@ -69,7 +70,9 @@ def write_report(results: Results, path: Path) -> None:
     marks, held = (results.marks.times, results.marks.equity), (results.marks.times, results.held)
     charts = sampled_charts(run, summary.instruments, results.prices, marks, held, MAX_POINTS)
     interval_s, halts = charts[0].interval_s, defaultdict[str, list[Event]](list)
-    charts[0].weights = weights_of(run.events("proposals", WeightsWanted) if book.has_portfolio else (), interval_s)
+    if book.has_portfolio:
+        changes, actions = run.events("portfolio", PositionChanged), run.events("orders", ActionApplied)
+        charts[0].weights = weights_of(charts[0], book, [*changes, *actions], results.prices, marks)
     for event in run.events("risk-decisions", BreakerTripped) if summary.risk.breakers else ():
         halts[event.key].append(event)
     data = {

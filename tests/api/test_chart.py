@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 from pathlib import Path
 from typing import Any
@@ -19,6 +20,7 @@ from quorum.reports.pages.chart import Chart, extremes
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.rundir import RunDir
 from quorum.strategies.library import library
@@ -97,6 +99,22 @@ def test_zones_begin_where_they_were_confirmed_also_in_a_growing_log(folder: Pat
         live.last_seq = seqs.item(-1)
         grown = drawn(live, indicators=indicators)
     assert (grown.boxes, repr(grown.lines)) == (chart.boxes, repr(chart.lines))
+
+
+def test_weights_are_those_held_also_across_a_split_and_in_the_report(folder: Path) -> None:
+    book = write_book(folder, [BTC], strategy={"rule": "third.py"})
+    source = library()["risk_parity"].source
+    (folder / "third.py").write_text(source.replace("risk_parity(covariance(returns))", "{'BTC': 0.3}"))
+    assert quorum("replay", book, "--out", folder / "weights").code == 0
+    timeline = read_timeline(folder / "weights")
+    marked = {candle_of(x.observed_at, 86_400): float(x.gross_exposure / x.equity) for x in timeline.of(EquityMarked)}
+    weights = chart_of(timeline, BTC, *timeline.priced, 500).weights
+    assert weights
+    held = dict(weights.held)[BTC]
+    assert 0.2 < min(held[SPLIT:]) < 0.29, "it drifts from what was wanted"
+    assert held == pytest.approx([marked.get(each, 0) for each in weights.time_s], abs=1e-4)
+    data = (folder / "weights/report.html").read_text().partition('id="data">')[2].partition("</script>")[0]
+    assert json.loads(data)["charts"][0]["weights"]["held"] == [[BTC, held]]
 
 
 def test_every_rule_of_the_library_is_drawn(folder: Path) -> None:

@@ -201,7 +201,7 @@ def test_the_chart_agrees_with_the_summary(root: Path, page: Page) -> None:
     assert data["charts"][1]["candles"]["close"][-1] == RunDir(root).prices()[ETH][1][-1]
     curve = data["charts"][0]["equity"]
     assert curve["equity"][-1] == pytest.approx(summary["end_equity"])
-    assert max(curve["drawdown_pct"]) == pytest.approx(summary["metrics"]["max_drawdown_pct"], abs=1e-4)
+    assert max(curve["deepest_pct"]) == pytest.approx(summary["metrics"]["max_drawdown_pct"], abs=1e-4)
     assert "drawdown breaker tripped at 11.2 %" in data["halts"]["fake"][0]["sentence"]
     assert data["calibrations"] == {name: each["calibration"] for name, each in summary["models"].items()}
     assert f"{summary['models']['vader']['calibration']['brier']:.4f}" in words(page)

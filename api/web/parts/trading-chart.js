@@ -115,7 +115,7 @@ function plot(data, shown) {
   };
   return [
     pricePane(data, shown, drawn(panes.get(""))), ...[...panes].map(indicator),
-    data.weights?.wanted.length && weightsPane(data), ...(shown.shows("equity") ? equityPanes(data, shown) : []),
+    data.weights?.held.length && weightsPane(data), ...(shown.shows("equity") ? equityPanes(data, shown) : []),
   ].filter(Boolean);
 }
 
@@ -169,20 +169,20 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
 }
 
 /** Stack the long weights above zero, and the short ones below it. */
-function weightsPane({ weights: { time_s, wanted }, equity }) {
-  const colour = (n) => (wanted[n][0].includes("@") ? `c${n}` : "hold");
+function weightsPane({ weights: { time_s, held }, equity }) {
+  const colour = (n) => (held[n][0].includes("@") ? `c${n}` : "hold");
   const boxes = time_s.flatMap((from, i) => {
     const [stacks, to] = [[0, 0], time_s[i + 1] && time_s[i + 1] - 1];
-    return wanted.flatMap(([name, { [i]: weight }], n) => {
+    return held.flatMap(([name, { [i]: weight }], n) => {
       const edges = [stacks[+(weight < 0)], (stacks[+(weight < 0)] += weight)];
       const text = `${name} ${format.share(weight)}`;
       return weight ? { from, to, top: Math.max(...edges), bottom: Math.min(...edges), colour: colour(n), alpha: 0.7, text } : [];
     });
   });
-  const read = (time) => wanted.flatMap(([name, { [indexAt(time_s, time)]: weight }], n) =>
+  const read = (time) => held.flatMap(([name, { [indexAt(time_s, time)]: weight }], n) =>
     (weight ? [[name.split("/")[0], format.share(weight), colour(n)]] : []));
   return {
-    title: "Wanted weights", height: 3, format: format.share, boxes, read,
+    title: "Held weights", height: 3, format: format.share, boxes, read,
     includes: boxes.reduce(([lo, hi], { top, bottom }) => [Math.min(lo, bottom), Math.max(hi, top)], [0, 0]),
     series: [{ kind: "unseen", points: equity.time_s.map((time) => ({ time, value: 0 })) }],
   };

@@ -12,6 +12,7 @@ import typer
 
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
+from quorum.collector import freeze, gc_paused
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
@@ -51,9 +52,12 @@ def serve(
 
     Example: quorum serve --live --url https://quorum.example.com
     """
-    from quorum.api.app import create_app
-    from quorum.api.server import listen, server_of
-    from quorum.api.sources import Sources
+    with gc_paused():
+        from quorum.api.app import create_app
+        from quorum.api.server import listen, server_of
+        from quorum.api.sources import Sources
+
+        freeze()  # modules last as long as the server
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)

@@ -24,7 +24,7 @@ def gc_paused() -> Iterator[None]:
 
 
 def freeze() -> None:
-    """Exempt all objects from collection, so that a process that is about to end doesn't search them for cycles.
+    """Exempt all objects from collection, for when they will last until the process ends.
 
     Not with DuckDB or PyTorch's Triton loaded: their bindings would report the frozen objects as leaked.
     """

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from fastapi import APIRouter, Response
 
+from quorum.reports.pages.scripts import bundle
 from quorum.schemas.errors import NotFoundError
 
 FOLDER = Path(__file__).parent
@@ -15,7 +16,7 @@ FILES = {
     path.relative_to(FOLDER).as_posix(): (path.read_bytes(), MEDIA_TYPES[path.suffix])
     for path in sorted(FOLDER.rglob("*"))
     if path.suffix in MEDIA_TYPES
-}
+} | {"main.js": (bundle("main.js").encode(), MEDIA_TYPES[".js"])}
 """Content and media type by name. A request's path is looked up here, and never reaches the file system."""
 PREFIX = f"/web/{sha256(b''.join(content for content, _ in FILES.values())).hexdigest()[:12]}/"
 """Changes with any file, so browsers may cache them for good and never mix two versions."""

@@ -83,7 +83,7 @@ async function draw() {
 }
 
 /** Bring the page up to date. Another page or book starts at once: a slow comparison must not delay a kill. */
-function render() {
+export function render() {
   const book = !current().book && defaultBook(current().page);
   if (book) return adjust({ book });
   const place = placeOf(current());

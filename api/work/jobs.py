@@ -23,7 +23,6 @@ import msgspec
 from quorum.api.errors import without_paths
 from quorum.api.sources import Sources
 from quorum.api.work.workspace import Workspace
-from quorum.console import PROGRESS_MARK
 from quorum.importpath import safe_variables
 from quorum.schemas.errors import NotFoundError, QuorumError
 
@@ -157,6 +156,8 @@ class Jobs:
             raise QuorumError(f"the command ended with exit code {child.returncode}; run it in a terminal")
 
     async def _follow(self, child: asyncio.subprocess.Process, job: Job, plan: Plan) -> None:
+        from quorum.console import PROGRESS_MARK  # noqa: PLC0415 - slow to import
+
         assert child.stdout  # noqa: S101 - a pipe
         while not child.stdout.at_eof():
             with suppress(ValueError):  # a line of over 64 KiB

@@ -15,7 +15,6 @@ from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.replay.difference.changes import Change, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.past import Past
-from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.reports.pages.compare import Finished, input_digests
 from quorum.schemas.errors import ArchiveError, QuorumError
@@ -39,6 +38,8 @@ class Answers(msgspec.Struct, frozen=True):
 
 def replay_changed(original: Path, change: Change, out: Path) -> Comparison:
     """Write the what-if of a run to `out`, and compare the two. Raises QuorumError."""
+    from quorum.replay.run import Run  # noqa: PLC0415 - a server needs it only in a child process
+
     run = Finished.read(original)
     Run(changed_book(run.book, change), same_inputs(run, out)).run(lambda _: None)
     return compare_runs(original, out)

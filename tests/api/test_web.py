@@ -22,6 +22,10 @@ def test_scripts_are_cached_but_the_page_that_names_their_version_is_not(client:
     assert "immutable" in client.get(f"{PREFIX}main.js").headers["cache-control"]
 
 
+def test_the_modules_come_in_one_request(client: httpx2.Client) -> None:
+    assert "\nimport " not in client.get(f"{PREFIX}main.js").text
+
+
 @pytest.mark.parametrize("name", ["__init__.py", "index.html", "lib", "..%2Fsecurity%2Flogin.js", "%2Fetc%2Fpasswd"])
 def test_no_other_file_is_served(client: httpx2.Client, name: str) -> None:
     assert client.get(PREFIX + name).status_code == 404

@@ -72,6 +72,12 @@ def test_detects_slow_packages_that_are_loaded() -> None:
     assert {"numpy", "pyarrow"} <= set(ended.stdout.split())
 
 
+@pytest.mark.slow
+def test_the_server_starts_without_what_only_its_jobs_need() -> None:
+    probe = "import sys, quorum.api.app; assert not {'jinja2', 'numba', 'rich'} & sys.modules.keys()"
+    subprocess.run([sys.executable, "-c", probe], cwd=ROOT, check=True)
+
+
 def test_the_version_is_the_one_that_audits_name_and_needs_no_numba() -> None:
     assert "numba" not in loaded("--version", prints=str(this_software()))
 

@@ -75,7 +75,7 @@ def commands(kafka: Kafka) -> list[tuple[type[control.Command], str]]:
 def assert_accessible_now(page: Page) -> None:
     """Check a live page. The page is marked as hidden, so that it does not change while axe reads it."""
     page.evaluate("Object.defineProperty(document, 'hidden', { value: true, configurable: true }), 0")
-    page.evaluate("import(new URL('lib/route.js', document.querySelector('[type=module]').src)).then(x => x.refresh())")
+    page.evaluate("import(document.querySelector('[type=module]').src).then(x => x.render())")
     assert_accessible(page)
     page.evaluate("delete document.hidden")
 

@@ -133,7 +133,7 @@ class HyperliquidVenue(TableVenue):
         return replace(super()._market(instrument, listing), has_stops=not listing["spot"])
 
     def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
-        """Add a limit to the order. Where ticks are coarser than at the market, a limit gets stricter, a stop nearer."""
+        """Send it with a limit. Where ticks are coarser than at the market, a limit gets stricter, a stop nearer."""
         (order,) = placements
         is_buy, tick = order.side == "buy", self._markets[order.instrument].tick_size
 

@@ -246,8 +246,8 @@ def test_a_draft_copies_only_the_models_that_it_names(desk: Desk) -> None:
 
 
 def test_the_scope_that_starts_a_draft_may_also_check_it(desk: Desk) -> None:
-    for scope, status in (("work", 200), ("read", 403)):
-        assert desk.server.client(scope).post("/api/v1/drafts", json={"base": "b.yaml"}).status_code == status
+    for client, status in ((desk.server.client("work"), 200), (desk.server.client("read"), 403)):
+        assert client.post("/api/v1/drafts", json={"base": "b.yaml"}).status_code == status
 
 
 @pytest.mark.parametrize("settings", [{}, {"risk.order_pct": 5}])

@@ -115,12 +115,14 @@ def _brief(entry: dict[str, Any]) -> dict[str, Any]:
     return entry | {"event": event["id"], "type": event["type"], "seq": event.get("seq"), "at": event["observed_at"]}
 
 
-def _terse(settings: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Return settings by name, without `nullable` and `choices` where these say nothing. Clients cut long results."""
+def _terse(settings: list[dict[str, Any]]) -> dict[str, list[object]]:
+    """Return each setting's value, what it may be, and its help. Clients cut long results."""
     return {
-        each["setting"]: {
-            key: x for key, x in each.items() if key != "setting" and (x or key not in ("nullable", "choices"))
-        }
+        each["setting"]: [
+            each["value"],
+            ("|".join(each["choices"]) or each["type"]) + "|null" * each["nullable"],
+            each["description"],
+        ]
         for each in settings
     }
 

@@ -138,8 +138,13 @@ def _value(field: inspect.Field, parent: str = "$") -> str:
 
 def _shape(record: inspect.Type) -> str:
     """Return the JSON structure of a list of records."""
-    fields = {field.name: _sql_type(field.type) for field in cast("inspect.StructType", _bare(record)).fields}
-    return msgspec.json.encode([fields]).decode()
+    return msgspec.json.encode([_members(cast("inspect.StructType", _bare(record)))]).decode()
+
+
+def _members(record: inspect.StructType) -> dict[str, str]:
+    """Return the SQL types of a record's fields, including its tag."""
+    tag = {record.tag_field: "VARCHAR"} if record.tag_field else {}
+    return tag | {field.name: _sql_type(field.type) for field in record.fields}
 
 
 def _literal(value: object) -> str:
@@ -180,7 +185,7 @@ _SQL_TYPES: dict[type[inspect.Type], Callable[[Any], str]] = {
     inspect.DictType: lambda kind: f"MAP({_sql_type(kind.key_type)}, {_sql_type(kind.value_type)})",
     inspect.UnionType: lambda _: "JSON",
     inspect.StructType: lambda kind: (
-        "STRUCT(" + ", ".join(f'"{field.name}" {_sql_type(field.type)}' for field in kind.fields) + ")"
+        "STRUCT(" + ", ".join(f'"{name}" {sql}' for name, sql in _members(kind).items()) + ")"
     ),
 }
 """SQL type by kind of field."""

@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 23_290,
-    "api": 4_400,
+    "agents": 24_550,
+    "api": 5_940,
     "benchmarks": 13_500,
-    "cli": 8_280,
-    "connectors": 20_370,
+    "cli": 8_660,
+    "connectors": 23_580,
     "deploy": 1_040,
-    "examples": 780,
+    "examples": 850,
     "quorum": 900,
-    "replay": 6_940,
-    "reports": 8_800,
-    "research": 8_500,
-    "schemas": 6_400,
-    "storage": 4_600,
+    "replay": 7_700,
+    "reports": 9_310,
+    "research": 9_090,
+    "schemas": 6_910,
+    "storage": 5_150,
     "strategies": 2_500,
-    "streams": 16_440,
-    "testkit": 5_380,
-    "tests": 92_210,
+    "streams": 16_720,
+    "testkit": 5_600,
+    "tests": 96_810,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -87,7 +87,7 @@ def test_why_leads_from_a_fill_to_the_texts_and_prices(page: Page, fill: OrderFi
     visit(page, "book", seq=fill.seq + 50)
     link, why = card(page, "Log").get_by_role("link", name="Order filled").last, page.get_by_role("dialog", name="Why")
     link.click()
-    chain = "Order filled,Order requested,Trade approved,Trade proposed,Consensus reached,Verdict given,Verdict req"
+    chain = "Order filled,Order requested,Trade approved,Trade proposed,Consensus reached,Verdict given,Question ask"
     expect(why.get_by_role("heading", level=3)).to_contain_text([*chain.split(","), re.compile("Tweet|News")])
     why.get_by_text("Prompt as a language model reads it").click()
     expect(why.get_by_text("You vote on one instrument")).to_be_visible()

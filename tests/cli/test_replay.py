@@ -375,6 +375,6 @@ def test_ctrl_c_leaves_a_partial_run_that_can_be_audited(tmp_path: Path) -> None
     summary = json.loads((run / "summary.json").read_text())
     assert summary["interrupted"] is True
     assert 0 < summary["run"]["market_events"] < 8_640
-    assert "interrupted" in (run / "report.html").read_text().lower()
+    assert "Partial result" in (run / "report.html").read_text()
     subprocess.run(["sha256sum", "--check", "--quiet", "SHA256SUMS"], cwd=run / "log", check=True)
     assert quorum("audit", run, "--archive", EXAMPLES / "archive").code == 0

@@ -262,7 +262,7 @@ def test_a_python_voter_runs_only_once_this_machine_trusts_it(kafka: Kafka, tmp_
     def ask(name: str) -> VerdictGiven | VerdictFailed:
         now = time.time_ns()
         asked = model_question(id=name, observed_at=now, occurred_at=now, deadline_at=now + 600 * NS_PER_S)
-        publisher.send(asked)
+        publisher.send(as_logged(asked))
         publisher.confirm()
         return wait_for_verdicts(kafka, [asked])[name]
 

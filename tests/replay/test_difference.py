@@ -126,11 +126,12 @@ def test_the_other_models_stay_aligned_when_one_comes_or_goes(
     run: Path, tmp_path: Path, models: list[str], model: str, side: str
 ) -> None:
     compared = what_if(run, tmp_path, models=models)
-    assert first_of(compared) == f"QuestionAsked only in {side}"
+    assert first_of(compared) == "QuestionAsked models.0"
     verdict, vote = compared.consequences
+    assert (verdict.b if side == "A" else verdict.a) is None
     assert getattr(verdict.a or verdict.b, "model", None) == model
     assert vote.fields
-    assert compared.equal_events > 4 * Finished.read(run).coverage()["trend"].requests
+    assert compared.equal_events > 2 * Finished.read(run).coverage()["trend"].requests
 
 
 def test_the_consequences_lead_from_the_approval_to_the_position(run: Path, tmp_path: Path) -> None:

@@ -2,7 +2,7 @@
 
 The log is what fences a second executor. Without it, a copy of the state places and resizes stops, only where one too
 many cannot open a position, and only until it sees that someone else looks after the instrument. Its events are thrown
-away. The ids of its stops follow from the book's stop order and are numbered, so whoever has the log asks for one after
+away. The ids of its stops follow from the book's stop order and are numbered, so the executor looks up one after
 the other. Venues forget canceled orders, so the search goes on while an open order or a trade has a later number.
 """
 
@@ -62,7 +62,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     if inst.is_contested or inst.is_stale or inst.unbooked or inst.actions or inst.releases or not inst.may_close:
         return
     if any(p.order.role == "stop" and p.status == "open" and p.unlisted_at for p in inst.live.values()):
-        return  # whoever has canceled it may have used the next id, too
+        return  # another executor may have canceled it and used the next id
     is_closing = any(order.is_market_exit or order.is_triggered or order.passed_at for order in inst.orders.values())
     if is_closing and state.now <= state.cut_off_at + SEND_WITHIN_NS:  # or no exit would get past a log that is slow
         return

@@ -49,7 +49,7 @@ class Standby(Part):
     def __init__(self, venue: Venue, clock: Callable[[], int]) -> None:
         self._venue, self._clock = venue, clock
         self.turn = threading.Semaphore()
-        """Held by whoever calls the venue or changes the driver's state, and never while waiting for the log."""
+        """Held while calling the venue or changing the driver's state, but never while waiting for the log."""
         self.unsent: Sequence[m.Command] = ()
         """What the driver will send once the log has answered."""
         self._state: State | None = None

@@ -235,7 +235,7 @@ def test_a_stolen_cookie_changes_nothing(target: Target, attack: str) -> None:
 def test_each_change_needs_its_own_scope(target: Target) -> None:
     for route in target.writes:
         others = SCOPES - {WRITES[route.path][0]}
-        if route.path == "/api/v1/drafts":  # whoever may start a draft may also check it
+        if route.path == "/api/v1/drafts":  # accepts either `replay` or `work`
             others -= {"work"}
         for scopes in (READ_ONLY, others):
             assert target.send(route, {"authorization": f"Bearer {target.server.token(*scopes)}"}) == 403, route

@@ -18,10 +18,10 @@ from quorum.schemas.events.execution import OrderRejected, PositionAdjusted
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged
 from quorum.schemas.venue import Placement, Quote
+from quorum.testkit.venue.dialects import Alpaca
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.agents.builders import BTC, ETH
-from tests.connectors.venues.dialects import Alpaca
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement, is_protected, owned

@@ -21,8 +21,8 @@ from quorum.connectors.venues.opening import ADAPTERS
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
+from quorum.testkit.venue.dialects import Hyperliquid
 from quorum.testkit.venue.server import Request, Response, serve
-from tests.connectors.venues.dialects import Hyperliquid
 from tests.connectors.venues.rig import Clock, Rig, account_at
 from tests.connectors.venues.rigs import RIGS
 from tests.streams.accounts import LIMITS, REAL_BOOK

@@ -21,8 +21,8 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.testkit.venue.binance.futures import BinanceFutures
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.coinbase import Coinbase
+from quorum.testkit.venue.dialects import Alpaca, Bybit, Hyperliquid, Okx
 from quorum.testkit.venue.kraken import Kraken
-from tests.connectors.venues.dialects import Alpaca, Bybit, Hyperliquid, Okx
 from tests.connectors.venues.rig import (
     CFD,
     DOLLAR_SPOT,

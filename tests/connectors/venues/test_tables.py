@@ -20,8 +20,8 @@ from quorum.connectors.venues.opening import ADAPTERS
 from quorum.schemas.errors import SecretError, UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.operations import AlertRaised
+from quorum.testkit.venue.dialects import Hyperliquid
 from quorum.testkit.venue.server import Response
-from tests.connectors.venues.dialects import Hyperliquid
 from tests.connectors.venues.rig import account_at
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement, is_protected, owned

@@ -30,3 +30,12 @@ def freeze() -> None:
     """
     if sys.modules.keys().isdisjoint(("duckdb", "triton")):
         gc.freeze()
+
+
+def tune_collector(*, has_batches: bool) -> None:
+    """Make full collections rare in a live process, because each stops all roles for over 100 ms.
+
+    A batch of records frees itself unless a collection makes it old, so the threshold is above its size. Without
+    batches, young objects are collected a few at a time, in under a millisecond.
+    """
+    gc.set_threshold(*((20_000,) if has_batches else (1_000, 0, 1_000)))

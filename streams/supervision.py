@@ -5,7 +5,6 @@ A part keeps nothing that it cannot read back from the log, so a restart is the 
 
 from __future__ import annotations
 
-import gc
 import threading
 import time
 from abc import ABC, abstractmethod
@@ -16,6 +15,7 @@ from logging import getLogger
 from typing import Self
 
 from quorum import jit
+from quorum.collector import tune_collector
 from quorum.crashes import note_crash
 from quorum.schemas.errors import QuorumError
 from quorum.streams.monitoring.health import Health
@@ -23,17 +23,12 @@ from quorum.streams.monitoring.health import Health
 Turns = Generator[float, None, None]
 Explain = Callable[[str, BaseException], str]
 """Returns why the part of this name has ended with an error, or an empty string if it has crashed."""
-COLLECT_AFTER = 20_000
-"""New objects after which the garbage collector runs: more than a batch of records, which frees itself.
-
-With Python's 700, batches survive into the oldest generation. Collecting that one stops all roles for over 100 ms.
-"""
 log = getLogger("quorum.worker")
 
 
 def tune_interpreter(spare_share: float = 0.0) -> None:
     """Set up this process for short pauses. The command line calls this once. See `jit.compile_in_background`."""
-    gc.set_threshold(COLLECT_AFTER)
+    tune_collector(has_batches=True)
     jit.compile_in_background(spare_share)
 
 

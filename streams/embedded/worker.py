@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
@@ -10,6 +9,7 @@ from contextlib import contextmanager
 from functools import partial
 from operator import attrgetter
 
+from quorum.collector import tune_collector
 from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import ReplacedError
 from quorum.streams.embedded.gateway import Gateway
@@ -25,8 +25,6 @@ from quorum.streams.supervision import Part, Threads, restart_on_failure, superv
 HOST = "desk"
 SWITCH_S = 0.0001
 """Longest time for which another thread keeps the interpreter from the host, which gives it up at each statement."""
-GC_THRESHOLDS = 1_000, 0, 1_000
-"""Young objects are collected a few at a time, in under a millisecond. Full collections stay as rare as on Kafka."""
 
 
 class Worker:
@@ -46,7 +44,7 @@ class Worker:
         """
         prepare_decoding()
         sys.setswitchinterval(SWITCH_S)
-        gc.set_threshold(*GC_THRESHOLDS)
+        tune_collector(has_batches=False)
         with Threads(END_S) as threads:
             threads.start(HOST, partial(self._decide, stopping))
             yield

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorum.agents.common.money import ZERO, divide, exact, figure, magnitude, multiply, percent_of
+from quorum.agents.common.money import ZERO, exact, figure, magnitude, multiply, percent_of
 from quorum.agents.common.sizing import Denial, Sizing
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.checks import HALTS, reward_to_risk
@@ -32,18 +32,14 @@ def _halt(risk: Risk, k: int) -> Denial | None:
 def _broken_limit(risk: Risk, event: StopProposed) -> Denial | None:
     """Judge the position as an entry at its average price."""
     view, limits, k, now = risk.view, risk.state.limits, risk.index_of[event.instrument], event.observed_at
-    held, position, instrument = (
-        view.portfolio.positions[k],
-        view.strategy.exits.positions[event.key],
-        risk.book.instruments[k].at(now),
-    )
-    price = max(divide(held.cost, multiply(held.quantity, instrument.multiplier)), instrument.tick_size)
+    position, instrument = view.strategy.exits.positions[event.key], risk.book.instruments[k].at(now)
+    price = max(view.average_price(k), instrument.tick_size)
     unit, equity = view.unit(k, price), max(view.equity(), ZERO)
     terms = Sizing(
         proposal=event.id,
         index=k,
         side="buy" if position.side > 0 else "sell",
-        quantity=magnitude(held.quantity),
+        quantity=magnitude(view.portfolio.quantity(k)),
         price=price,
         clamps=[],
         max_notional=ZERO,

@@ -173,6 +173,11 @@ class View:
         """Return the cash in all currencies, at the last rates."""
         return self.rates.worth(self.balances(), self.market.prices) if self.rates.foreign else self.portfolio.cash
 
+    def average_price(self, index: int) -> Decimal:
+        """Return the average price of the open position in an instrument, before fees and in its quote currency."""
+        held = self.portfolio.positions[index]
+        return CONTEXT.divide(held.cost, multiply(held.quantity, self.book.instruments[index].multiplier))
+
     def value(self, index: int) -> Decimal:
         """Return the signed notional of the position in an instrument, at its last price."""
         quantity = self.portfolio.positions[index].quantity

@@ -15,6 +15,7 @@ from quorum.agents import strategy as package
 from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
+from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, SEEN_KIND
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
@@ -143,11 +144,11 @@ def _hold(
 
 def set_levels(strategy: Strategy, cause: Event, position: Managed, levels: Wanted) -> list[Event]:
     """Put the stop and the target where the rule wants them. A wider stop is only proposed."""
-    side, booked, answers = position.side, strategy.view.portfolio.positions[position.index], list[Event]()
+    side, answers = position.side, list[Event]()
     with localcontext(CONTEXT):
         held = describe(strategy, cause, position)
         tick, key = held.instrument.tick_size, held.instrument.id
-        entry = round(booked.cost / booked.quantity / held.instrument.multiplier / tick, 6) * tick
+        entry = round(strategy.view.average_price(position.index) / tick, 6) * tick
 
         def level(price: float, percent: float, way: int) -> Decimal | None:
             found = entry + way * distance_of(entry, exact(percent), tick) if percent else exact(price)
@@ -405,7 +406,7 @@ def describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPositio
     instrument, held = strategy.book.instruments[k], strategy.view.portfolio.positions[k]
     fees, first = strategy.book.venue.at(instrument.id), float(position.first_price)
     paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))
-    break_even = held.cost / abs(held.quantity) / instrument.multiplier * (1 + paid) / (1 - due)
+    break_even = sign(held.quantity) * strategy.view.average_price(k) * (1 + paid) / (1 - due)
     price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at
     instrument, clock = instrument.at(now), strategy.view.clocks[k]
     return OpenPosition(position, instrument, abs(held.quantity), price, break_even, settings, now, clock)

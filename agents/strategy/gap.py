@@ -22,7 +22,7 @@ from quorum.agents.common.money import ZERO, magnitude, plain, subtract
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import ends_signal
+from quorum.agents.common.sizing import SIDE_OF, ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import Constraint
 from quorum.agents.state.view import View
@@ -68,11 +68,17 @@ def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
 
 
 def close_gap(
-    strategy: Strategy, k: int, cause: Event, reason: str = "", size: Size | None = None
+    strategy: Strategy, k: int, cause: Event, reason: str = "", size: Size | TradeProposed | None = None
 ) -> tuple[Event, ...]:
-    """Propose what separates the book from its target in the `k`-th instrument: another side, or this `size`."""
+    """Propose what separates the book from its target in the `k`-th instrument: another side, or this `size`.
+
+    A rung of a ladder has no quantity until risk has sized it, so an increase to one comes as a draft.
+    """
     strategy.view.changed.add(k)
-    draft = _to_side(strategy, k, reason) if size is None else _to_size(strategy, k, reason, size)
+    if isinstance(size, TradeProposed):
+        draft = size if may_increase(strategy, k, SIDE_OF[size.target]) else None
+    else:
+        draft = _to_side(strategy, k, reason) if size is None else _to_size(strategy, k, reason, size)
     return () if draft is None else (strategy.derive(draft, cause),)
 
 

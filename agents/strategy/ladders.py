@@ -276,7 +276,7 @@ def _propose(strategy: Strategy, cause: Event, k: int, rung: Rung, change: float
             answers = [*_reduction(strategy, cause, rung, change, held, reason)]
         else:
             draft = _increase(strategy, k, rung, change, held, reason)
-            answers = [strategy.derive(draft, cause)] if draft else []
+            answers = [*close_gap(strategy, k, cause, size=draft)] if draft else []
     for proposal in answers:
         rung.trade, ladder.trades[proposal.id] = proposal.id, RungTrade(rung.side, change, rung.rests)
     return answers

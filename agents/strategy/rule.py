@@ -14,7 +14,6 @@ from typing import cast
 import msgspec
 import numpy as np
 
-from quorum.agents.common.money import divide, multiply
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.sizing import ends_signal
@@ -112,7 +111,7 @@ def _position(strategy: Strategy, k: int) -> Position:
             side=sign(held.quantity),
             quantity=abs(float(held.quantity)),
             fraction=known.fraction if known else 1.0,
-            entry=float(divide(held.cost, multiply(held.quantity, instrument.multiplier))),
+            entry=float(view.average_price(each)),
             adds=known.increases if known else 0,
             opened=view.clocks[k].minutes(np.array([opened_at])).item(),
         )

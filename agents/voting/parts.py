@@ -9,7 +9,6 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.indicators import ema_side
-from quorum.agents.common.money import divide, multiply
 from quorum.agents.frame import row_id
 from quorum.agents.series import bars as b
 from quorum.agents.state.view import View
@@ -149,14 +148,14 @@ def _published(voting: Voting, source: Source, k: int, now: int) -> ValuePart | 
 def _account(view: View, index: int, price: PricePart) -> AccountPart:
     k = next((each for each in view.listings[index] if view.portfolio.quantity(each)), index)
     position, equity = view.portfolio.positions[k], float(view.equity())
-    units, percent = multiply(position.quantity, view.book.instruments[k].multiplier), 100 / equity if equity else 0.0
+    percent = 100 / equity if equity else 0.0
     return AccountPart(
         cites=price.cites,
         observed_at=price.observed_at,
         position_pct=float(view.value(k)) * abs(percent) + 0.0,
         cash_pct=float(view.cash()) * abs(percent) + 0.0,
         positions=len(view.portfolio.held),
-        entry_price=float(divide(position.cost, units)) if units else None,
+        entry_price=float(view.average_price(k)) if position.quantity else None,
         quantity=float(position.quantity) + 0.0,
         equity=equity,
         currency=view.book.currency,

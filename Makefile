@@ -49,7 +49,7 @@ test-slow: kernels ## Run the tests that .ci/run adds: with Kafka, a browser, Po
 
 .PHONY: nightly
 nightly: export QUORUM_TIER = nightly
-nightly: kernels lint docs crosscheck versions local-model ## Run everything at full size, with long simulations and fuzzing
+nightly: kernels lint docs crosscheck sdks versions local-model ## Run everything at full size, with long simulations and fuzzing
 	@$(PYTEST) -p tests.kafka
 
 # Otherwise every process of the tests would compile them at the same time.
@@ -76,6 +76,10 @@ bench: .venv/.ready .venv-peers/.ready ## Time whole commands beside other engin
 .PHONY: ports
 ports: .venv/.ready .venv-ports/.ready ## Compare the library's strategies with their originals, fill by fill
 	@$(PY) -m benchmarks.ports && $(PY) -m benchmarks.scenarios
+
+.PHONY: sdks
+sdks: .venv/.ready .venv-sdks/.ready ## Let the venues' own Python SDKs trade at the test venue
+	@$(PY) -m pytest -q tests/testkit/test_sdks.py
 
 .PHONY: simulate
 SEEDS ?= 10000
@@ -128,6 +132,7 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	@$(COMPILE) pyproject.toml --extra train --group training --constraints requirements/dev.lock \
 	    --output-file requirements/train.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
+	@$(COMPILE) --group sdks --output-file requirements/sdks.lock
 	@$(COMPILE) --group docs --output-file requirements/docs.lock
 	@$(COMPILE) --group infra --output-file requirements/infra.lock
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file requirements/ports.lock
@@ -169,7 +174,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 .PHONY: clean
 clean: ## Remove what the other targets have built
 	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
-	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-tools .venv-train
+	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a
@@ -195,10 +200,10 @@ clean: ## Remove what the other targets have built
 .venv-sbom/.ready: requirements/sbom.lock requirements/setup.sh .venv-sbom/bin/python
 	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
 
-.venv-docs/.ready .venv-infra/.ready .venv-peers/.ready .venv-ports/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
+.venv-docs/.ready .venv-infra/.ready .venv-peers/.ready .venv-ports/.ready .venv-sdks/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
 	@sh requirements/setup.sh .venv-$* $< tools && touch $@
 
-.venv-docs/bin/python .venv-infra/bin/python .venv-ports/bin/python: ;
+.venv-docs/bin/python .venv-infra/bin/python .venv-ports/bin/python .venv-sdks/bin/python: ;
 
 .venv-tools/.ready: deploy/tools.txt
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.venv-tools --channel conda-forge --file $< >/dev/null && touch $@

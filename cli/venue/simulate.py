@@ -17,7 +17,7 @@ STEP_S = 1.0
 
 
 def simulate(
-    exchange: Annotated[str, Argument(help="binance, binanceusdm, kraken, coinbase, ib or metatrader.")] = "binance",
+    exchange: Annotated[str, Argument(help="A venue that `quorum venue list` names.")] = "binance",
     port: Annotated[int, Option(min=0, max=65_535, help="Port on 127.0.0.1; 0 picks a free one.")] = 8700,
     market: Annotated[
         list[str] | None, Option(metavar="SYMBOL=PRICE", help="A market and its first price: ETH/USD=3000.")
@@ -37,7 +37,7 @@ def simulate(
 ) -> None:
     """Run a local exchange with play money, until Ctrl-C.
 
-    ccxt or ib_async can trade on it. It matches orders, keeps balances, checks signatures and fails on request.
+    Client libraries can trade on it. It matches orders, keeps balances, checks signatures and fails on request.
     --market, --balance and --fault may be repeated. docs/venues.md lists the faults and shows how to connect a bot.
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1

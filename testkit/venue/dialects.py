@@ -1,26 +1,32 @@
-"""Just enough of Bybit, OKX, Hyperliquid and Alpaca to put the test venue's faults behind their adapters.
+"""Bybit, OKX, Hyperliquid and Alpaca, each with one market.
 
-These share our understanding of the venues, and check no signatures. `test_evidence.py` has what others wrote.
+Answers have the fields that our adapters, our feeds and the venues' own SDKs need, and few others.
 """
 
-# ruff: noqa: C408 - keywords keep the rows short
+# ruff: noqa: ANN401, C408, PLR2004 - JSON, with the venues' own numbers; keywords keep the rows short
 
 from __future__ import annotations
 
+import hmac
+from base64 import b64encode
+from datetime import UTC, datetime
 from decimal import Decimal
+from functools import cached_property
 from typing import Any, ClassVar, get_args
+from uuid import UUID
 
-import ccxt
-
-from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.venue import Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import Order, Position
 from quorum.testkit.venue.engine import Why
 from quorum.testkit.venue.server import Dialect, Request, Response, ResponseError, Route, Row
+from quorum.testkit.venue.tape import candles
 
 D = Decimal
 PAGE = 2
 """Rows per page, where the venue has a cursor."""
+SIZE = "1000"
+"""Quantity that is shown at the bid and at the ask."""
 
 
 def _errors(invalid: ResponseError, **others: ResponseError) -> Any:
@@ -28,9 +34,16 @@ def _errors(invalid: ResponseError, **others: ResponseError) -> Any:
     return dict.fromkeys(get_args(Why), invalid) | {k: ResponseError(v, b"") for k, v in outages.items()} | others
 
 
+def _iso(at: int) -> str:
+    return datetime.fromtimestamp(at / NS_PER_S, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _ms(iso: str) -> int:
+    return round(datetime.fromisoformat(iso).timestamp() * 1000)
+
+
 class OneMarket(Dialect):
-    def authenticate(self, request: Request) -> None:
-        pass
+    """What the four have in common."""
 
     def symbols(self, market: Market) -> tuple[str, ...]:
         return (market.base,)
@@ -55,6 +68,21 @@ class OneMarket(Dialect):
     def position(self) -> Position:
         return self.engine.account.positions[self.m.instrument]
 
+    def sign(self, *parts: str) -> bytes:
+        return hmac.digest(self.secret.encode(), "".join(parts).encode(), "sha256")
+
+    def candles(self, interval: str, since_ms: str, limit: str) -> list[list[object]]:
+        """Return time, prices and volume, newest first. `interval` is like `15` (minutes), `4H`, `D` or `1Dutc`."""
+        count = interval.rstrip("smhHdDutc")
+        length_s = (
+            int(count or 1) * {"s": 1, "": 60, "m": 60, "h": 3600, "d": 86_400}[interval[len(count) :][:1].lower()]
+        )
+        found = list(candles(self.engine.tape[self.m.instrument], length_s, int(since_ms) // 1000))[: int(limit)]
+        return [[str(c.start_s * 1000), *c.prices, c.volume, c.volume] for c in reversed(found)]
+
+    def rates(self, time: str, rate: str) -> list[Row]:
+        return [{time: at // NS_PER_MS, rate: value} for at, value in self.engine.rates[self.m.instrument]]
+
     def lever(self, to: str) -> Row:
         self.position.leverage = D(to)
         return {}
@@ -70,15 +98,15 @@ class OneMarket(Dialect):
             side=side.lower(),
             order_type="stop" if trigger else "limit" if limit else "market",
             quantity=D(size),
-            limit_price=limit and D(limit),
-            trigger_price=trigger and D(trigger),
+            limit_price=D(limit) if limit else None,
+            trigger_price=D(trigger) if trigger else None,
             time_in_force=lives.get(life.lower(), "gtc"),
-            reduce_only=reduces is True,
+            reduce_only=reduces in (True, "true"),
             send_by=0,
         )
         return self.engine.submit([placement])[0]
 
-    def trades(self, since_ms: str) -> list[TradeReport]:
+    def trades(self, since_ms: str | int) -> list[TradeReport]:
         return self.faults.garble(self.engine.trades(since=int(since_ms) * NS_PER_MS))
 
     def payments(self, since_ms: str) -> list[tuple[str, Decimal, int]]:
@@ -90,13 +118,21 @@ def _bybit(code: int) -> ResponseError:
 
 
 class Bybit(OneMarket):
+    """A unified account with isolated margin."""
+
     ERRORS: ClassVar = _errors(
         _bybit(10001), duplicate=_bybit(110072), would_trigger=_bybit(110093), funds=_bybit(110007)
     ) | {"error": _bybit(170146), "rate_limit": _bybit(10006)}
 
     def authenticate(self, request: Request) -> None:
-        if not -1000 < self.ms - int(request.headers["x-bapi-timestamp"]) <= int(request.headers["x-bapi-recv-window"]):
+        at, window, signature = (request.headers[f"x-bapi-{name}"] for name in ("timestamp", "recv-window", "sign"))
+        if not -1000 < self.ms - int(at) <= int(window):
             raise _bybit(10002)
+        if signature != self.sign(at, self.key, window, request.body or request.query).hex():
+            raise _bybit(10004)
+
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        return (f"{market.base}USDT",)
 
     def routes(self) -> dict[str, Route]:
         rights = {"Spot": ["SpotTrade"], "ContractTrade": ["Order"], "Wallet": []}
@@ -104,6 +140,18 @@ class Bybit(OneMarket):
             "GET /v5/market/time": ("public", lambda _: {}),
             "GET /v5/market/instruments-info": ("public", self.listing),
             "GET /v5/market/tickers": ("public", self.ticker),
+            "GET /v5/market/orderbook": (
+                "public",
+                lambda _: dict(b=[[self.quote.bid, SIZE]], a=[[self.quote.ask, SIZE]]),
+            ),
+            "GET /v5/market/kline": (
+                "public",
+                lambda p: dict(list=self.candles(p["interval"], p["start"], p["limit"])),
+            ),
+            "GET /v5/market/funding/history": (
+                "public",
+                lambda _: self.rates("fundingRateTimestamp", "fundingRate")[::-1],
+            ),
             "GET /v5/user/query-api": ("account", lambda _: dict(readOnly=0, uta=1, permissions=rights)),
             "GET /v5/account/info": ("account", lambda _: dict(marginMode="ISOLATED_MARGIN")),
             "GET /v5/account/wallet-balance": ("account", self.wallet),
@@ -126,13 +174,13 @@ class Bybit(OneMarket):
             rows = [row | {"symbol": f"{self.m.base}USDT"} for row in result[start : start + PAGE]]
             cursor = str(start + PAGE) if rows and "market" not in request.path else ""
             result = dict(list=rows, nextPageCursor=cursor, category=request.params.get("category"))
-        return Response(200, dict(retCode=0, result=result, time=self.ms))
+        return Response(200, dict(retCode=0, retMsg="OK", result=result, time=self.ms))
 
     def listing(self, p: Row) -> list[Row]:
         sizes = dict(basePrecision=self.m.lot_size, qtyStep=self.m.lot_size, minOrderAmt=5, minNotionalValue=5)
         coins: Row = dict(baseCoin=self.m.base, quoteCoin="USDT", settleCoin="USDT", contractType="LinearPerpetual")
         row = coins | dict(status="Trading", lotSizeFilter=sizes, priceFilter=dict(tickSize=self.m.tick_size))
-        return [] if "status" in p else [row]
+        return [row] if "status" not in p and p["category"] == ("spot" if self.is_spot else "linear") else []
 
     def ticker(self, _: Row) -> list[Row]:
         return [dict(bid1Price=self.quote.bid, ask1Price=self.quote.ask, lastPrice=self.quote.bid)]
@@ -146,12 +194,18 @@ class Bybit(OneMarket):
         return [dict(positionIdx=0, size=abs(held), side=side, leverage=self.position.leverage, liqPrice="")]
 
     def place(self, p: Row) -> Row:
+        self.market(p["symbol"])
+        if self.is_spot and (p["side"], p["orderType"]) == ("Buy", "Market") and p["marketUnit"] != "baseCoin":
+            raise self.malformed("marketUnit must be baseCoin")
+        p = dict(orderLinkId="", timeInForce="GTC") | p
         prices = p.get("price"), p.get("triggerPrice")
         order = self.submit(p["orderLinkId"], p["side"], p["qty"], *prices, p["timeInForce"], p.get("reduceOnly"))
         return dict(orderId=str(order.number))
 
     def cancel(self, p: Row) -> Row:
-        if not self.faults.cancel(self.engine.find(p["orderLinkId"])):
+        if not self.faults.cancel(
+            self.engine.order(int(p["orderId"])) if "orderId" in p else self.engine.find(p["orderLinkId"])
+        ):
             raise _bybit(110001)
         return {}
 
@@ -170,7 +224,7 @@ class Bybit(OneMarket):
         return [row for row in rows if all(p.get(name, row[name]) == row[name] for name in ("orderId", "orderLinkId"))]
 
     def executions(self, p: Row) -> list[Row]:
-        paid = self.payments(p["startTime"])
+        paid = self.payments(p.setdefault("startTime", 0))
         rows: list[Row] = [dict(execType="Funding", execId=i, execFee=x, execTime=t, isMaker=False) for i, x, t in paid]
         for t in () if "execType" in p else self.engine.trades(since=int(p["startTime"]) * NS_PER_MS):
             rows.append(dict(execType="Trade", execId=t.id, orderId=t.venue_order, side=t.side.title(), execFee=t.fee))
@@ -184,16 +238,37 @@ def _okx(code: int) -> ResponseError:
 
 
 class Okx(OneMarket):
+    """An account in net mode that takes any passphrase. A contract is one coin."""
+
     ERRORS: ClassVar = _errors(
         _okx(51000), duplicate=_okx(51016), would_trigger=_okx(51280), funds=_okx(51008), error=_okx(51149)
     ) | {"rate_limit": ResponseError(429, {"code": "50011"})}
     ALGO = 10**6
     """Added to a stop's number until it triggers."""
 
+    def authenticate(self, request: Request) -> None:
+        key, at, signature = (request.headers[f"ok-access-{name}"] for name in ("key", "timestamp", "sign"))
+        signed = self.sign(at, request.method, request.path, request.query and f"?{request.query}", request.body)
+        if abs(self.ms - _ms(at)) > 30_000:
+            raise ResponseError(401, dict(code="50102", msg="Timestamp request expired"))
+        if (key, signature) != (self.key, b64encode(signed).decode()):
+            raise ResponseError(401, dict(code="50113", msg="Invalid Sign"))
+
+    def symbols(self, market: Market) -> tuple[str, ...]:
+        return (f"{market.base}-USDT" + ("" if self.is_spot else "-SWAP"),)
+
     def routes(self) -> dict[str, Route]:
         config = dict(perm="read_only,trade", acctLv="1" if self.is_spot else "2", posMode="net_mode", uid="4711")
         find, waiting = self.engine.find, self.engine.open_orders
+        bars: Route = "public", lambda p: dict(code="0", data=self.candles(p["bar"], p["before"], p["limit"]))
         routes: dict[str, Route] = {
+            "GET market/candles": bars,
+            "GET market/history-candles": bars,
+            "GET market/books": (
+                "public",
+                lambda _: [dict(bids=[[self.quote.bid, SIZE]], asks=[[self.quote.ask, SIZE]])],
+            ),
+            "GET public/funding-rate-history": ("public", lambda _: self.rates("fundingTime", "realizedRate")),
             "GET public/time": ("public", lambda _: [dict(ts=self.ms)]),
             "GET public/instruments": ("public", self.listing),
             "GET market/ticker": ("public", lambda _: [dict(bidPx=self.quote.bid, askPx=self.quote.ask)]),
@@ -203,8 +278,11 @@ class Okx(OneMarket):
             "GET account/leverage-info": ("account", lambda _: [dict(lever=self.position.leverage)]),
             "POST account/set-leverage": ("account", lambda p: [self.lever(p["lever"])]),
             "GET account/bills-archive": ("account", self.bills),
-            "POST trade/order": ("place", lambda p: [dict(ordId=self.place(p["clOrdId"], p))]),
-            "POST trade/order-algo": ("place", lambda p: [dict(algoId=self.place(p["algoClOrdId"], p) + self.ALGO)]),
+            "POST trade/order": ("place", lambda p: [dict(ordId=self.place(p.get("clOrdId", ""), p))]),
+            "POST trade/order-algo": (
+                "place",
+                lambda p: [dict(algoId=self.place(p.get("algoClOrdId", ""), p) + self.ALGO)],
+            ),
             "POST trade/cancel-order": ("cancel", lambda p: self.cancel(int(p["ordId"]))),
             "POST trade/cancel-algos": ("cancel", lambda p: self.cancel(int(p["algoId"]) - self.ALGO)),
             "GET trade/order": ("orders", self.lookup),
@@ -214,18 +292,20 @@ class Okx(OneMarket):
                 "orders",
                 lambda _: [self.algo(o) for o in waiting() if o.awaits_trigger],
             ),
-            "GET trade/fills-history": ("trades", lambda p: list(map(self.fill, self.trades(p["begin"])))),
+            "GET trade/fills-history": ("trades", lambda p: list(map(self.fill, self.trades(p.get("begin", 0))))),
         }
         return {name.replace(" ", " /api/v5/"): route for name, route in routes.items()}
 
     def answer(self, request: Request) -> Response | None:
-        response = super().answer(request._replace(body=request.body.strip("[]")))
+        response = super().answer(request)
         if response is None or not isinstance(response.body, list):
             return response
-        name = f"{self.m.base}-USDT" + ("" if self.is_spot else "-SWAP")
+        name = self.symbol(self.m.instrument)
         return Response(200, dict(code="0", data=[row | {"instId": name} for row in response.body]))
 
     def listing(self, p: Row) -> list[Row]:
+        if p["instType"] != ("SPOT" if self.is_spot else "SWAP"):
+            return []
         row: Row = dict(instType=p["instType"], lotSz=self.m.lot_size, tickSz=self.m.tick_size, minSz="0.001")
         return [row | dict(state="live", uly=f"{self.m.base}-USDT", settleCcy="" if self.is_spot else "USDT", ctVal=1)]
 
@@ -236,6 +316,9 @@ class Okx(OneMarket):
         return [dict(billId=id, balChg="0", posBalChg=-paid, ts=at) for id, paid, at in self.payments(p["begin"])]
 
     def place(self, id: str, p: Row) -> int:
+        self.market(p["instId"])
+        if self.is_spot and (p["side"], p["ordType"]) == ("buy", "market") and p["tgtCcy"] != "base_ccy":
+            raise self.malformed("tgtCcy must be base_ccy")
         prices = p.get("px"), p.get("slTriggerPx")
         return self.submit(id, p["side"], p["sz"], *prices, p["ordType"], p.get("reduceOnly")).number
 
@@ -270,6 +353,8 @@ def _hyperliquid(text: str) -> ResponseError:
 
 
 class Hyperliquid(OneMarket):
+    """A main account with one API wallet, which may sign for either network. Nonces are not checked."""
+
     key, secret = "0x" + "aB" * 20, "0x" + "17" * 32
     ERRORS: ClassVar = _errors(
         _hyperliquid("Order has invalid size."),
@@ -278,13 +363,39 @@ class Hyperliquid(OneMarket):
         funds=_hyperliquid("Insufficient margin to place order."),
     )
 
+    @cached_property
+    def signer(self) -> Any:
+        from quorum.connectors.exchanges import ccxt  # noqa: PLC0415 - the other formats need no ccxt
+
+        return ccxt.hyperliquid({"privateKey": self.secret})
+
+    def authenticate(self, request: Request) -> None:
+        """Sign an action again: signatures are deterministic (RFC 6979). Queries have none."""
+        p, signer = request.params, self.signer
+        if "action" not in p:
+            return
+        for signer.options["sandboxMode"] in (False, True):
+            expected = signer.sign_l1_action(p["action"], p["nonce"], None, p.get("expiresAfter"))
+            if all(int(expected[part], 16) == int(p["signature"][part], 16) for part in "rs"):
+                return
+        raise ResponseError(200, dict(status="err", response="User or API Wallet does not exist."))
+
     def routes(self) -> dict[str, Route]:
-        agent = dict(address=ccxt.Exchange.eth_get_address_from_private_key(self.secret), validUntil=2**60)
+        agent = dict(address=self.signer.eth_get_address_from_private_key(self.secret), validUntil=2**60)
         routes: dict[str, Route] = {
             "exchangeStatus": ("public", lambda _: dict(time=self.ms)),
             "metaAndAssetCtxs": ("public", self.listing),
             "spotMetaAndAssetCtxs": ("public", self.listing),
-            "l2Book": ("public", lambda _: dict(levels=[[dict(px=self.quote.bid)], [dict(px=self.quote.ask)]])),
+            "l2Book": (
+                "public",
+                lambda _: dict(levels=[[dict(px=px, sz=SIZE)] for px in (self.quote.bid, self.quote.ask)]),
+            ),
+            "meta": ("public", lambda p: self.listing(p)[0]),
+            "spotMeta": ("public", lambda p: self.listing(p)[0]),
+            "perpDexs": ("public", lambda _: [None]),
+            "allMids": ("public", lambda _: {self.coin: self.quote.bid}),
+            "candleSnapshot": ("public", self.bars),
+            "fundingHistory": ("public", lambda _: self.rates("time", "fundingRate")),
             "extraAgents": ("account", lambda _: [agent]),
             "userRole": ("account", lambda _: dict(role="user")),
             "userAbstraction": ("account", lambda _: "default"),
@@ -293,6 +404,7 @@ class Hyperliquid(OneMarket):
             "userFunding": ("account", self.funding),
             "updateLeverage": ("account", lambda p: self.lever(p["action"]["leverage"])),
             "order": ("place", self.place),
+            "cancel": ("cancel", self.cancel),
             "cancelByCloid": ("cancel", self.cancel),
             "orderStatus": ("orders", self.lookup),
             "frontendOpenOrders": ("orders", lambda _: list(map(self.row, self.engine.open_orders()))),
@@ -301,17 +413,28 @@ class Hyperliquid(OneMarket):
         return {f"POST {name}": route for name, route in routes.items()}
 
     def answer(self, request: Request) -> Response | None:
-        return super().answer(request._replace(path=request.params.get("action", request.params)["type"]))
+        return super().answer(request._replace(path=request.params.get("action", request.params).get("type")))
 
     @property
     def coin(self) -> str:
         return "@0" if self.is_spot else self.m.base
 
-    def listing(self, _: Row) -> list[object]:
+    def listing(self, p: Row) -> list[object]:
         places = -self.m.lot_size.adjusted()
-        tokens = [dict(name="USDC", szDecimals=8), dict(name=f"U{self.m.base}", szDecimals=places)]
+        tokens = [
+            dict(name="USDC", szDecimals=8, index=0),
+            dict(name=self.token(self.m.base), szDecimals=places, index=1),
+        ]
         universe = [dict(name=self.coin, szDecimals=places, index=0, tokens=[1, 0])]
-        return [dict(universe=universe, tokens=tokens), [dict(markPx="5000", midPx="5000")]]
+        is_asked, price = p["type"].startswith("spot") == self.is_spot, self.quote.bid
+        return [dict(universe=universe * is_asked, tokens=tokens), [dict(markPx=price, midPx=price)]]
+
+    def token(self, currency: str) -> str:
+        return f"U{currency}" if f"U{currency}" in self.signer.options["spotCurrencyMapping"] else currency
+
+    def bars(self, p: Row) -> list[Row]:
+        rows = self.candles(p["req"]["interval"], p["req"]["startTime"], "5000")
+        return [dict(zip("tohlcv", row, strict=False)) for row in reversed(rows)]
 
     def state(self, _: Row) -> Row:
         profit = self.engine.unrealized(self.m.instrument)
@@ -320,21 +443,23 @@ class Hyperliquid(OneMarket):
         return dict(assetPositions=[dict(position=position)], marginSummary=summary)
 
     def wallet(self, _: Row) -> Row:
-        return dict(balances=[dict(coin=c.replace("BTC", "UBTC"), total=t, hold=h) for c, t, h in self.balances()])
+        return dict(balances=[dict(coin=self.token(c), total=t, hold=h) for c, t, h in self.balances()])
 
     def funding(self, p: Row) -> list[Row]:
         return [dict(time=at, delta=dict(coin=self.coin, usdc=-paid)) for _, paid, at in self.payments(p["startTime"])]
 
     def place(self, p: Row) -> Row:
-        if self.ms > p["expiresAfter"]:
+        if p.get("expiresAfter") and self.ms > p["expiresAfter"]:
             return dict(status="err", response="Action already expired")
         (o,) = p["action"]["orders"]
         trigger, life = o["t"].get("trigger", {}).get("triggerPx"), o["t"].get("limit", {}).get("tif", "")
-        order = self.submit(o["c"][2:], "buy" if o["b"] else "sell", o["s"], o["p"], trigger, life, o["r"])
-        return dict(status="ok", response=dict(data=dict(statuses=[dict(resting=dict(oid=order.number))])))
+        order = self.submit(o.get("c", "")[2:], "buy" if o["b"] else "sell", o["s"], o["p"], trigger, life, o["r"])
+        status = {"filled" if order.status == "filled" else "resting": dict(oid=order.number)}
+        return dict(status="ok", response=dict(data=dict(statuses=[status])))
 
     def cancel(self, p: Row) -> Row:
-        if not self.faults.cancel(self.engine.find(p["action"]["cancels"][0]["cloid"][2:])):
+        (c,) = p["action"]["cancels"]
+        if not self.faults.cancel(self.engine.order(c["o"]) if "o" in c else self.engine.find(c["cloid"][2:])):
             raise _hyperliquid("Order was never placed, already canceled, or filled.")
         return dict(status="ok")
 
@@ -350,7 +475,7 @@ class Hyperliquid(OneMarket):
 
     def fill(self, t: TradeReport) -> Row:
         row: Row = dict(coin=self.coin, tid=int(t.id), oid=int(t.venue_order), side="AB"[t.side == "buy"], px=t.price)
-        token = t.fee_currency.replace("BTC", "UBTC")
+        token = self.token(t.fee_currency)
         return row | dict(sz=t.quantity, fee=t.fee, feeToken=token, crossed=not t.is_maker, time=t.at // NS_PER_MS)
 
 
@@ -359,6 +484,8 @@ def _alpaca(code: int, text: str) -> ResponseError:
 
 
 class Alpaca(OneMarket):
+    """An account at a market that never closes. Its cash changes only by realized profit."""
+
     ERRORS: ClassVar = _errors(
         _alpaca(42210000, "invalid"),
         duplicate=_alpaca(40010001, "client_order_id must be unique"),
@@ -366,55 +493,70 @@ class Alpaca(OneMarket):
         funds=_alpaca(40310000, "insufficient buying power"),
     )
 
+    def authenticate(self, request: Request) -> None:
+        if [request.headers.get(f"apca-api-{name}") for name in ("key-id", "secret-key")] != [self.key, self.secret]:
+            raise _alpaca(40110000, "request is not authorized")
+
     def routes(self) -> dict[str, Route]:
         return {
-            "GET /v2/clock": ("public", lambda _: dict(timestamp=ccxt.Exchange.iso8601(self.ms))),
-            "GET /v2/assets/SPY": ("public", self.asset),
-            "GET /v2/stocks/SPY/trades/latest": ("public", lambda _: dict(trade=dict(p=self.quote.bid))),
+            "GET /v2/clock": ("public", lambda _: dict(timestamp=_iso(self.engine.now()))),
+            "GET /v2/assets/*": ("public", self.asset),
+            f"GET /v2/stocks/{self.m.base}/trades/latest": ("public", lambda _: dict(trade=dict(p=self.quote.bid))),
             "GET /v2/account": ("account", self.account),
             "GET /v2/positions": ("account", self.positions),
             "POST /v2/orders": ("place", self.place),
             "DELETE /v2/orders/*": ("cancel", self.cancel),
             "GET /v2/orders": ("orders", lambda _: list(map(self.row, self.engine.open_orders()))),
-            "GET /v2/orders/*": ("orders", lambda p: self.row(self.engine.order(int(p["*"])))),
+            "GET /v2/orders/*": ("orders", lambda p: self.row(self.engine.order(UUID(p["*"]).int))),
             "GET /v2/orders:by_client_order_id": ("orders", lambda p: self.row(self.engine.find(p["client_order_id"]))),
             "GET /v2/account/activities/FILL": ("trades", self.fills),
         }
 
-    def asset(self, _: Row) -> Row:
-        if self.m.base != "SPY":
-            raise _alpaca(40410000, "asset not found for SPY")
-        return {"symbol": "SPY", "class": "us_equity", "tradable": True}
+    def asset(self, p: Row) -> Row:
+        if self.m.base != p["*"]:
+            raise _alpaca(40410000, f"asset not found for {p['*']}")
+        return {"symbol": self.m.base, "class": "us_equity", "tradable": True}
 
     def account(self, _: Row) -> Row:
         flags: Row = dict.fromkeys(("account_blocked", "trading_blocked", "trade_suspended_by_user"), False)
         names: Row = dict(account_number="PA4711", id="904837e3-3b76-47ec-b432-046db621571b")
-        return flags | names | dict(currency="USD", cash=self.engine.account.balances["USD"])
+        return flags | names | dict(status="ACTIVE", currency="USD", cash=self.engine.account.balances["USD"])
 
     def positions(self, _: Row) -> list[Row]:
-        held = self.position.quantity
-        return [dict(symbol="SPY", qty=held, side="long" if held > 0 else "short")] if held else []
+        held, cost = self.position.quantity, self.position.cost
+        row: Row = dict(symbol=self.m.base, asset_id=UUID(int=0), asset_class="us_equity", exchange="ARCA", qty=held)
+        return (
+            [row | dict(cost_basis=cost, avg_entry_price=cost / held, side="long" if held > 0 else "short")]
+            if held
+            else []
+        )
 
     def place(self, p: Row) -> Row:
+        self.market(p["symbol"])
+        p.setdefault("client_order_id", "")
         if any(each.placement.side != p["side"] for each in self.engine.resting.values()):
             raise _alpaca(42210000, "potential wash trade detected. use complex orders")
         prices = p.get("limit_price"), p.get("stop_price")
         return self.row(self.submit(p["client_order_id"], p["side"], p["qty"], *prices, p["time_in_force"], None))
 
     def cancel(self, p: Row) -> bytes:
-        if not self.faults.cancel(self.engine.order(int(p["*"]))):
+        if not self.faults.cancel(self.engine.order(UUID(p["*"]).int)):
             raise _alpaca(42210000, 'order is already in "filled" state')
         return b""
 
     def row(self, o: Order | None) -> Row:
         if o is None:
             raise _alpaca(40410000, "order is not found.")
-        row: Row = dict(id=str(o.number), client_order_id=o.placement.id, symbol="SPY", side=o.placement.side)
+        row: Row = dict(
+            id=UUID(int=o.number), client_order_id=o.placement.id, symbol=self.m.base, side=o.placement.side
+        )
+        row |= dict(created_at=_iso(o.at), submitted_at=_iso(o.at), updated_at=_iso(o.updated_at))
+        row |= dict(order_class="simple", time_in_force=o.placement.time_in_force, extended_hours=False)
         return row | dict(qty=o.placement.quantity, filled_qty=o.filled, status=o.status.replace("open", "new"))
 
     def fills(self, p: Row) -> list[Row]:
         return [
-            dict(id=t.id, order_id=t.venue_order, symbol="SPY", side=t.side, qty=t.quantity, price=t.price, type="fill")
-            | dict(transaction_time=ccxt.Exchange.iso8601(t.at // NS_PER_MS))
-            for t in self.trades(ccxt.Exchange.parse8601(p["after"]) + 1)
+            dict(id=t.id, order_id=UUID(int=int(t.venue_order)), symbol=self.m.base, side=t.side, qty=t.quantity)
+            | dict(price=t.price, type="fill", transaction_time=_iso(t.at))
+            for t in self.trades(_ms(p["after"]) + 1)
         ]

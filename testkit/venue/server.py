@@ -39,9 +39,9 @@ class Request(NamedTuple):
 
     @property
     def params(self) -> Row:
-        """The query's parameters and the body's, whether that is a form or a JSON object."""
-        is_json = self.body.startswith("{")
-        posted = msgspec.json.Decoder(float_hook=Decimal).decode(self.body) if is_json else dict(parse_qsl(self.body))
+        """The query's parameters and the body's, whether that is a form, a JSON object or a list of one."""
+        body = self.body.strip("[]")
+        posted = msgspec.json.Decoder(float_hook=Decimal).decode(body) if body[:1] == "{" else dict(parse_qsl(body))
         return {**dict(parse_qsl(self.query)), **posted}
 
 

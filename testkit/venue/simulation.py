@@ -20,6 +20,7 @@ from quorum.testkit.venue.account import UNIT
 from quorum.testkit.venue.binance.futures import BinanceFutures
 from quorum.testkit.venue.binance.spot import BinanceSpot
 from quorum.testkit.venue.coinbase import Coinbase
+from quorum.testkit.venue.dialects import Alpaca, Bybit, Hyperliquid, Okx, OneMarket
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import DEFAULT_S, FAULTS, Call, Fault, Faults
 from quorum.testkit.venue.kraken import Kraken
@@ -33,11 +34,15 @@ DIALECTS: dict[str, tuple[type[Dialect | Gateway], str]] = {
     "binanceusdm": (BinanceFutures, "BTC/USDT:USDT"),
     "kraken": (Kraken, "BTC/USD"),
     "coinbase": (Coinbase, "BTC/USD"),
+    "bybit": (Bybit, "BTC/USDT:USDT"),
+    "okx": (Okx, "BTC/USDT:USDT"),
+    "hyperliquid": (Hyperliquid, "BTC/USDC:USDC"),
+    "alpaca": (Alpaca, "SPY"),
     "ib": (Gateway, "SPY"),
     "metatrader": (MetaTrader, "XAUUSD:100"),
 }
 """By ccxt's id or the kind of account: the wire format, and its default symbol."""
-BROKERS = {"ib": Decimal(1), "metatrader": Decimal("0.01")}
+BROKERS = {"alpaca": Decimal(1), "ib": Decimal(1), "metatrader": Decimal("0.01")}
 """The lot size at each venue that is not a crypto exchange."""
 FUNDING_NS = NS_PER_DAY // 3
 FUNDING_RATE = Decimal("0.0001")
@@ -84,6 +89,9 @@ class Simulation:
             raise VenueError(f"exchange {exchange}: not simulated; choose one of {', '.join(DIALECTS)}")
         wire, example = DIALECTS[exchange]
         prices = prices or {example: Decimal(500 if exchange in BROKERS else 50_000)}
+        if issubclass(wire, OneMarket) and len(prices) > 1:
+            raise VenueError(f"{exchange} is simulated with one market; name only one")
+        fee_bps *= wire is not Alpaca  # its fills have no fee
         markets = [_market(exchange, symbol, price, fee_bps) for symbol, price in prices.items()]
         balances = {**{market.quote: Decimal(10_000) for market in markets}, **balances}
         traded = {currency for market in markets for currency in (market.base, market.quote)}
@@ -189,10 +197,10 @@ def _market(exchange: str, symbol: str, price: Decimal, fee_bps: Decimal) -> Mar
     """Return a market whose increments suit its price: 0.01 and 0.00001 at 50,000, as for BTC/USDT on Binance."""
     if exchange in BROKERS:
         return _contract(exchange, symbol, price, fee_bps)
-    example = DIALECTS[exchange][1]
-    is_spot = ":" not in example
+    wire, example = DIALECTS[exchange]
+    is_spot = ":" not in (symbol if issubclass(wire, OneMarket) else example)
     found = re.fullmatch(r"([A-Z0-9]+)/([A-Z]+)" + ("" if is_spot else r":\2"), symbol)
-    if found is None:
+    if found is None or (issubclass(wire, OneMarket) and not example.endswith(f":{found[2]}")):
         raise VenueError(f"symbol {symbol}: {exchange} needs one like {example}")
     return Market(
         instrument=f"{symbol}@{exchange}",

@@ -17,8 +17,11 @@ import yaml
 
 from quorum.cli.venue.simulate import simulate
 from quorum.connectors.feeds.exchange import Exchange
+from quorum.connectors.feeds.implied import implied_feeds
 from quorum.connectors.feeds.settings import ExchangeFeed
+from quorum.connectors.feeds.venue import candles_between, make_venue
 from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.testkit.venue.faults import FAULTS
@@ -93,6 +96,26 @@ def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
         asyncio.run(listen(url))
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
+def test_the_demo_books_own_feed_gets_quotes_bars_and_funding(name: str) -> None:
+    text = (ROOT / "examples/venue/demo.yaml").read_text("utf-8").replace("bybit", name)
+    book, clock = parse_book(yaml.safe_load(text.replace("USDT", DIALECTS[name][1][-4:]))), Clock()
+    simulation, start_ms, symbol = simulation_of(name, clock), clock() // 10**6, DIALECTS[name][1]
+    control(simulation, "funding", symbol=symbol, rate=0.001)
+
+    async def read(feed: Any) -> None:
+        async with make_venue(feed) as venue:
+            venue.enableRateLimit = False
+            assert (await venue.fetch_order_book(symbol))["bids"][0][:2] == [50_000, 1000]
+            bars = await candles_between(venue, symbol, 3600, start_ms, start_ms + 1)
+            assert bars == [[start_ms, *[50_000] * 4, 0.001]]
+            assert (await venue.fetch_funding_rate_history(symbol, start_ms, 9))[0]["fundingRate"] == 0.001
+
+    with serve(simulation.answer) as url:
+        asyncio.run(read(*implied_feeds(book, {}, url).values()))
+
+
 def test_prices_follow_from_the_seed() -> None:
     first, same, other = (simulation_of("binance", Clock(), seed) for seed in (1, 1, 2))
     for simulation in (first, same, other):
@@ -117,6 +140,8 @@ def test_control_sets_prices_pays_funding_and_explains_mistakes() -> None:
         ({"exchange": "mtgox"}, "choose one of binance"),
         ({"market": ["BTCUSDT=1"]}, "like BTC/USDT"),
         ({"market": ["BTC/USDT=0"]}, "price must be between"),
+        ({"exchange": "okx", "market": ["BTC/EUR=1"]}, "like BTC/USDT"),
+        ({"exchange": "okx", "market": ["BTC/USDT=1", "ETH/USDT=1"]}, "one market"),
         ({"balance": ["USDT"]}, "--balance USDT"),
         ({"fault": ["fire=1"]}, "lost_before"),
         ({"fee_in": "BNB"}, "with a balance"),

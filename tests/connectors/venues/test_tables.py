@@ -159,7 +159,7 @@ def test_a_recording_has_the_ids_of_alpacas_orders_but_not_of_its_account() -> N
         rig.venue.holdings()
         rig.place(rig.order())
         assert rig.dialect.account({})["id"] not in str(note.call_args_list)
-        assert note.call_args.args[0]["answer"]["id"] == "1"
+        assert note.call_args.args[0]["answer"]["id"].endswith("-000000000001")
 
 
 def test_a_passed_spot_stop_is_not_sent_to_bybit() -> None:

@@ -44,7 +44,7 @@ from quorum.streams.supervision import Part, Turns, until_stopped
 SNAPSHOT_EVERY_NS = 60 * NS_PER_S
 HOLD_S = 0.02
 """Time after a commit for which turns that write only to `_MAY_WAIT` wait for the next one."""
-_MAY_WAIT = frozenset({JOURNAL, PROGRESS, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
+_MAY_WAIT = frozenset({JOURNAL, PAPER_FILLS, "proposals", "risk-decisions", "portfolio"})
 Written = list[tuple[str, Event]]
 """Events to store, each with its topic."""
 log = getLogger("quorum.desk")
@@ -59,12 +59,13 @@ class Uncommitted:
     """Number of records that were read from the inbox."""
     inputs_read: int = 0
     """Position of the last stored input that was read; 0 if none was."""
+    topics: list[str] = field(default_factory=list)
+    """The topic of each record that was read."""
 
-    def add(self, written: Written, queued: int, stored: Sequence[Row]) -> None:
-        """Add a turn. Its report of the desk's progress replaces the previous one."""
-        if self.written and self.written[-1][0] == PROGRESS and any(topic == PROGRESS for topic, _ in written):
-            self.written.pop()
+    def add(self, written: Written, records: Iterable[Record], queued: int, stored: Sequence[Row]) -> None:
+        """Add a turn."""
         self.written += written
+        self.topics += (record.topic for record in records)
         self.queued += queued
         self.inputs_read = stored[-1].position if stored else self.inputs_read
 
@@ -116,7 +117,6 @@ class Trading:
     def decide(self, entries: Sequence[Event], sent_at: Callable[[int], int | None]) -> list[Event]:
         """Return what follows from entries, and hand the orders to the account at the time of their entry's commit."""
         emitted = self.desk.feed(entries)
-        self.progress = self.desk.processed()
         if self._has_account:
             try:
                 self._execute([entry for entry in entries if entry.seq <= self.desk.seq], emitted, sent_at)
@@ -136,7 +136,7 @@ class Trading:
                 account.add_order(0, cast("Order", event), sent_at(event.seq) or 0)
             elif topic == BOOKS:
                 account.add_decision(0, event)
-        account.update_progress(self.progress)
+        account.update_progress(self.desk)
         account.advance()
 
     def answers(self, now: int) -> Sequence[Event]:
@@ -213,6 +213,7 @@ class Host(Part):
         """Restore desk and account, and decide the entries that were journaled while the book was stopped."""
         store, now = self._store, self._clock()
         self.trading = trading = Trading(self._log, now)
+        self._has_decided = False
         desk = trading.desk
         self._decided.caught_up([desk])
         if desk.failure:
@@ -222,7 +223,7 @@ class Host(Part):
             log.warning("another software version has taken over", extra={"book": desk.name, "seq": desk.seq})
             store.append(_with_topics(desk.switch_software()) + self._snapshots(), now)
         for rows in () if desk.failure else store.pages({JOURNAL: trading.position}):
-            store.append(self._decide(list(map(store.event, rows)), now), now)
+            store.append(self._decide(list(map(store.event, rows)), now) + self._progress(), now)
         self._follow_settings()
 
     # One turn
@@ -252,9 +253,8 @@ class Host(Part):
             metrics.executed(answers)
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
-        self._open.add(written, len(queued), stored)
+        self._open.add(written, records, len(queued), stored)
         is_quiet = all(topic in _MAY_WAIT for topic, _ in written) and not self.trading.desk.failure
-        self._sequenced.processed(record.topic for record in records)
         if may_hold and is_quiet and not self.inbox.is_awaited:
             return
         self._commit(now)
@@ -272,9 +272,15 @@ class Host(Part):
     def _commit(self, now: int) -> None:
         done, self._open = self._open, Uncommitted()
         if done.written or done.inputs_read:
-            self._store.append(done.written, now, inputs_read=done.inputs_read)
+            self._store.append(done.written + self._progress(), now, inputs_read=done.inputs_read)
             self._committed_s = time.monotonic()
         self.inbox.remove(done.queued)
+        self._sequenced.processed(done.topics)
+
+    def _progress(self) -> Written:
+        """Return the desk's report, if it has taken entries since the last one. It ends each commit of its output."""
+        is_due, self._has_decided = self._has_decided, False
+        return [(PROGRESS, self.trading.desk.processed())] if is_due else []
 
     def _sequence(self, records: Iterable[Record], now: int) -> tuple[list[Event], list[RecordRefused]]:
         """Return the entries of the records that concern the book, and the dead letters of those that are refused."""
@@ -294,16 +300,16 @@ class Host(Part):
         return entries, letters
 
     def _decide(self, entries: Sequence[Event], now: int) -> Written:
-        """Return what follows from entries, with the desk's progress."""
+        """Return what follows from entries."""
         desk = self.trading.desk
         if not entries or self.trading.desk.failure:
             return []
         first = [] if desk.seq else [desk.software_event(entries[0].observed_at)]
-        emitted = self.trading.decide(entries, lambda _: now)
+        emitted, self._has_decided = self.trading.decide(entries, lambda _: now), True
         self._decided.processed(desk.name, desk.seq, desk.now, emitted)
         if failure := desk.failure:
             log.critical("book stopped", extra={"book": desk.name, "seq": desk.seq, "error": failure.error})
-        return _with_topics([*first, *emitted, self.trading.progress])
+        return _with_topics([*first, *emitted])
 
     def _snapshots(self) -> Written:
         """Return the states of account and desk, if they reflect all entries before their own positions."""

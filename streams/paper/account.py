@@ -169,7 +169,7 @@ class PaperBook:
         if answer.seq > self.seq:
             self._decisions[answer.seq] = offset, answer
 
-    def update_progress(self, processed: JournalProcessed) -> None:
+    def update_progress(self, processed: JournalProcessed | BookHost) -> None:
         """Update how far the desk is. An older report that is sent again is ignored."""
         if processed.seq > self._desk_seq:
             self._desk_seq, self._desk_orders = processed.seq, processed.orders

@@ -13,7 +13,6 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.agents.common.kernels import kernel
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
 from quorum.connectors.archive.columns import Mask, faults
 from quorum.connectors.store.cache import SMALL_BYTES
@@ -31,7 +30,7 @@ _VALUES = {
 }
 Numbers = npt.NDArray[Any]
 Columns = dict[str, Numbers]
-_NOTHING = np.empty(0)
+_BLOCK_ROWS = 8_192
 
 
 @dataclass(frozen=True)
@@ -157,8 +156,7 @@ def _rows(kind: str, pieces: Sequence[_Piece], columns: Columns) -> Rows:
     number, code, one, run = columns["number"], _KINDS[kind], pieces[0].instrument, -1
     # Arrow's allocator reuses memory pages. New pages would be zeroed first, which takes longer than filling them.
     values = np.frombuffer(pa.allocate_buffer(len(number) * WIDTH * 8)).reshape(-1, WIDTH)
-    a, b, c, d, e, f, *_ = [columns[name] for name in _VALUES[kind]] + [_NOTHING] * WIDTH
-    _interleave(values, a, b, c, d, e, f)
+    _interleave(values, [columns[name] for name in _VALUES[kind]])
     if isinstance(one, int) and all(isinstance(each.instrument, int) and each.instrument == one for each in pieces):
         instrument, interval_ns = constant(one, len(number)), int(values[0, 5])
         if (code != BAR or (values[:, 5] == interval_ns).all()) and (number[1:] > number[:-1]).all():
@@ -169,16 +167,12 @@ def _rows(kind: str, pieces: Sequence[_Piece], columns: Columns) -> Rows:
     return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run)
 
 
-@kernel
-def _interleave(values: Floats, a: Floats, b: Floats, c: Numbers, d: Floats, e: Floats, f: Numbers) -> None:
-    """Write columns side by side, with 0 for missing ones. This is five times as fast as writing column by column."""
-    for i in range(len(values)):
-        values[i, 0] = a[i]
-        values[i, 1] = b[i]
-        values[i, 2] = c[i]
-        values[i, 3] = d[i] if i < len(d) else 0.0
-        values[i, 4] = e[i] if i < len(e) else 0.0
-        values[i, 5] = f[i] if i < len(f) else 0.0
+def _interleave(values: Floats, columns: Sequence[Numbers]) -> None:
+    """Write columns side by side, with 0 for missing ones, in blocks that stay in the processor's cache."""
+    for lo in range(0, len(values), _BLOCK_ROWS):
+        rows = slice(lo, lo + _BLOCK_ROWS)
+        for place in range(WIDTH):
+            values[rows, place] = columns[place][rows] if place < len(columns) else 0.0
 
 
 def _bad_row(pieces: Sequence[_Piece], row: int, field: str, column: Numbers, reason: str) -> ArchiveError:

@@ -31,6 +31,8 @@ ENV PATH=/opt/quorum/bin:$PATH PYTHONUNBUFFERED=1 PYTHONDONTWRITEBYTECODE=1 NUMB
 # To keep the digests across restarts, mount a volume at /trusted and name it here, as docker-compose.yml does.
 ENV QUORUM_TRUST_DIR=/tmp/trusted
 ENV QUORUM_TRIAL_LOG=/tmp/trials.sqlite QUORUM_CACHE_DIR=/tmp/cache QUORUM_TOKEN_DIR=/tmp/tokens
+# The embedding model of documents is downloaded on first use.
+ENV HF_HOME=/tmp/huggingface
 USER 10001
 WORKDIR /tmp
 ENTRYPOINT ["quorum"]

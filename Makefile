@@ -117,7 +117,7 @@ kafka-jars: ## Fetch the jars listed in deploy/kafka/pom.xml and record their ch
 lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 takes the newest versions)
 	@$(PY) -m pip install --quiet --require-hashes -r requirements/installer.lock
 	@$(COMPILE) --group installer --output-file requirements/installer.lock
-	@$(COMPILE) pyproject.toml $(EXTRAS) --output-file requirements/runtime.lock
+	@$(COMPILE) pyproject.toml $(EXTRAS) --extra documents --output-file requirements/runtime.lock
 	@$(COMPILE) pyproject.toml $(EXTRAS) --extra postgres --extra databento --extra search --extra ray --extra gym --group dev \
 	    --constraints requirements/runtime.lock --output-file requirements/dev.lock
 	@$(COMPILE) pyproject.toml --extra boost --extra stocks --group crosscheck --constraints requirements/dev.lock \

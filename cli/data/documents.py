@@ -7,6 +7,7 @@ from pathlib import Path
 
 from quorum.agents.voting.documents import is_injection
 from quorum.cli.printing import interruptible, say, tell
+from quorum.connectors.documents.embeddings import worst_cost
 from quorum.connectors.documents.files import Stated, read_documents
 from quorum.connectors.documents.library import Document, Library
 from quorum.console import counted_progress
@@ -30,6 +31,9 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
     times, passages = sorted(each.known_at for each in documents), sum(len(each.passages) for each in documents)
     span = " to ".join(dict.fromkeys(map(moment, (times[0], times[-1]))))
     say(f"documents: {len(documents):,}, passages: {passages:,}, known from {span} UTC")
+    used = model or (Library(into / LIBRARY).model if (into / LIBRARY).is_file() else "")
+    if usd := sum(worst_cost(used, text) for each in documents for text in each.passages.values()):
+        say(f"their embeddings cost at most ${usd:,.4f}")
     if dry:
         return
     into.mkdir(parents=True, exist_ok=True)

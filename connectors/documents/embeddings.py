@@ -7,6 +7,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Sequence
+from decimal import Decimal
 from functools import cache
 from hashlib import sha256
 from itertools import groupby
@@ -32,6 +33,8 @@ BATCH = 128
 MAX_TOKENS = 256
 """Where sentence-transformers cuts a text for this model."""
 TITAN, TITAN_WAIT_S = "amazon.titan-embed-text-v2:0", 10.0
+TITAN_USD_PER_TOKEN = Decimal("0.00000002")
+"""Bedrock's price on demand in the United States."""
 Embed = Callable[[str], npt.NDArray[np.float64]]
 
 
@@ -47,13 +50,18 @@ def embedder(name: str) -> Embed:
     return lambda text: model.encode([model.ids(text)])[0]
 
 
+def worst_cost(name: str, text: str) -> Decimal:
+    """Return the most that a model charges for a text, in USD: a token for each byte, and two for its ends."""
+    return (len(text.encode()) + 2) * TITAN_USD_PER_TOKEN if name == "titan" else Decimal(0)
+
+
 class _Embedded(msgspec.Struct):
     embedding: Annotated[list[float], msgspec.Meta(min_length=1)]
 
 
 def _titan() -> Embed:
     if os.environ.get("QUORUM_JOB"):
-        raise QuorumError("documents.library: Titan's embeddings are paid outside every budget; use a terminal")
+        raise QuorumError("documents.library: Titan's embeddings are paid outside a job's budget; use a terminal")
     from quorum.connectors.models import aws
     from quorum.connectors.models.provider import CallError
 

@@ -12,6 +12,7 @@ import threading
 import weakref
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager, suppress
+from decimal import Decimal
 from functools import lru_cache
 from itertools import zip_longest
 from pathlib import Path
@@ -37,6 +38,7 @@ create table if not exists passages (
     primary key (document, place));
 create index if not exists by_key on passages (key);
 create table if not exists queries (text text primary key, vector blob);
+create table if not exists spent (day text primary key, usd real);
 """
 
 
@@ -55,11 +57,16 @@ class Document(NamedTuple):
 class Library:
     """An open library, for any thread. Its methods raise ArchiveError if the file is unusable."""
 
-    def __init__(self, path: Path, sources: Collection[str] = (), create_with: str = "") -> None:
-        """Searches find only these `sources`, if any are named. `create_with` names the model of a new library."""
+    def __init__(
+        self, path: Path, sources: Collection[str] = (), create_with: str = "", per_day_usd: Decimal = Decimal(0)
+    ) -> None:
+        """Searches find only these `sources`, if any are named. `create_with` names the model of a new library.
+
+        `per_day_usd` caps what the embeddings of queries cost.
+        """
         self._path, self._lock, self._sources = path, threading.RLock(), {each.casefold() for each in sources}
         self._filed: dict[str, tuple[list[Passage], np.ndarray, np.ndarray]] = {}
-        self._version = None
+        self._version, self._per_day_usd = None, per_day_usd
         with self._using():
             self._db = sqlite3.connect(path, check_same_thread=False)
             weakref.finalize(self, self._db.close)
@@ -130,8 +137,19 @@ class Library:
             self._filed[key] = passages, np.array([x.observed_at for x in passages], np.int64), np.array(vectors)
         return self._filed[key]
 
+    def _charge(self, usd: Decimal) -> None:
+        """Book a call before it is made. The file has the sum, so the cap holds across processes and restarts."""
+        add = "insert into spent values (date(), ?) on conflict (day) do update set usd = usd + excluded.usd"
+        with self._db:
+            self._db.execute(add, (float(usd),))
+            [(spent,)] = self._db.execute("select usd from spent order by day desc limit 1")
+            if spent > float(self._per_day_usd):
+                raise ArchiveError(f"today's ${self._per_day_usd:f} for Titan is used up; raise documents.per_day_usd")
+
     def _query(self, text: str) -> np.ndarray:
         row = self._db.execute("select vector from queries where text = ?", (text,)).fetchone()
+        if not row and (usd := embeddings.worst_cost(self.model, text)):
+            self._charge(usd)
         vector = row[0] if row else self._embedded(text)
         if not row:
             with suppress(sqlite3.OperationalError), self._db:  # the file may be read-only
@@ -145,7 +163,7 @@ def library_of(book: Book) -> Library | None:
         return None
     if not os.path.isfile(path := book.documents.library):  # noqa: PTH113 - Path's raises if access is denied
         raise ArchiveError(f"{path}: no such library; create it with `quorum import documents`")
-    library = _opened(path, book.text.sources, Path(path).stat().st_ino, os.getpid())
+    library = _opened(path, book.text.sources, book.documents.per_day_usd, Path(path).stat().st_ino, os.getpid())
     if not library.holds(key for each in book.instruments for key in _keys(each.id)):
         raise ArchiveError(
             f"{path}: has no document for this book; import some with the --key of an instrument or `market`, and list"
@@ -155,8 +173,8 @@ def library_of(book: Book) -> Library | None:
 
 
 @lru_cache(8)
-def _opened(path: str, sources: tuple[str, ...], *_file_and_process: int) -> Library:
-    return Library(Path(path), sources)
+def _opened(path: str, sources: tuple[str, ...], per_day_usd: Decimal, *_file_and_process: int) -> Library:
+    return Library(Path(path), sources, per_day_usd=per_day_usd)
 
 
 def _keys(instrument: str) -> tuple[str, ...]:

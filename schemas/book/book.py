@@ -26,6 +26,7 @@ from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.book.settings import (
     MANY,
+    Amount,
     AverageRanges,
     Capital,
     Costs,
@@ -137,6 +138,8 @@ class DocumentSettings(Section, frozen=True, kw_only=True):
     """The file that `quorum import documents` wrote, relative to the book's file."""
     passages: Annotated[int, within(0, 20)] = 3
     """Number of passages per instrument in a question."""
+    per_day_usd: Amount = Decimal("0.1")
+    """Cap on Titan's embeddings of queries per UTC day, in USD. All that search the library count toward it."""
 
 
 class AnalystSettings(Section, frozen=True, kw_only=True):

@@ -266,7 +266,7 @@ def test_a_job_pays_for_no_embedding(desk: Desk, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(embeddings, "embedder", lambda _: lambda _: np.ones(4))
     Library(desk.root / "d.sqlite", create_with="titan").add(Document("d", "market", 1, "s", "t", {1: "Calm."}))
     desk.write(documents={"library": "d.sqlite"}, models={"one": PAID}, **VOTING)
-    assert "outside every budget" in desk.ended(desk.start()).error
+    assert "outside a job's budget" in desk.ended(desk.start()).error
 
 
 def test_paper_is_never_real_and_never_takes_over_a_log(desk: Desk, tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from benchmarks.stubmodel import stub_model
 from quorum.connectors.documents.embeddings import TITAN, _titan
 from quorum.connectors.documents.files import Stated, passages_of, read_documents
-from quorum.connectors.documents.library import Library, library_of
+from quorum.connectors.documents.library import Document, Library, library_of
 from quorum.connectors.models.prompts import render
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRequested
@@ -212,3 +213,12 @@ def test_another_future_changes_no_earlier_question_and_the_audit_needs_no_libra
     assert "searches in documents" in succeeds("audit", run)
     assert PLAYBOOK in succeeds("why", next(RunDir(run).events("journal", VerdictGiven)).id, "--run", run)
     assert "recorded answers cover 100 %" in succeeds("replay", run, "--set", "text.dedupe_hours=5")
+
+
+def test_titans_cap_holds_for_all_who_search_a_library(tmp_path: Path) -> None:
+    Library(tmp_path / "d", create_with="titan").add(Document("d", "market", 1, "s", "t", {1: "Calm."}))
+    one, other = (Library(tmp_path / "d", per_day_usd=Decimal("0.00003")) for _ in range(2))
+    assert texts(one, "calm " * 200, at(0)) == texts(other, "calm " * 200, at(0)) == ["Calm."]
+    with pytest.raises(QuorumError, match=r"raise documents\.per_day_usd"):
+        texts(other, "wild " * 200, at(0))
+    assert texts(other, "wild", at(0))

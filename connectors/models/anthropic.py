@@ -125,18 +125,19 @@ class Messages(HttpProvider):
     def submit(self, name: str, bodies: Mapping[str, object]) -> str:
         with self._as_call_errors():
             requests = [{"custom_id": key, "params": body} for key, body in bodies.items()]
-            return str(self._client.messages.batches.create(requests=requests).id)
+            return msgspec.convert(self._client.messages.batches.create(requests=requests).id, str)
 
     def find(self, name: str, count: int, since_s: float) -> list[str]:
         """Return all recent batches of this size, because they have no names here."""
         with self._as_call_errors():
             batches = self._client.messages.batches.list(limit=100)
+            msgspec.convert(batches.data, list)  # the SDK takes a missing list for an empty one
             recent = takewhile(lambda each: each.created_at.timestamp() >= since_s, batches)
             return [each.id for each in recent if sum(each.request_counts.to_dict().values()) == count]
 
     def results(self, batch_id: str) -> dict[str, Reply | CallError] | None:
         with self._as_call_errors():
-            if self._client.messages.batches.retrieve(batch_id).processing_status != "ended":
+            if msgspec.convert(self._client.messages.batches.retrieve(batch_id).processing_status, str) != "ended":
                 return None
             # The SDK's `results` would send the key to whichever address the response names.
             content = self._client.get(f"/v1/messages/batches/{quote(batch_id, safe='')}/results", cast_to=bytes)

@@ -134,7 +134,7 @@ class HttpProvider(ABC):
             yield
         except self._sdk.APIStatusError as error:
             raise refusal_in(error.body, error.status_code, error.response.headers, self._secret) from None
-        except (*UNREADABLE, AttributeError):  # the SDKs return a page of HTML as a string
+        except (*UNREADABLE, AttributeError, TypeError, ValueError):  # the SDKs validate no answer
             raise unreadable() from None
         except Exception as error:
             kinds = {cls.__name__ for each in (error, error.__cause__) for cls in type(each).__mro__}

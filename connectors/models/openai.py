@@ -150,21 +150,25 @@ class ChatCompletions(HttpProvider):
         with self._as_call_errors():
             file = self._client.files.create(file=(f"{name}.jsonl", content), purpose="batch")
             terms = {"endpoint": _PATH, "completion_window": "24h", "metadata": {"quorum": name}}
-            return str(self._client.batches.create(input_file_id=file.id, **terms).id)
+            return msgspec.convert(self._client.batches.create(input_file_id=file.id, **terms).id, str)
 
     def find(self, name: str, count: int, since_s: float) -> list[str]:
         with self._as_call_errors():
-            recent = takewhile(lambda each: each.created_at >= since_s, self._client.batches.list(limit=100))
+            batches = self._client.batches.list(limit=100)
+            msgspec.convert(batches.data, list)  # the SDK takes a missing list for an empty one
+            recent = takewhile(lambda each: each.created_at >= since_s, batches)
             return [each.id for each in recent if as_dict(each.metadata).get("quorum") == name]
 
     def results(self, batch_id: str) -> dict[str, Reply | CallError] | None:
         with self._as_call_errors():
             batch = self._client.batches.retrieve(batch_id)
-            if batch.status not in ("completed", "expired", "cancelled", "failed"):
+            if msgspec.convert(batch.status, str) not in ("completed", "expired", "cancelled", "failed"):
                 return None
             files = [each for each in (batch.error_file_id, batch.output_file_id) if each]
             if batch.status == "failed" and not files:
                 return {OTHERS: refusal_in(as_dict(batch.to_dict().get("errors")).get("data"), 400, None, self._secret)}
+            if batch.status == "completed" and not files:
+                raise unreadable()
             content = b"\n".join(self._client.files.content(each).content for each in files)
             return {line.custom_id: self._result(line) for line in msgspec.json.Decoder(_Line).decode_lines(content)}
 

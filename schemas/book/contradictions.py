@@ -415,7 +415,7 @@ def _model_contradictions(book: Book) -> Iterator[tuple[str, str]]:
             yield f"models.{name}.guardrail_version", "a guardrail needs an id and a version"
         if model.batch and model.kind not in ("openai", "anthropic"):
             yield f"models.{name}.batch", "applies only to a model of kind openai or anthropic"
-        if model.batch and book.questions_depend_on_trades:
+        if model.batch and name in book.asked and book.questions_depend_on_trades:
             yield f"models.{name}.batch", "this book's questions depend on the answers before them; turn it off"
         yield from _request_contradictions(name, model)
         yield from _step_contradictions(book, name, model)

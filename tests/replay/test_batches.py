@@ -232,3 +232,16 @@ def test_a_batch_that_is_not_taken_costs_nothing_and_is_not_asked_at_full_price(
     with pytest.raises(QuorumError, match=r"at no cost.*without models\.m\.batch"):
         seller.record()
     assert (seller.answers, seller.booked()[-1]) == ({"direct": 1}, seller.bill)
+
+
+@pytest.mark.parametrize("answer", [{}, {"id": "0"}, {"data": [{"id": "0"}]}, {"data": [{"created_at": "x"}]}, "text"])
+def test_a_malformed_answer_keeps_the_batch(seller: Seller, answer: object, monkeypatch: pytest.MonkeyPatch) -> None:
+    def garbled(method: str, path: list[str], request: httpx2.Request) -> object:
+        right = Seller._route(seller, method, path, request)
+        return answer if path[0] == "batches" else right
+
+    with monkeypatch.context() as patch:
+        patch.setattr(seller, "_route", garbled)
+        with pytest.raises(QuorumError, match="its batch cannot be read"):
+            seller.record()
+    assert len(seller.record().recorded) == seller.answers.total() == len(QUESTIONS)

@@ -99,8 +99,10 @@ def _run(contest: Contest, folder: Path, cassette: Path, cap: Decimal | None, wo
     with interruptible("all answers are kept, so repeat the command to resume"), closing(Store(folder)) as store:
         asker = Asker(store, cassette, cap, watch)
         contest.ask(asker)
-        with closing(pool_of(None, workers)) as pool, progress(len(plan.candidates()) * plan.matrix.samples) as advance:
-            return contest.run(Runner(plan, store, pool, asker, advance, scores_votes=True), folder, asker.spent())
+        with closing(pool_of(None, workers)) as pool:
+            with progress(len(plan.candidates()) * plan.matrix.samples) as advance:
+                contest.replay_voters(runner := Runner(plan, store, pool, asker, advance, scores_votes=True))
+            return contest.finish(runner, asker, folder)
 
 
 def _print(board: Leaderboard, page: Path) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import cycle, product
 from pathlib import Path
@@ -79,11 +79,18 @@ class Contest:
         self._answered = {name for name, each in found.items() if not any(one.questions for one in each)}
         return [_total(name, each) for name, each in found.items()]
 
-    def ask(self, asker: Asker) -> None:
-        """Record all answers, and conclude the memory tests. A model that fails does not stop the others."""
+    def _ask(self, asker: Asker, entrants: Collection[str]) -> None:
         for name, book in self._asking():
-            if name not in self._answered and (why := asker.ask(book, self._span)):
+            if name in entrants and name not in self._answered and (why := asker.ask(book, self._span)):
                 self.missing.setdefault(name, why)
+
+    def _replayed(self, runner: Runner, entrants: Collection[str]) -> Results:
+        runner.run([row for name in entrants for row in self._rows[name] if row not in runner.outcomes])
+        return {name: [runner.outcomes[row] for row in self._rows[name]] for name in entrants}
+
+    def ask(self, asker: Asker) -> None:
+        """Record each voter's answers, and conclude the memory tests. A model that fails does not stop the others."""
+        self._ask(asker, self._rows.keys() - {VOTE_NAME})
         for test in self.memory_tests:
             name, book = f"memory of {test.model}", self._books[test.model]
             if name not in self._answered and (why := asker.ask_these(book, list(test.requests()))):
@@ -91,11 +98,15 @@ class Contest:
             else:
                 self._memory.append(conclude(measure(test, votes_of(book, test, load_asked(asker.cassette).recorded))))
 
-    def run(self, runner: Runner, folder: Path, spent_usd: Decimal) -> Leaderboard:
-        """Replay the entrants and write the leaderboard. Raises QuorumError if not even the coin has a result."""
-        plan = self.field.plan
-        runner.run([row for rows in self._rows.values() for row in rows])
-        results = {name: [runner.outcomes[row] for row in rows] for name, rows in self._rows.items()}
+    def replay_voters(self, runner: Runner) -> Results:
+        """Replay all entrants but the consensus, unless that has been done."""
+        return self._replayed(runner, [name for name in self._rows if name != VOTE_NAME])
+
+    def finish(self, runner: Runner, asker: Asker, folder: Path) -> Leaderboard:
+        """Add the consensus and write the leaderboard. Raises QuorumError if not even the coin has a result."""
+        if not any(name in self.field.book.asked for name, _ in self._excluded(self.replay_voters(runner))):
+            self._ask(asker, [VOTE_NAME])  # without one of its voters, it would be paid for and not ranked
+        plan, results = self.field.plan, self._replayed(runner, self._rows)
         coin, excluded = results[COIN][0], dict(self._excluded(results))
         if COIN in excluded or not (coin.votes.days and coin.days):
             raise QuorumError(excluded.get(COIN, "the period is too short to score a vote; choose a longer one"))
@@ -119,7 +130,7 @@ class Contest:
             trials=trials,
             conclusion=" ".join(conclusions(standings)),
             caveats=caveats,
-            spent_usd=spent_usd,
+            spent_usd=asker.spent(),
             standings=standings,
             excluded=excluded,
             memory=self._memory,

@@ -128,6 +128,8 @@ def test_failures_are_counted_and_nobody_wins_by_silence() -> None:
 def test_stockbench(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
     data = shared_data("stockbench")
     assert quorum("import", data / "prices.parquet", "--instrument", "{symbol}/USD@us").code == 0
+    known = "--instrument={symbol}/USD@us", "--map=ts=end_date", "--map=observed_at=filing_date"
+    assert quorum("import", "series", data / "financials.jsonl.gz", *known).code == 0
     only = "--set=analysts.models=[oracle]", "--set=consensus.agree=1"
     board, rows = arena("--protocol=stockbench", "--samples=1", *only, book=str(write_book(data, tmp_path)))
     closes = closes_of(data)[2]
@@ -176,3 +178,16 @@ def test_a_caveat_names_its_entrant_unless_all_share_it() -> None:
     caveats = {"trend": {"a": "Shared."}, "coin": {"a": "Shared.", "b": "Its own."}}
     results = {name: [Outcome(setting={}, unmodeled=each)] for name, each in caveats.items()}
     assert {"Shared.", "coin: Its own."} <= set(contest._caveats(results))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("other", "code"), [("1 / 0", 1), ("False", 0)])
+def test_a_consensus_with_its_own_questions_is_paid_for_only_if_it_can_be_ranked(other: str, code: int) -> None:
+    Path("p.md").write_text("---\nname: p\nversion: 1\nsha256: draft\n---\nVote.\n---\n{{default}}\n{{account}}\n")
+    with stub_model() as stub:
+        stub.answer = lambda _: json.dumps({"action": "BUY", "confidence": 0.9, "reasoning": "It rises."})
+        args = f"--model=ollama:m@{stub.url}", "--samples=1", "--to=2017-07-22", "--set=analysts.prompt=p.md"
+        arena(*args, "--set=analysts.models=[]", "--set=models.unused={kind: openai, model_id: gpt-4o, batch: true}")
+        alone = stub.calls
+        arena(*args, *voters(other=other), code=code)
+    assert (stub.calls == alone) == bool(code)

@@ -49,7 +49,7 @@ def print_estimate(book: Book, found: list[Estimate]) -> None:
     if any(book.models[name].takes_steps for name in book.asked):
         say("For agents and models with tools, the likely cost is a guess until the cassette has some of their votes.")
     if any(each.likely_usd for each in found):
-        say("Until some of a model's answers are recorded, its likely cost omits thinking, which can multiply it.")
+        say("Until some of a model's answers are recorded, the length of its replies and thinking is a guess.")
     if book.analysts.screen:
         say(f"Questions that depend on missing answers of the screen, {book.analysts.screen}, are not included.")
 

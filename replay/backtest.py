@@ -72,6 +72,8 @@ class Backtest(Engine):
         desk, model = Desk(book, runtime), predictor(book)
         self.warmed = data.past.warm(desk, model) if data.past else False
         """Whether the earlier data sufficed to warm the indicators."""
+        self.earlier_texts = data.past.vet_texts(desk) if data.past else []
+        """Texts from before the start, each followed by the decisions on it. They are not logged."""
         verdicts = ReplayGateway(book, RecordedVerdicts(), {}) if verdicts is None else verdicts
         venue = SimulatedExchange(book) if venue is None else venue
         super().__init__(desk, venue, verdicts, NoLog() if sink is None else sink, model)

@@ -1,4 +1,4 @@
-"""Warms a replay's indicators on the market data before its start. Nothing else in the book sees that data.
+"""Warms a replay's indicators on the prices before its start, and gives its voters the latest texts from then.
 
 A live book gets its history as a command, which must be signed, small, and safe after a gap. A replay continues at the
 very next row, so its indicators are set directly, and a rule keeps the bars that are still forming.
@@ -12,22 +12,29 @@ from itertools import compress
 
 import numpy as np
 
+from quorum.agents.common.calendar import clocks
 from quorum.agents.common.indicators import REGIME_BARS, learn
-from quorum.agents.common.records import BARS
+from quorum.agents.common.records import BARS, PRICE
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Floats, Frame
 from quorum.agents.series.bars import CLOSE, DUE, HIGH
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule
 from quorum.agents.state.market import bars_needed
+from quorum.agents.voting import questions
 from quorum.replay.ports import Predictor
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.storage.history import bar_tables
 from quorum.storage.replayed import WarmUp
+
+TOOL_TEXTS_NS = 30 * NS_PER_DAY
+"""How far before the start a voter with tools finds texts."""
 
 
 class Past:
@@ -37,9 +44,10 @@ class Past:
         """Find where the data begins. There may be none."""
         self._archive, self._book, self._end = archive, book, start_ns or 0
         self._members = np.array([each.is_member(self._end) for each in book.instruments])
-        whole = self._open(from_ns)
+        whole = self._whole = self._open(from_ns)
         self._first: int = next((frame.observed_at.item(0) for frame in (whole.frames() if whole else ())), self._end)
         self._found: dict[tuple[int, int], tuple[Archive | None, list[Floats]]] = {}
+        self._texts_since: dict[int, list[Event]] = {}
         self._wanted_from = self._end
 
     def __bool__(self) -> bool:
@@ -59,6 +67,8 @@ class Past:
         for frame in source.unsplit_frames() if source else ():
             times.update(frame.observed_at.tobytes())
             values.update(frame.values.tobytes())
+        for text in self._texts(self._book):
+            values.update(encode(text))
         return sha256(times.digest() + values.digest()).hexdigest()
 
     def warm(self, desk: Desk, predictor: Predictor | None) -> bool:
@@ -92,6 +102,41 @@ class Past:
                 predictor.features.advance(frame)
             is_enough &= is_warm(predictor.features.graph, predictor.features.values, self._members)
         return is_enough
+
+    def vet_texts(self, desk: Desk) -> list[Event]:
+        """Let a warm desk vet the earlier texts, and return each with the decisions on it. None causes a question.
+
+        A claim of a crash is checked against the last close before the start.
+        """
+        events: list[Event] = []
+        if not (texts := self._texts(desk.book)):
+            return events
+        prices = desk.market.state.rows[:, PRICE]
+        before = prices.copy()
+        for k, bars in enumerate(self._latest(desk.book.features.bar_s, REGIME_BARS)[1]):
+            prices[k] = bars[-1, CLOSE] if len(bars) else 0.0
+        for text in texts:
+            events += text, *(decisions := desk.handle(text))
+            for decision in decisions:
+                if isinstance(decision, NewsVetted):
+                    desk.market.on_news_vetted(decision)
+                    questions.include(desk.voting, decision)
+                elif isinstance(decision, NewsDiscarded):
+                    questions.on_news_discarded(desk.voting, decision)
+        prices[:] = before  # no order may rest on a price from before the start
+        return events
+
+    def _texts(self, book: Book) -> list[Event]:
+        """Return at least the texts that a book's first question can show. Its window counts in trading time."""
+        if not (book.asked and self._whole):
+            return []
+        window, distinct = book.text.window_min * NS_PER_MIN, set(clocks(book).values())
+        since = self._end - max(window, TOOL_TEXTS_NS if book.has_tools else 0)
+        while since > self._first and any(clock.age(since, self._end) < window for clock in distinct):
+            since -= NS_PER_DAY
+        if since not in self._texts_since:
+            self._texts_since[since] = list(self._whole.texts(max(since, self._first)))
+        return self._texts_since[since]
 
     def frames(self, graph: Graph) -> Iterable[Frame]:
         """Return the data on which the series of a rule or a model warm up."""

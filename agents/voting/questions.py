@@ -104,15 +104,19 @@ def _remember(voting: Voting, event: Event, source: str, text: str) -> None:
     texts.append(SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut))
 
 
-def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterable[Event]:
-    """Include the text in questions from now on, and ask at once about the instruments that it concerns."""
-    state = voting.state.questions
+def include(voting: Voting, event: NewsVetted) -> None:
+    """Include a vetted text in questions from now on."""
     vetted = event.text or event.cause
-    for seen in reversed(state.texts):
+    for seen in reversed(voting.state.questions.texts):
         if seen.id == vetted:
             seen.vetted, seen.sentiment = True, event.sentiment
             break
-    now, due = event.observed_at, []
+
+
+def on_news_vetted(voting: Voting, event: NewsVetted) -> Iterable[Event]:
+    """Include the text, and ask at once about the instruments that it concerns."""
+    include(voting, event)
+    state, now, due = voting.state.questions, event.observed_at, []
     for index in voting.view.concerned(event.key).values() if voting.book.analysts.on_news else ():
         rested = now - state.news_asked_at[index] >= _news_cooldown(voting)
         if rested and voting.view.clocks[index].age(voting.view.market.seen.item(index, SEEN_AT), now) <= voting.every:

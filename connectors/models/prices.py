@@ -27,6 +27,12 @@ MARGIN_TOKENS = 4096
 """Maximum number of tokens that a provider adds to a prompt: the answer's schema, message framing and a correction."""
 _DEARER_THAN_LISTED = re.compile(r"(eu|apac|jp|au)\.(?!anthropic\.|amazon\.nova-2)")
 """Bedrock's profiles that cost more than in the United States, whose price the list gives for them."""
+ANSWER_TOKENS = 250
+THINKING_TOKENS = {"none": 0, "minimal": 100, "low": 500, "medium": 1_500, "high": 4_000, "xhigh": 8_000, "max": 12_000}
+"""Guesses of how long a model thinks about one question, by its effort. They are not measured."""
+_THINKS_UNASKED = re.compile(
+    r"\b(o[1-9]|r1|qwq|qwen3|gpt-([5-9]|oss)|gemini-(2\.5|[3-9])|grok-[4-9]|magistral|reason(er|ing)|thinking)\b"
+)
 
 
 class Cached(NamedTuple):
@@ -125,6 +131,14 @@ def _listed(settings: ModelSettings, *, in_batch: bool) -> Price | None:
 
 def _base(rate: Decimal | TieredPrices) -> Decimal:
     return rate if isinstance(rate, Decimal) else rate.base
+
+
+def likely_reply_tokens(settings: ModelSettings) -> int:
+    """Return a guess of the tokens in a reply, with the thinking that the model's settings or its name suggest."""
+    is_asked = re.search("think|reasoning", extra := str(settings.extra_body)) and "disabled" not in extra
+    thinks = is_asked or _THINKS_UNASKED.search(settings.model_id.lower())
+    effort = settings.reasoning_effort or ("medium" if thinks else "none")
+    return min(ANSWER_TOKENS + THINKING_TOKENS[effort], settings.most_reply_tokens)
 
 
 def worst_tokens(rendered_bytes: int) -> int:

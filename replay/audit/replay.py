@@ -191,8 +191,8 @@ class Repeated:
         past = Past(archive, book, start_ns, used.first_ns)
         if not past.equals(used):
             raise DivergedError(
-                f"{archive}: the prices on which the run warmed up have changed; use --archive to name the one that"
-                " was replayed"
+                f"{archive}: the prices or texts on which the run warmed up have changed; use --archive to name the"
+                " one that was replayed"
             )
         return past
 

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models import comprehend
 from quorum.connectors.models.answers import ANSWER_SCHEMA
-from quorum.connectors.models.prices import price_of, worst_calls, worst_cost, worst_tokens
+from quorum.connectors.models.prices import likely_reply_tokens, price_of, worst_calls, worst_cost, worst_tokens
 from quorum.connectors.models.prompts import likely_tokens, render, sent_bytes, tokens_by_part
 from quorum.connectors.voters import computed, offline_voters
 from quorum.connectors.voters.protocol import abstention
@@ -36,8 +36,6 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.known import Known
 
-LIKELY_REPLY_TOKENS = 250
-"""Estimated length of an answer if none of the model's answers is recorded."""
 LIKELY_CALLS = 12
 """Estimated number of calls of a voter that takes steps, until some of its answers are recorded."""
 MOSTLY = 0.5
@@ -100,6 +98,10 @@ def missing(
     collector = Collector(gateway, book.analysts.screen, ask)
     past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
     run = Backtest(wants, Data.streamed(source, past), collector, sink=known)
+    if known:
+        for event in run.earlier_texts:
+            known.journal(event)
+            known.derived(event)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
         run.stop = stopping.is_set()
@@ -201,7 +203,7 @@ def estimate_of(book: Book, model: str, left: Iterable[VerdictRequested], record
         sizes.append(sent_bytes(render(one)) + added)
         likely.append(measured or likely_calls * tokens.total())
         parts.update(tokens)
-    reply = recorded.mean_tokens(model, "reply_tokens") or likely_calls * LIKELY_REPLY_TOKENS
+    reply = recorded.mean_tokens(model, "reply_tokens") or likely_calls * likely_reply_tokens(settings)
     worst = calls * sum((worst_cost(price, size, settings.most_reply_tokens) for size in sizes), NOTHING)
     return Estimate(
         model=model,

@@ -180,9 +180,9 @@ class Archive:
         first, last = self.span
         return (last - now) / (now - first) if now > first else 0.0
 
-    def texts(self) -> Iterator[Event]:
+    def texts(self, since_ns: int = 0) -> Iterator[Event]:
         """Return tweets and news in the total order, limited to the book's text keys if it names any."""
-        return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None)
+        return self._events(TEXT_KINDS, frozenset(self._book.text.keys) or None, since_ns)
 
     def funding(self) -> Iterator[Event]:
         """Return the rates of the book's perpetuals from the first price on; an earlier one would start the run."""
@@ -302,9 +302,9 @@ class Archive:
     def _record_digest(self, file: SourceFile, data: pa.Buffer) -> None:
         self._digests[file.name] = sha256(data).hexdigest()
 
-    def _events(self, kinds: tuple[str, ...], keys: frozenset[str] | None) -> Iterator[Event]:
-        files = [file for file in self.files if file.kind in kinds]
-        return read_events(file_sequences(files), keys, self._start_ns, self._end_ns)
+    def _events(self, kinds: tuple[str, ...], keys: frozenset[str] | None, since_ns: int = 0) -> Iterator[Event]:
+        files = [file for file in self.files if file.kind in kinds and file.hi >= since_ns]
+        return read_events(file_sequences(files), keys, max(self._start_ns, since_ns), self._end_ns)
 
     def _input(self, kind: str, files: Sequence[SourceFile]) -> Input:
         named = prefetch(sorted(files, key=lambda file: file.name), self._row_filter)

@@ -52,7 +52,7 @@ def test_estimate_prints_the_cost_without_calling_a_model(tmp_path: Path, stub: 
     assert (result.code, result.err) == (0, "")
     assert f" {QUESTIONS} " in result.out
     assert "$10 per day" in result.out
-    assert "omits thinking" in result.out
+    assert "thinking is a guess" in result.out
     boundless = quorum(
         "models",
         "record",

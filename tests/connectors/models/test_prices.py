@@ -11,7 +11,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, strict_schema
-from quorum.connectors.models.prices import MARGIN_TOKENS, Cached, Price, price_of, worst_cost, worst_tokens
+from quorum.connectors.models.prices import (
+    MARGIN_TOKENS,
+    Cached,
+    Price,
+    likely_reply_tokens,
+    price_of,
+    worst_cost,
+    worst_tokens,
+)
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.voters import Provider
 from quorum.schemas.errors import BookError
@@ -93,3 +101,13 @@ def test_a_call_never_costs_more_than_its_worst_case(text: str, added: int, most
 def test_the_token_margin_covers_the_answer_schema_and_its_wrapping() -> None:
     form = json.dumps([strict_schema(), TOOL, TOOL_TEXT])
     assert len(form.encode()) + 1024 <= MARGIN_TOKENS
+
+
+def test_the_likely_reply_includes_thinking_up_to_its_limit() -> None:
+    plain, low, usual, cut = (
+        likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-4o-mini")),
+        likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-5-mini", reasoning_effort="low")),
+        likely_reply_tokens(ModelSettings(kind="openai", model_id="gpt-5-mini")),
+        likely_reply_tokens(ModelSettings(kind="openai", model_id="o3", max_reply_tokens=300)),
+    )
+    assert plain < cut == 300 < low < usual

@@ -81,6 +81,8 @@ def demo(
             _introduce(read, out / "archive", cassette, yes=yes)
         run_replay(read, Settings(archive=out / "archive", out=out / "run", cassette=cassette))
         freeze()
+    if model:
+        _require_votes(out / "run")
     say("", "Try next:")
     print_columns((f"  {command}", f"# {shows}") for command, shows in _next_steps(out, model).items())
 
@@ -144,7 +146,7 @@ def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     cost, endpoint = estimate_of(book, name, left, known.recorded), book.models[name].endpoint
     with interruptible(), Recording(book, cassette, "demo") as recording:
         if cost.worst_usd:
-            likely = f"${cost.likely_usd:,.2f}, or more if the model thinks"
+            likely = f"${cost.likely_usd:,.2f}"
             tell(f"{len(left):,} questions will likely cost {likely}; at most ${MODEL_BUDGET_USD} a day")
             confirm("Make these calls?", "this demo costs money and", yes=yes)
         say(f"Asking {name} the first of {len(left):,} questions.")
@@ -155,6 +157,19 @@ def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     elif not is_answer(first):
         advice = f"; check that the server at {endpoint} is running and has this model" if endpoint else ""
         fail(f"{name} does not answer ({in_words(first.reason, first.detail)}){advice}")
+
+
+def _require_votes(run: Path) -> None:
+    """Exit 1 if most questions got no vote, because the result then says nothing about the model."""
+    from quorum.reports.measures.answers import in_words
+    from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
+    from quorum.storage.log import JOURNAL
+    from quorum.storage.rundir import RunDir
+
+    failed = list(RunDir(run).events(JOURNAL, VerdictFailed))
+    if len(failed) > (given := len(list(RunDir(run).events(JOURNAL, VerdictGiven)))):
+        why = in_words(failed[0].reason, failed[0].detail)
+        fail(f"{len(failed):,} of {len(failed) + given:,} questions got no vote ({why}); try another model")
 
 
 def _next_steps(out: Path, model: str) -> dict[str, str]:

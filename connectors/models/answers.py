@@ -27,6 +27,8 @@ TOOL_TEXT = "Give your vote on the question. Call this once, with all that you h
 MAX_ANSWER_BYTES = 200_000
 """Maximum size of an answer. An answer with every text at its limit is longer, but no model writes one."""
 MAX_REASON_CHARS = 300
+CASH, ROUNDING = "CASH", 0.02
+"""Models like to list cash among the weights. It is ignored, unless it exceeds the rest by more than rounding."""
 OPTIONAL = ("size_hint", "stop_price", "target_price", "horizon_ms")
 """Fields that may be null."""
 _BLANK = {"key_factors": (), "risk_note": ""}
@@ -210,12 +212,16 @@ def _of_weights(fields: dict[str, Any], symbols: Symbols) -> dict[str, Any]:
     """Return the fields of an opinion on a portfolio. An unknown symbol may stand for another, which would be sold."""
     if not isinstance(weights := fields.get("weights"), dict) or fields.keys() & {"action", "keeps", *OPTIONAL}:
         raise _unfit("", "a vote on the portfolio has reasoning, weights by symbol and confidence")
+    cash = [weights.pop(name) or 0 for name in list(weights) if name.upper() == CASH and name not in symbols]
     for symbol, weight in weights.items():
         if symbol not in symbols:
             raise _unfit("weights", f"use only the question's symbols, such as {next(iter(symbols))}")
         if weight is not None and (type(weight) not in (int, float) or not -symbols[symbol] <= weight <= 1):
             raise _unfit("weights", f"that of {symbol} must be a fraction from {-symbols[symbol]} to 1")
     given = {symbol: weight for symbol, weight in weights.items() if weight is not None}
+    rest = 1 - sum(given.values())
+    if any(type(each) not in (int, float) or not 0 <= each <= rest + ROUNDING for each in cash):
+        raise _unfit("weights", "cash is what the other weights leave of 1, so leave it out")
     return fields | {"action": "HOLD", "weights": given, "keeps": [each for each in weights if each not in given]}
 
 

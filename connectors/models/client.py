@@ -8,7 +8,7 @@ do not count. An invalid answer is never turned into an opinion.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from decimal import Decimal
 from hashlib import sha256
 from typing import Any, NamedTuple
@@ -58,11 +58,13 @@ _Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
 
 class Step(NamedTuple):
-    """The place of a call in a session, if it has one. The fields are those of `ModelCallStarted`."""
+    """The place of a call in a session, if it has one. The first fields are those of `ModelCallStarted`."""
 
     session: str = ""
     number: int = 0
     sent: str = ""
+    looked_up: Sequence[str] = ()
+    """The texts that tools have returned before it."""
 
     def marked(self, started: ModelCallStarted) -> ModelCallStarted:
         """Return the start of a call as this step."""
@@ -176,7 +178,7 @@ class ModelClient:
             if isinstance(reply, CallError):
                 self._room.fit(reply, limit)
                 return reply, reply.reply
-            return _read(reply, request), reply
+            return _read(reply, request, step.looked_up), reply
 
         started = self.start_event(request, corrected(rendered, correction), attempt, limit)
         return self._paid(request, step.marked(started), ask, until)
@@ -274,9 +276,9 @@ class ModelClient:
         )
 
 
-def _read(reply: Reply, request: VerdictRequested) -> Opinion | CallError:
+def _read(reply: Reply, request: VerdictRequested, looked_up: Sequence[str] = ()) -> Opinion | CallError:
     try:
-        return scaled_back(opinion_in(reply.arguments, request), request)
+        return scaled_back(opinion_in(reply.arguments, request, looked_up), request)
     except UnfitError as unfit:
         return CallError("unparsable", str(unfit), may_retry=True)
 

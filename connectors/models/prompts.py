@@ -29,6 +29,7 @@ from quorum.schemas.events.verdicts import (
     PricePart,
     Question,
     TextPart,
+    ToolCalled,
 )
 from quorum.schemas.prompts import QUESTION, SLOT, SLOTS, TEXTS, Slot, parts_of, slot_of
 
@@ -48,7 +49,11 @@ TEXT_CHARS = 4_000
 """Maximum length of one quoted text, including escapes."""
 ALL_TEXTS_CHARS = 32_000
 """Maximum length of all quoted texts together; older texts are left out."""
-SOURCE_CHARS = 100
+SOURCE_CHARS, CALL_CHARS = 100, 1_000
+REPLAYED = "recorded reply of"
+"""Begins the name of a step that repeats a model's reply."""
+WITH_RESULTS = "the prompt and the results above"
+"""Stands in the log for what `with_results` returns."""
 
 
 class Rendered(NamedTuple):
@@ -67,6 +72,16 @@ def render(request: Question) -> Rendered:
         user = "".join(text for _, text in _portfolio_pieces(request)).lstrip()
         return Rendered(f"{instruction}\n\n{RULES}\n\n{WEIGHTS_FORM}", user, symbols)
     return Rendered(f"{instruction}\n\n{RULES}", "".join(text for _, text in _pieces(request)))
+
+
+def with_results(prompt: Rendered, steps: Iterable[ToolCalled]) -> Rendered:
+    """Return a prompt followed by what a model has looked up."""
+    results = (
+        f"\n\nResult of {quoted(f'{each.tool} {each.arguments}', CALL_CHARS)}:\n> " + each.result.replace("\n", "\n> ")
+        for each in steps
+        if not each.tool.startswith(REPLAYED)
+    )
+    return prompt._replace(user=prompt.user + "".join(results))
 
 
 def tokens_by_part(request: Question) -> Counter[str]:

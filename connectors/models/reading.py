@@ -9,12 +9,14 @@ from __future__ import annotations
 import html
 import json
 import re
+from collections.abc import Sequence
 from itertools import islice
 
-from quorum.connectors.models.answers import MAX_ANSWER_BYTES, UnfitError, parse
+from quorum.connectors.models.answers import CASH, MAX_ANSWER_BYTES, UnfitError, parse
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.voters.portfolio import symbols_of
 from quorum.connectors.voters.protocol import Opinion
+from quorum.schemas.events.parts import Passage
 from quorum.schemas.events.verdicts import TextPart, VerdictRequested
 
 MAX_OBJECTS = 50
@@ -50,13 +52,13 @@ def without_thinking(text: str) -> str:
     return _OPENS.split(rest, maxsplit=1)[0]
 
 
-def opinion_in(text: str, request: VerdictRequested) -> Opinion:
-    """Return the only answer in a reply without thinking. Raises UnfitError."""
+def opinion_in(text: str, request: VerdictRequested, looked_up: Sequence[str] = ()) -> Opinion:
+    """Return the only answer in a reply without thinking. `looked_up` has the texts from tools. Raises UnfitError."""
     answer, symbols = _only_object(text), symbols_of(request)
     opinion = parse(answer, symbols)
-    parts = [part for part in as_shown(request).prompt if type(part) is TextPart]
-    texts = _letters("".join([*(part.text for part in parts), *(part.source for part in parts)]))
-    marks = [f"weights{symbol}" for symbol in symbols] or [f"action{opinion.action}"]
+    parts = [part for part in as_shown(request).prompt if isinstance(part, TextPart | Passage)]
+    texts = _letters("".join([*(part.text for part in parts), *looked_up, *(part.source for part in parts)]))
+    marks = [f"weights{symbol}" for symbol in (*symbols, CASH)] if symbols else [f"action{opinion.action}"]
     is_planted = any(_letters(mark) in texts for mark in marks)
     is_reworded = is_planted and _letters(opinion.reasoning) in texts
     if is_reworded or _letters(answer) in texts:

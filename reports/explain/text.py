@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import msgspec
 
+from quorum.connectors.models.prompts import WITH_RESULTS
 from quorum.formats import moment
 from quorum.reports.explain.describe import (
     describe,
@@ -154,12 +155,13 @@ def _prompt(why: Why) -> Iterator[str]:
 
 def _call_lines(call: Call) -> list[str]:
     started, ended = call.started, call.ended
-    is_own = started.session or started.sent
-    same = "is the prompt above" if call.sent_is_prompt else "IS NOT the prompt above"
+    is_own = (started.session or started.sent) and started.sent != WITH_RESULTS
+    what = "for the question above" if is_own else started.sent or "the prompt above"
     head = [
         f"{started.provider} {started.model_id}, {moment(started.observed_at)} UTC",
         f"parameters {started.parameters_sha256}",
-        *(_block("sent:", _lines(started.sent)) if is_own else [f"sent sha256 {started.sent_sha256}: {same}"]),
+        f"sent sha256 {started.sent_sha256}: {'is' if call.sent_is_prompt else 'IS NOT'} {what}",
+        *(_block("sent:", _lines(started.sent)) if is_own else ()),
     ]
     if ended is None:
         return [

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.voting.prompt import digest_of
-from quorum.connectors.models.prompts import Rendered, render, sent_sha256
+from quorum.connectors.models.prompts import WITH_RESULTS, Rendered, render, sent_sha256, with_results
 from quorum.connectors.models.provider import corrected
 from quorum.reports.explain.evidence import Answer, Signal
 from quorum.reports.explain.finding import Finder, Span, id_prefix_mark, mark_of
@@ -54,7 +54,10 @@ class Call(msgspec.Struct, frozen=True, kw_only=True):
     started: ModelCallStarted
     ended: ModelCallEnded | None = None
     sent_is_prompt: bool
-    """Whether the digest of what was sent matches the prompt as it is rendered now. Not checked in a session."""
+    """Whether the digest of what was sent matches the prompt as it is rendered now, with any tools' results.
+
+    The log has only the end of a conversation, so for a turn in one, the digest of its question is compared.
+    """
 
 
 class Cited(msgspec.Struct, frozen=True, kw_only=True):
@@ -108,14 +111,15 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
     recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
     signal: Signal | None = _first(place, "question", verdict.question, span, *get_args(Signal))
     prompt = render(request) if request else None
+    steps = _tool_calls(place, verdict)
     return Why(
         verdict=verdict,
         request=request,
         system=prompt.system if prompt else "",
         user=prompt.user if prompt else "",
         prompt_is_recorded=request is None or _is_recorded(request, verdict),
-        calls=_calls(place, recorded or verdict, prompt),
-        tool_calls=tuple(_tool_calls(place, verdict)),
+        calls=_calls(place, recorded or verdict, prompt, steps),
+        tool_calls=tuple(steps),
         recorded=recorded,
         cited=tuple(_cited(place, request, archives)) if request else (),
         vote=signal,
@@ -154,7 +158,7 @@ def _is_recorded(request: VerdictRequested, verdict: Answer) -> bool:
     return digest == request.prompt_sha256 and verdict.prompt_sha256 in ("", digest)
 
 
-def _calls(place: Finder, verdict: Answer, prompt: Rendered | None) -> tuple[Call, ...]:
+def _calls(place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[ToolCalled]) -> tuple[Call, ...]:
     """Return the calls behind a verdict, in order, each checked against the prompt that it must have sent.
 
     A repeated answer has no calls of its own. It gets those of the newest recorded question with the same model, prompt
@@ -167,11 +171,11 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None) -> tuple[Cal
     for started in sorted(starts, key=lambda event: (event.observed_at, event.attempt)):
         before = calls[-1].ended if calls and started.attempt > 1 else None
         wrong = before.detail if before and before.outcome == "unparsable" else ""
-        sent = (
-            prompt is None
-            or bool(started.session or started.sent)
-            or started.sent_sha256 == sent_sha256(corrected(prompt, wrong))
-        )
+        if prompt and (started.sent == WITH_RESULTS or not (started.session or started.sent)):
+            own = {each.step: each for each in steps if each.session == started.session}
+            sent = started.sent_sha256 == sent_sha256(corrected(with_results(prompt, own.values()), wrong))
+        else:
+            sent = verdict.prompt_sha256 in ("", started.prompt_sha256)
         calls.append(Call(started=started, ended=ends.get(started.id), sent_is_prompt=sent))
     return tuple(calls)
 

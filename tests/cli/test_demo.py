@@ -63,6 +63,11 @@ def test_a_model_decides_without_a_book_and_is_asked_once(tmp_path: Path) -> Non
 
         paid = quorum(*args, f"--model=openai:gpt-4o-mini@{stub.url}")
         assert (paid.code, "will likely cost" in paid.err, "--yes" in paid.err, stub.calls) == (2, True, True, calls)
+
+        stub.answer = lambda _: "No idea."
+        for _ in range(2):  # also from the cassette
+            invalid = quorum(*args, "--seed=3")
+            assert (invalid.code, "got no vote" in invalid.err) == (1, True)
     down = quorum(*args, "--seed=2")
     assert (down.code, down.err.count("\n"), f"server at {stub.url} is running" in down.err) == (1, 1, True)
     assert "PROVIDER:MODEL" in refusal(*args, "--model=qwen3")

@@ -22,20 +22,15 @@ from msgspec.structs import replace
 from quorum.connectors.archive.tidy import tidied
 from quorum.connectors.models.agent.tools import Lookup, ToolError, query_of, result_of
 from quorum.connectors.models.budget import OverBudgetError
-from quorum.connectors.models.chat import Chat, Turn
+from quorum.connectors.models.chat import Chat, Message, Turn
 from quorum.connectors.models.client import MIN_CALL_S, Call, Emit, ModelClient, Step, failure_of
 from quorum.connectors.models.dialect import MAX_LESSONS
+from quorum.connectors.models.prompts import REPLAYED
 from quorum.connectors.models.provider import CallError, Reply, name_of
 from quorum.connectors.voters.protocol import Answer, Failure
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events.verdicts import (
-    ModelCallEnded,
-    ModelCallStarted,
-    TextPart,
-    ToolCalled,
-    VerdictRequested,
-)
+from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted, ToolCalled, VerdictRequested
 
 _FINAL = {"budget": HTTPStatus.PAYMENT_REQUIRED, "steps": HTTPStatus.FORBIDDEN}
 """Failures that nothing makes up for. Any later call would be paid for in vain."""
@@ -92,13 +87,13 @@ class Session:
         self.taken: Counter[str] = Counter()
         """Number of steps by kind: `tool` and `model`."""
         self.failures: dict[str, Failure] = {}
-        """What voids the answer, by what must succeed later to make up for it: the same messages, a call to the model
-        that rejected a request, or any call after one that the endpoint rejected."""
+        """What voids the answer. Only a reply to the same messages makes up for a failed or refused request."""
+        self.recorded: list[ToolCalled] = []
         self._changed = threading.Condition()
         self._under_way = self._replayed_ms = 0
         self._calls: list[Call] = []
         self._sent: Counter[str] = Counter()
-        self._texts: list[TextPart] = []
+        self._quoted: list[tuple[str, str]] = []
         self._error: QuorumError | None = None
 
     @contextmanager
@@ -132,22 +127,22 @@ class Session:
 
     def _record(self, number: int, tool: str, arguments: str, result: str) -> None:
         request, at = self.request, self.means.clock()
-        self.means.emit(
-            ToolCalled(
-                id=f"{self.id}/{number}",
-                key=request.book,
-                book=request.book,
-                cause=request.id,
-                occurred_at=at,
-                observed_at=at,
-                model=request.model,
-                session=self.id,
-                step=number,
-                tool=name_of(tool),
-                arguments=tidied("text", arguments),
-                result=tidied("text", result),
-            )
+        called = ToolCalled(
+            id=f"{self.id}/{number}",
+            key=request.book,
+            book=request.book,
+            cause=request.id,
+            occurred_at=at,
+            observed_at=at,
+            model=request.model,
+            session=self.id,
+            step=number,
+            tool=name_of(tool),
+            arguments=tidied("text", arguments),
+            result=tidied("text", result),
         )
+        self.means.emit(called)
+        self.recorded.append(called)
 
     def tool(self, name: str, arguments: str) -> tuple[str, bool]:
         """Return the result of a tool, and whether it is an error."""
@@ -157,17 +152,7 @@ class Session:
                 result, is_error = result_of(rows), False
             except ToolError as error:
                 rows, result, is_error = [], result_of([{"error": tidied("id", str(error))}]), True
-            self._texts.extend(
-                TextPart(
-                    cites=self.id,
-                    observed_at=0,
-                    source=row["source"] + row.get("title", ""),
-                    text=row["text"],
-                    sentiment=0.0,
-                )
-                for row in rows
-                if "text" in row
-            )
+            self._quoted += [(row["text"], row["source"] + row.get("title", "")) for row in rows if "text" in row]
             self._record(number, name, arguments, result)
             return result, is_error
 
@@ -178,7 +163,7 @@ class Session:
         with self._step("tool") as number:
             self._record(number, what, arguments, f"refused: {reason}")
             if what == "request":
-                self.failures[what] = Failure(reason="unavailable", detail=reason)
+                self.failures[_messages_in(arguments)] = Failure(reason="unavailable", detail=reason)
         return StepError(status, reason)
 
     def chat(self, chat: Chat) -> Reply:
@@ -192,11 +177,11 @@ class Session:
                 self._replayed_ms += recorded[0].latency_ms if recorded else 0
             if recorded:
                 ended = recorded[0]
-                self._record(number, f"recorded reply of {chat.model}", chat.latest, ended.reply)
+                self._record(number, f"{REPLAYED} {chat.model}", chat.latest, ended.reply)
                 reply = Reply(text=ended.reply, prompt_tokens=ended.prompt_tokens, reply_tokens=ended.reply_tokens)
             else:
                 reply = self._paid(client, chat, Step(self.id, number, chat.latest))
-            for made_up in (_subject(chat), f"request to {chat.model}", "request"):
+            for made_up in (_subject(chat), repr(chat.messages)):
                 self.failures.pop(made_up, None)
             turn = msgspec.json.decode(reply.text, type=Turn)
             if turn.finish_reason == "length" and not (turn.content.strip() or turn.calls):
@@ -221,8 +206,7 @@ class Session:
             if not error.is_reworded:
                 break
         assert isinstance(error, CallError)  # noqa: S101
-        is_about_request = error.complaint and not error.may_retry  # the program may well ask in another form
-        self.failures[f"request to {chat.model}" if is_about_request else _subject(chat)] = failure_of(error)
+        self.failures[_subject(chat)] = failure_of(error)
         raise StepError(HTTPStatus.SERVICE_UNAVAILABLE if error.may_retry else HTTPStatus.BAD_REQUEST, error.detail)
 
     def read_chat(self, body: bytes) -> Chat:
@@ -237,9 +221,9 @@ class Session:
         raise self.refusal("request", body.decode(errors="replace"), HTTPStatus.BAD_REQUEST, reason)
 
     @property
-    def with_texts(self) -> VerdictRequested:
-        """The request with the texts that tools have returned. An answer must not be copied from those either."""
-        return replace(self.request, prompt=(*self.request.prompt, *self._texts))
+    def texts(self) -> list[str]:
+        """The texts that tools have returned, and then their sources. An answer must not be copied from them."""
+        return [each for column in zip(*self._quoted, strict=True) for each in column]
 
     def end(self, answer: Answer) -> Answer:
         """Wait for the steps under way, and add their cost to an answer. Raises QuorumError if data or log failed."""
@@ -263,3 +247,11 @@ class Session:
 def _subject(chat: Chat) -> str:
     """Return a digest of a request's model and messages, which a retry with other settings shares."""
     return Chat(model=chat.model, messages=chat.messages).sha256
+
+
+def _messages_in(body: str) -> str:
+    """Return the messages of a refused request as a key; if they are unreadable, one that no later request has."""
+    try:
+        return repr(msgspec.convert(msgspec.json.decode(body, type=dict).get("messages"), list[Message]))
+    except (msgspec.DecodeError, RecursionError, UnicodeError):
+        return "request"

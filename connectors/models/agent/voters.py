@@ -24,7 +24,7 @@ from quorum.connectors.models.chat import Chat, Message, Offer, Turn
 from quorum.connectors.models.client import SPARE_S, Step
 from quorum.connectors.models.mask import as_shown, scaled_back
 from quorum.connectors.models.own.process import STDERR, kill_group, untrusted
-from quorum.connectors.models.prompts import quoted, render
+from quorum.connectors.models.prompts import WITH_RESULTS, render, with_results
 from quorum.connectors.models.provider import name_of, quotable
 from quorum.connectors.models.reading import opinion_in
 from quorum.connectors.voters.protocol import Answer, no_opinion
@@ -37,7 +37,6 @@ RESEARCH = (
     "Before you are asked for that answer, you may call the tools to look up what the question lacks. Calls left:"
     " {left}. Do not answer yet: once you know enough, say only DONE."
 )
-CALL_CHARS = 1_000
 _INHERITED = ("PATH", "LANG", "LC_ALL", "LD_LIBRARY_PATH")
 """All that a program gets of the environment, which holds the keys of providers and venues."""
 
@@ -78,22 +77,21 @@ class ToolVoter(SteppingVoter):
 
     def _answer(self, session: Session) -> Answer:
         ((name, client),), settings = self._means.clients.items(), self._means.settings
-        prompt, found, half = render(session.request), "", (time.monotonic() + session.until) / 2
+        prompt, half = render(session.request), (time.monotonic() + session.until) / 2
         tools = [Offer(function_of(each)) for each in settings.tool_names]
         try:
             while (left := settings.most_steps - session.taken["tool"]) and time.monotonic() < half:
-                user = f"{prompt.user}{found}\n\n{RESEARCH.format(left=left)}"
+                user = f"{with_results(prompt, session.recorded).user}\n\n{RESEARCH.format(left=left)}"
                 chat = Chat(model=name, messages=[Message("system", prompt.system), Message("user", user)], tools=tools)
                 calls = json.decode(session.chat(chat).text, type=Turn).calls[:left]
                 for call in calls:
-                    result = session.tool(call.name, call.arguments)[0].replace("\n", "\n> ")
-                    found += f"\n\nResult of {quoted(f'{call.name} {call.arguments}', CALL_CHARS)}:\n> {result}"
+                    session.tool(call.name, call.arguments)
                 if not calls:
                     break
         except StepError as error:
             return no_opinion("timeout", str(error))  # the session has any other reason
-        step = Step(session.id, session.taken.total() + 1, "the prompt and the results above")
-        return client.vote(session.with_texts, prompt._replace(user=prompt.user + found), session.until, step)
+        step = Step(session.id, session.taken.total() + 1, WITH_RESULTS, session.texts)
+        return client.vote(session.request, with_results(prompt, session.recorded), session.until, step)
 
 
 class ProgramVoter(SteppingVoter):
@@ -115,7 +113,7 @@ class ProgramVoter(SteppingVoter):
             text, error = _read(Path(home, "answer")), _read(Path(home, "error"))
         if failure or not text:
             return failure or no_opinion("unavailable", quotable(error) or f"{code.file} ended without an answer")
-        answer = answer_of(text, lambda said: scaled_back(opinion_in(said, session.with_texts), request))
+        answer = answer_of(text, lambda said: scaled_back(opinion_in(said, request, session.texts), request))
         return replace(answer, model_version=name_of(str(code)))
 
     def _run(self, session: Session, home: str, variables: dict[str, str]) -> Answer | None:

@@ -54,6 +54,7 @@ def test_the_schemas_take_what_the_parser_takes() -> None:
     "text",
     [
         *map(reply, (None, [0.5], {"APPL": 0.1}, {"AAPL": -0.1}, {"AAPL": True}, {"AAPL": float("nan")})),
+        *map(reply, ({"AAPL": 0.9, "CASH": 0.9}, {"CASH": "all"})),
         json.dumps(VOTE),
         f"{reply({})} or {reply({'AAPL': 1})}",
         reply({"MSFT": 1}),
@@ -76,3 +77,8 @@ def test_a_mask_hides_names_levels_and_order_and_weights_find_their_way_back() -
         assert scaled_back(opinion_in(reply({apple: None}), request), request).keeps == (AAPL,)
         symbols.add(apple)
     assert symbols == {"ASSET1", "ASSET2"}
+
+
+@pytest.mark.parametrize("name", ["CASH", "cash"])
+def test_cash_among_the_weights_is_the_rest(name: str) -> None:
+    assert opinion_in(reply({"AAPL": 0.3, name: 0.7}), asked()).weights == {"AAPL": 0.3}

@@ -183,11 +183,12 @@ def test_a_caveat_names_its_entrant_unless_all_share_it() -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(("other", "code"), [("1 / 0", 1), ("False", 0)])
 def test_a_consensus_with_its_own_questions_is_paid_for_only_if_it_can_be_ranked(other: str, code: int) -> None:
-    Path("p.md").write_text("---\nname: p\nversion: 1\nsha256: draft\n---\nVote.\n---\n{{default}}\n{{account}}\n")
+    head = "---\nname: p\nversion: 1\nshows: [price]\nsha256: draft\n---\n"
+    Path("p.md").write_text(head + "Vote.\n---\n{{close}}\n{{account}}\n")
     with stub_model() as stub:
         stub.answer = lambda _: json.dumps({"action": "BUY", "confidence": 0.9, "reasoning": "It rises."})
         args = f"--model=ollama:m@{stub.url}", "--samples=1", "--to=2017-07-22", "--set=analysts.prompt=p.md"
-        arena(*args, "--set=analysts.models=[]", "--set=models.unused={kind: openai, model_id: gpt-4o, batch: true}")
-        alone = stub.calls
+        unused = "--set=models.unused={kind: openai, model_id: gpt-4o, batch: true}"
+        alone = json.loads(quorum("arena", "b.yaml", *args, unused, "--estimate", "--json").out)[0]["questions"]
         arena(*args, *voters(other=other), code=code)
     assert (stub.calls == alone) == bool(code)

@@ -133,6 +133,7 @@ def test_an_answer_after_a_failed_call_is_no_vote_unless_the_call_was_repeated(m
     with gateway.session() as careless, gateway.session() as patient:
         assert 200 not in (careless.chat(), patient.chat())
         model.status = 200
+        careless.chat(messages=[{"role": "user", "content": "Next."}])
         patient.chat()
         assert (type(careless.end().said), type(patient.end().said)) == (Failure, Opinion)
 
@@ -267,3 +268,11 @@ def test_settings_that_would_not_hold_are_refused(model: Scripted, settings: Any
 @pytest.mark.parametrize("name", ["trading_agents.py", "langgraph_agent.py"])
 def test_an_example_has_at_most_thirty_lines(name: str) -> None:
     assert len((Path(__file__).parents[4] / "examples" / name).read_text().splitlines()) <= 30
+
+
+def test_only_the_same_messages_make_up_for_a_request_that_the_endpoint_refused(model: Scripted) -> None:
+    gateway = Gateway(book_of(model))
+    with gateway.session() as careless, gateway.session() as patient:
+        assert careless.chat(n=2) == patient.chat(n=2) == 400
+        assert careless.chat(messages=[{"role": "user", "content": "Next."}]) == patient.chat() == 200
+        assert (type(careless.end().said), type(patient.end().said)) == (Failure, Opinion)

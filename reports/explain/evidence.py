@@ -19,7 +19,6 @@ from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, T
 from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, Side, forced_by
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import (
-    InstructionPart,
     QuestionAsked,
     VerdictFailed,
     VerdictGiven,
@@ -51,50 +50,27 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
     requests: tuple[VerdictRequested, ...] = ()
     """Questions that the verdicts answer."""
 
-    @property
-    def cites(self) -> tuple[str, ...]:
-        """Ids of the market events and texts that the models were shown, without duplicates."""
-        parts = (part for request in self.requests for part in request.prompt)
-        return tuple(dict.fromkeys(part.cites for part in parts if not isinstance(part, InstructionPart)))
-
 
 def explain(run_dir: Path, order_id: str) -> Evidence:
     """Return the evidence of one order of a run. Raises ArchiveError if the run has no such order."""
     run = RunDir(run_dir)
-    found = gather(run, Reasons.read(run, [order_id]), [order_id])
-    if order_id not in found:
+    trail = Reasons.read(run, [order_id]).trail(run, [order_id])
+    if not trail.orders:
         raise ArchiveError(f"{run_dir}: no order {order_id}; order ids are in log/orders.jsonl and trades.csv")
-    return found[order_id]
-
-
-def gather(run: RunDir, reasons: Reasons, order_ids: Iterable[str]) -> dict[str, Evidence]:
-    """Return the evidence of these orders: `reasons`, plus the questions and the venue's answers."""
-    venue: dict[str, list[OrderAnswer]] = {id: [] for id in order_ids if id in reasons.orders}
-    for event in run.events(JOURNAL, *get_args(OrderAnswer)):
-        venue.get(event.order, []).append(event)
-    verdicts = {
-        id: [reasons.answers[x.verdict] for x in reasons.votes(id) if x.verdict in reasons.answers] for id in venue
-    }
-    asked = {asked_id(x.cause) for each in verdicts.values() for x in each}
-    requests = requests_of(run.pick("verdict-requests", asked, QuestionAsked).values())
-    recalled = {each.cause: each for each in run.events("risk-decisions", TradesRecalled)}
-    approvals = run.pick("risk-decisions", {reasons.orders[id].approval for id in venue}, TradeApproved)
-    proposals = run.pick("proposals", {each.proposal for each in approvals.values()}, TradeProposed)
-    found = {}
-    for id, answers in venue.items():
-        approval, signal = approvals.get(reasons.orders[id].approval), reasons.chain(id)[2]
-        proposal = proposals.get(approval.proposal) if approval else None
-        found[id] = Evidence(
-            order=reasons.orders[id],
-            venue=tuple(answers),
-            approval=approval,
-            proposal=proposal,
-            recalled=recalled.get(proposal.id) if approval and proposal and not approval.reduce_only else None,
-            consensus=signal,
-            verdicts=tuple(verdicts[id]),
-            requests=tuple(requests[each.cause] for each in verdicts[id] if each.cause in requests),
-        )
-    return found
+    entries, requests = (
+        {each.proposal for each in trail.approvals if not each.reduce_only},
+        requests_of(trail.questions),
+    )
+    return Evidence(
+        order=trail.orders[0],
+        venue=tuple(each for each in run.events(JOURNAL, *get_args(OrderAnswer)) if each.order == order_id),
+        approval=next(iter(trail.approvals), None),
+        proposal=next(iter(trail.proposals), None),
+        recalled=next((each for each in run.events("risk-decisions", TradesRecalled) if each.cause in entries), None),
+        consensus=next(iter(trail.signals), None),
+        verdicts=tuple(trail.answers),
+        requests=tuple(requests[each.cause] for each in trail.answers if each.cause in requests),
+    )
 
 
 class Approval(msgspec.Struct, frozen=True, gc=False):
@@ -118,6 +94,17 @@ class Proposal(msgspec.Struct, frozen=True, gc=False):
     consensus: str = ""
 
 
+class Trail(NamedTuple):
+    """The whole events behind some orders."""
+
+    orders: list[OrderRequested]
+    approvals: Collection[TradeApproved]
+    proposals: Collection[TradeProposed]
+    signals: Collection[Signal]
+    answers: list[Answer]
+    questions: Collection[QuestionAsked]
+
+
 class Reasons(NamedTuple):
     """The decisions behind a set of orders, by id, without the questions: what `trades.csv` needs for every fill."""
 
@@ -138,6 +125,16 @@ class Reasons(NamedTuple):
         verdicts = {vote.verdict for signal in signals.values() for vote in signal.votes if vote.verdict}
         answers: dict[str, Answer] = run.pick(JOURNAL, verdicts, VerdictGiven, VerdictFailed)
         return cls(orders, approvals, proposals, signals, answers)
+
+    def trail(self, run: RunDir, order_ids: Iterable[str]) -> Trail:
+        """Read the whole events behind some of the orders, back to the questions."""
+        orders = [self.orders[id] for id in dict.fromkeys(order_ids) if id in self.orders]
+        approvals = run.pick("risk-decisions", {each.approval for each in orders}, TradeApproved).values()
+        proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
+        signals = {x.consensus: self.signals[x.consensus] for x in proposals if x.consensus in self.signals}.values()
+        answers = [found for each in signals for vote in each.votes if (found := self.answers.get(vote.verdict))]
+        questions = run.pick("verdict-requests", {asked_id(each.cause) for each in answers}, QuestionAsked).values()
+        return Trail(orders, approvals, proposals, signals, answers, questions)
 
     def chain(self, order_id: str) -> tuple[Approval | None, Proposal | None, Signal | None]:
         """Return what led to an order. From the first link that is missing from the log, all are None."""

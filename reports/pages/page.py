@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from hashlib import sha256
 from heapq import nlargest
+from itertools import chain
 from pathlib import Path
 from pickle import UnpicklingError
 from pkgutil import get_data
@@ -41,9 +42,8 @@ from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.decisions import BreakerTripped, TradeApproved, TradeProposed
+from quorum.schemas.events.decisions import BreakerTripped, TradeProposed
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import QuestionAsked, asked_id
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import TRIPS
 
@@ -196,19 +196,10 @@ def _evidence(results: Results) -> list[dict[str, object]]:
     if len(trips) > 3 * TRADES_EXPLAINED:
         trips = [*trips[:TRADES_EXPLAINED], *trips[-TRADES_EXPLAINED:], *largest]
     ids = (id for x in trips for id in (*x.entries.orders[:ORDERS_EXPLAINED], *x.exits.orders[-ORDERS_EXPLAINED:]))
-    orders = {id: reasons.orders[id] for id in ids if id in reasons.orders}
-    approvals = run.pick("risk-decisions", {each.approval for each in orders.values()}, TradeApproved).values()
-    proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
-    signals = {
-        each.consensus: reasons.signals[each.consensus] for each in proposals if each.consensus in reasons.signals
-    }
-    answers = [
-        found for each in signals.values() for vote in each.votes if (found := reasons.answers.get(vote.verdict))
-    ]
-    questions = run.pick("verdict-requests", {asked_id(each.cause) for each in answers}, QuestionAsked).values()
+    trail = reasons.trail(run, ids)
+    orders = {each.id for each in trail.orders}
     fills = (each.event for each in results.fills if each.order in orders)
-    events = *orders.values(), *approvals, *proposals, *signals.values(), *answers, *questions, *fills
-    return [{"event": each, "sentence": describe(each)} for each in events]
+    return [{"event": each, "sentence": describe(each)} for each in chain[Event](*trail, fills)]
 
 
 def _context(results: Results) -> dict[str, Any]:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from quorum.reports.explain.evidence import Reasons, explain, gather, shorten
+from quorum.reports.explain.evidence import Reasons, explain, shorten
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import Clamp, ConsensusReached, NewsVetted
@@ -52,7 +52,8 @@ def test_explains_an_order_down_to_the_cited_events(run: FakeRun) -> None:
     assert [verdict.id for verdict in proof.verdicts] == [vote.verdict for vote in signal.votes]
     assert [type(verdict) for verdict in proof.verdicts] == [VerdictGiven, VerdictGiven, VerdictFailed]
     assert [request.id for request in proof.requests] == [verdict.cause for verdict in proof.verdicts]
-    assert proof.cites == (f"{BTC}/bar60/{AT - NS_PER_MIN}", TWEET)
+    cites = {part.cites for request in proof.requests for part in request.prompt if hasattr(part, "cites")}
+    assert cites == {f"{BTC}/bar60/{AT - NS_PER_MIN}", TWEET}
     (text,) = (part for part in proof.requests[0].prompt if isinstance(part, TextPart))
     assert text.text == HOSTILE
     assert [type(event).__name__ for event in proof.venue] == ["OrderAccepted", "OrderFilled", "OrderCanceled"]
@@ -84,18 +85,16 @@ def test_explains_an_exit_without_a_vote_by_its_reason(run: FakeRun) -> None:
     proof = explain(run.write(), order.id)
     assert proof.proposal is not None
     assert proof.proposal.reason == "kill switch"
-    assert (proof.consensus, proof.verdicts, proof.requests, proof.cites) == (None, (), (), ())
+    assert (proof.consensus, proof.verdicts, proof.requests) == (None, (), ())
 
 
 def test_explains_only_the_requested_orders(run: FakeRun) -> None:
     orders = [run.order(BTC, AT + i * NS_PER_MS, "buy", "1", reason=f"reason {i}") for i in range(5)]
     root = run.write()
     read, ids = RunDir(root), [orders[1].id, orders[3].id, "unknown"]
-    found = gather(read, Reasons.read(read, ids), ids)
-    assert {id: proof.proposal and proof.proposal.reason for id, proof in found.items()} == {
-        orders[1].id: "reason 1",
-        orders[3].id: "reason 3",
-    }
+    found = Reasons.read(read, ids).trail(read, ids)
+    assert found.orders == [orders[1], orders[3]]
+    assert [each.reason for each in found.proposals] == ["reason 1", "reason 3"]
 
 
 def test_rejects_an_unknown_order_with_a_hint(run: FakeRun) -> None:

@@ -1,4 +1,4 @@
-"""Formats numbers, times and ids for reports. A missing value is written as an en dash."""
+"""Formats numbers and times for reports. A missing value is written as an en dash."""
 
 from __future__ import annotations
 
@@ -79,11 +79,6 @@ def moment(ns: int) -> str:
 def day(ns: int) -> str:
     """Format a date in UTC."""
     return str(np.datetime_as_string(np.datetime64(ns, "ns"), unit="D"))
-
-
-def short_id(id: str) -> str:
-    """Shorten an id that only machines read."""
-    return f"{id[:8]}…" if len(id) >= 32 and "/" not in id else id  # noqa: PLR2004 - a derived id's length
 
 
 def measured(value: float | None, unit: Unit) -> str:

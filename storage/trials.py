@@ -7,7 +7,6 @@ is one SQLite file outside the runs. Nothing in a run depends on it, and no run 
 from __future__ import annotations
 
 import logging
-import os
 import sqlite3
 from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager
@@ -16,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from quorum.connectors.files.homes import user_path
 from quorum.schemas.book.book import Book
 
 LOCK_TIMEOUT_S = 30
@@ -82,9 +82,7 @@ def count_trials(trials: Iterable[Trial | None]) -> int:
 
 def trial_log() -> Path:
     """Return the log's path: the value of QUORUM_TRIAL_LOG, or a file in the user's state folder."""
-    if configured := os.environ.get("QUORUM_TRIAL_LOG"):
-        return Path(configured)
-    return Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state") / "quorum" / "trials.sqlite"
+    return user_path("QUORUM_TRIAL_LOG", "STATE", "trials.sqlite")
 
 
 def _market(instrument: str) -> str:

@@ -36,7 +36,7 @@ from quorum.agents.series.evaluate import (
     weekday_of,
 )
 from quorum.agents.series.graph import ALL, OWN, Graph, Input, Node, Wanted
-from quorum.connectors.files.cachefolder import cache_folder
+from quorum.connectors.files.homes import cache_folder
 
 BAR_S = 20e-6
 """Time to interpret a typical graph for one bar."""

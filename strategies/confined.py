@@ -22,7 +22,7 @@ from typing import IO, Literal, cast
 import msgspec
 
 from quorum.agents.series.evaluate import described
-from quorum.connectors.files.cachefolder import cache_folder
+from quorum.connectors.files.homes import cache_folder
 from quorum.importpath import safe_variables
 from quorum.schemas.errors import BookError, DivergedError, QuorumError
 

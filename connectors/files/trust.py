@@ -5,10 +5,10 @@ A live worker finds a book's code in a topic, which others may write to. It runs
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 from quorum.connectors.files.code import copy_verified
+from quorum.connectors.files.homes import user_path
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
@@ -49,6 +49,4 @@ def trusted_copy(file: Weights) -> Path:
 
 def trust_folder() -> Path:
     """Return the folder of digests: the value of QUORUM_TRUST_DIR, or a folder in the user's configuration."""
-    if configured := os.environ.get("QUORUM_TRUST_DIR"):
-        return Path(configured)
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "quorum" / "trusted"
+    return user_path("QUORUM_TRUST_DIR", "CONFIG", "trusted")

@@ -6,7 +6,6 @@ that holds the folder's lock decides. A sealed file takes no more events from an
 
 from __future__ import annotations
 
-import os
 import secrets
 import sqlite3
 import threading
@@ -20,6 +19,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
 
+from quorum.connectors.files.homes import user_path
 from quorum.connectors.files.locks import lock_file
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import UNREADABLE, decode_own, encode
@@ -85,8 +85,7 @@ class Row(NamedTuple):
 
 def books_folder() -> Path:
     """Return the folder with one subfolder per book: QUORUM_PAPER_DIR, or one in the user's state folder."""
-    state = Path(os.environ.get("XDG_STATE_HOME") or Path.home() / ".local" / "state")
-    return Path(os.environ.get("QUORUM_PAPER_DIR") or state / "quorum" / "paper")
+    return user_path("QUORUM_PAPER_DIR", "STATE", "paper")
 
 
 def stream_of(kind: type[Event], key: str = "") -> str | None:

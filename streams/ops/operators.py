@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from base64 import b64encode
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from msgspec.structs import replace
 
+from quorum.connectors.files.homes import user_path
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import Command
@@ -24,9 +24,7 @@ C = TypeVar("C", bound=Command)
 
 def key_file(operator: str) -> Path:
     """Return the path of an operator's key: the value of QUORUM_OPERATOR_KEY, or a file in the home folder."""
-    if configured := os.environ.get("QUORUM_OPERATOR_KEY"):
-        return Path(configured)
-    return Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config") / "quorum" / f"{operator}.key"
+    return user_path("QUORUM_OPERATOR_KEY", "CONFIG", f"{operator}.key")
 
 
 def signed(command: C, event_log: EventLog) -> C:

@@ -1,0 +1,20 @@
+"""Finds Quorum's files in the user's own folders."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+_HOMES = {"CACHE": ".cache", "CONFIG": ".config", "STATE": ".local/state"}
+
+
+def user_path(variable: str, home: str, name: str = "") -> Path:
+    """Return the path in an environment variable, or else `name` in Quorum's part of an XDG home, such as `STATE`."""
+    if configured := os.environ.get(variable):
+        return Path(configured)
+    return Path(os.environ.get(f"XDG_{home}_HOME") or Path.home() / _HOMES[home]) / "quorum" / name
+
+
+def cache_folder() -> Path:
+    """Return the folder for whatever can be downloaded or compiled again."""
+    return user_path("QUORUM_CACHE_DIR", "CACHE")

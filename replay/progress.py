@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from rich.progress import BarColumn, MofNCompleteColumn, TaskProgressColumn, TextColumn, TimeRemainingColumn
 
 from quorum.console import Bar
+from quorum.formats import moment
 from quorum.interrupt import stopped_by_interrupt
 from quorum.replay.settings import Progress, Reached
-from quorum.schemas.base import NS_PER_S
 
 if TYPE_CHECKING:
     from quorum.replay.run import Run
@@ -40,7 +39,7 @@ def replay_progress() -> Iterator[Callable[[Progress], None]]:
     def show(reached: Progress) -> None:
         elapsed_s = bar.tasks[0].elapsed or 1e-9
         done = (reached.now - reached.first) / max(1, reached.last - reached.first)
-        date = datetime.fromtimestamp(reached.now // NS_PER_S, UTC).strftime("%Y-%m-%d %H:%M")
+        date = moment(reached.now)[:-3]
         bar.update(task, completed=min(1.0, done), date=date, rate=f"{reached.events / elapsed_s:,.0f} events/s")
 
     with bar:

@@ -21,7 +21,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import TIMEOUT_S, Reader, newest_first, offset_at, read_back, read_journal
-from quorum.streams.kafka.records import JournalRecord, entries_of, read_own
+from quorum.streams.kafka.records import entries_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, PARTITIONS_OF, Place, places_of
 from quorum.streams.ops.outcome import NOT_SENT, Outcome
@@ -187,8 +187,7 @@ def _events_in(records: Sequence[Message], topic: str, book: str) -> list[Event]
 
 
 def _in_journal(message: Message, event_id: str) -> Outcome | None:
-    _, heads = JournalRecord.of(message).heads() or (None, ())
-    return next((Outcome(seq=head.seq) for head in heads if head.id == event_id), None)
+    return next((Outcome(seq=head.seq) for head in heads_of(message) if head.id == event_id), None)
 
 
 def _refusal(message: Message, event_id: str) -> Outcome | None:

@@ -14,10 +14,9 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.rollout import VOTING, CandidateScored, Stage
-from quorum.schemas.events.verdicts import Action, QuestionAsked, VerdictGiven
-
-SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
+from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 
 
 def on_question_asked(rollout: Rollout, event: QuestionAsked) -> Iterable[Event]:

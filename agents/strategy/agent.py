@@ -48,11 +48,11 @@ from quorum.schemas.book.exits import EXITS
 from quorum.schemas.book.model import model_of, model_sha256
 from quorum.schemas.events.decisions import ConsensusReached, PositionWanted, RuleFailed, TradeProposed
 from quorum.schemas.events.decisions import Target as TargetName
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.fields import MIN_PRICE
 
 NO_LEVEL = (0.0, inf)
 """A row of `ExitsState.levels` that no price reaches."""
-_VOTED = {"BUY": 1, "SELL": -1, "HOLD": 0}
 _NO_TERMS = Wanted(1.0)
 _NAME_OF: dict[int, TargetName] = {1: "long", -1: "short", 0: "flat"}
 
@@ -111,7 +111,7 @@ class Strategy(Agent[StrategyState]):
             return ANY_SIDE
         settings, rule = self.book.strategy, wanted or self.rule_side(k)
         vote = self.state.votes.get(self.view.instruments[k])
-        voted = None if vote is None else _VOTED[vote.action]
+        voted = None if vote is None else SIDES[vote.action]
         if settings.mode == "advisory":
             target = ANY_SIDE if rule is None else KEEP[rule] if voted == -rule else GO[rule]
         elif vote and voted and settings.mode == "override" and vote.confidence >= settings.override_confidence:
@@ -173,7 +173,7 @@ class Strategy(Agent[StrategyState]):
         """
         settings, instrument = self.book.strategy, self.book.instruments[k]
         vote, row = self.state.votes.get(instrument.id), self.view.market.rows[k]
-        backing = vote if vote is not None and side and _VOTED[vote.action] == side else None
+        backing = vote if vote is not None and side and SIDES[vote.action] == side else None
         price, atr = row.item(PRICE) or float(instrument.tick_size), row.item(ATR)  # a fill may precede any price
         stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
         own = atr_distance(settings.stop_atr, atr, price) if side else None

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Sequence
-from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -258,4 +257,4 @@ def request(book: Book, operator: str, reason: str, wait_s: float) -> None:
     """Send a book's settings to its journal and report the result."""
     from quorum.streams.ops.changes import change_request
 
-    send(change_request(book, operator or getuser(), reason), wait_s)
+    send(change_request(book, operator, reason), wait_s)

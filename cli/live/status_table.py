@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from datetime import UTC, datetime
 from decimal import Decimal
 
 from rich.console import Group, RenderableType
@@ -11,6 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from quorum.cli.cluster import money
+from quorum.formats import moment
 from quorum.output import printable
 from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import NS_PER_S
@@ -155,7 +155,7 @@ def _breaker(name: str, until: int) -> str:
 
 
 def _time(at: int) -> str:
-    return datetime.fromtimestamp(at // NS_PER_S, UTC).strftime("%m-%d %H:%M:%S")
+    return moment(at).partition("-")[2]
 
 
 def _age(ns: int) -> str:

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from quorum.connectors.voters.protocol import Answer, Opinion, Voter, abstention, computed
 from quorum.schemas.base import base_of
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, Question, VerdictRequested
 
 Q = TypeVar("Q", bound=Question)
-_SIDES = {"BUY": 1, "SELL": -1, "HOLD": 0}
 
 
 def by_symbol(question: Q) -> dict[str, Q]:
@@ -57,7 +57,7 @@ class PerInstrument(NamedTuple):
         if not opinions:
             return computed(abstention("No opinion on any instrument."))
         lowest = {each.instrument: -_may_short(each) for each in single}
-        sides = {key: side for key, each in opinions.items() if (side := max(_SIDES[each.action], lowest[key]))}
+        sides = {key: side for key, each in opinions.items() if (side := max(SIDES[each.action], lowest[key]))}
         portfolio = Opinion(
             action="HOLD",
             confidence=1.0,  # its doubts are in the weights

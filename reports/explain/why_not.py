@@ -35,12 +35,12 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import VerdictGiven
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 
 Stage = Literal["halt", "breaker", "data", "position", "confirmation", "vote", "rule", "risk", "venue"]
-_SIDE = {"BUY": 1, "SELL": -1, "HOLD": 0}
 RECENT_ORDERS = 500
 RECENT_BARS = 30
 
@@ -184,7 +184,7 @@ def _signals(timeline: Timeline, book: Book, instrument: Instrument, held: Instr
         yield Obstacle("vote", "This run did not log its signals; replay it with --log full.")
         return
     strategy, signal, wanted = book.strategy, held.signal, held.wanted
-    voted = _SIDE[signal.action] if signal else 0
+    voted = SIDES[signal.action] if signal else 0
     ruled = (wanted.position > 0) - (wanted.position < 0) if wanted else 0
     if strategy.mode != "advisory" and not voted:
         yield _no_vote(book, held)
@@ -221,7 +221,7 @@ def _weights(timeline: Timeline, book: Book, state: BookState, held: InstrumentS
         return
     scaled = timeline.after(call.seq - 1, 1, (PortfolioScaled,)) + timeline.up_to(state.seq, 1, (PortfolioScaled,))
     yield from (_shown_by("risk", each, setting=setting_of(each.limit)) for each in dict.fromkeys(scaled) if each.limit)
-    voted = _SIDE[held.signal.action] if held.signal else 0
+    voted = SIDES[held.signal.action] if held.signal else 0
     if held.signal and voted * weight < 0:
         yield _shown_by("vote", held.signal, "That vetoes an increase.", "strategy.mode")
     elif not voted and book.strategy.mode != "advisory" and timeline.has_votes and not book.votes_on_weights:

@@ -134,9 +134,7 @@ def _valued(
 def _closing(mark: tuple[Any, ...], last: PositionChanged, cash: Decimal, *notionals: Decimal) -> tuple[Decimal, ...]:
     """Return the amounts of `Marks` after the last booking. `mark` is the row before it."""
     _, marked, _, unrealised, realised, fees, _ = mark
-    equity, gross = cash, ZERO
-    for notional in notionals:
-        equity, gross = add(equity, notional), add(gross, magnitude(notional))
+    equity, gross = total((cash, *notionals)), total(map(magnitude, notionals))
     booked = subtract(subtract(last.total_realised_pnl, realised), subtract(last.total_fees, fees))
     unrealised = add(unrealised, subtract(subtract(equity, marked), booked))
     return equity, cash, unrealised, last.total_realised_pnl, last.total_fees, gross

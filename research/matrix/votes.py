@@ -9,10 +9,10 @@ import numpy as np
 from quorum.agents.frame import Floats
 from quorum.replay.sweep import SweepLog
 from quorum.reports.measures.outcome import VoteDay, Votes
-from quorum.research.recall.measure import SIDES
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import ConsensusReached
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import NOTHING, PricePart, QuestionAsked, VerdictFailed, VerdictGiven
 
 

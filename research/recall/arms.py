@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
-from datetime import UTC, datetime
 from hashlib import sha256
 from typing import Literal, NamedTuple
 
@@ -17,13 +16,14 @@ from quorum.agents.voting.prompt import digest_of, instruction_of
 from quorum.connectors.models.mask import as_shown, relabeled
 from quorum.connectors.voters import computed
 from quorum.connectors.voters.protocol import abstention
+from quorum.formats import moment
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.find import Span
 from quorum.replay.cassette.gateway import answered
 from quorum.replay.cassette.recorded import Verdict
 from quorum.replay.past import Past
 from quorum.replay.settings import Progress
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, derived_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, derived_id
 from quorum.schemas.book.book import Book, ConsensusSettings
 from quorum.schemas.book.rollout import RolloutSettings
 from quorum.schemas.errors import BookError
@@ -197,7 +197,7 @@ def plan_of(book: Book, history: History, model: str, cutoff_ns: int, design: De
 
 def utc(at: int) -> str:
     """Return a time in ns as text, to the minute."""
-    return f"{datetime.fromtimestamp(at // NS_PER_S, UTC):%Y-%m-%d %H:%M} UTC"
+    return f"{moment(at)[:-3]} UTC"
 
 
 def _chosen(moves: Sequence[Move], count: int) -> list[int]:

@@ -18,9 +18,9 @@ from quorum.research.bootstrap import Resamples, interval_of
 from quorum.research.luck.sharpe import NORMAL
 from quorum.research.recall.arms import MIN_CASES, Arm, Day, Period, Plan, utc
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.verdicts import Action, VerdictGiven
+from quorum.schemas.events.parts import SIDES
+from quorum.schemas.events.verdicts import VerdictGiven
 
-SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 BPS = 10_000
 TAILS = (0.005, 0.995)
 """Intervals are 99 %: a conclusion rests on nine of them, and at 95 % a coin would pass one in every fifth test."""

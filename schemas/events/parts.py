@@ -8,6 +8,7 @@ from quorum.schemas.base import Record
 from quorum.schemas.fields import FEW, Count, Label, Name, Note, PositiveInt, Share, Time, TimeOrZero
 
 Action = Literal["BUY", "SELL", "HOLD"]
+SIDES: dict[Action, int] = {"BUY": 1, "SELL": -1, "HOLD": 0}
 PASSAGE_CHARS = 700
 """Maximum length of a passage. MiniLM reads about that much of a text with many numbers."""
 Column = Annotated[tuple[float, ...], FEW]

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Iterable, Sequence
 
 from quorum.connectors.files.trust import is_trusted
+from quorum.envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import check_book
@@ -67,21 +67,13 @@ def _merged(running: object, old: object, new: object) -> object:
 
 def change_request(book: Book, operator: str, reason: str = "") -> BookChangeRequested:
     """Return the request to run a book with these settings from now on. Raises BookError if they are too long."""
-    now, settings = time.time_ns(), settings_of(book)
+    settings = settings_of(book)
     if len(settings) > MAX_SETTINGS_CHARS:
         raise BookError(
             f"{book.name} cannot run live: its settings have {len(settings):,} characters, and a Kafka message has room"
             f" for {MAX_SETTINGS_CHARS:,}; split its {len(book.instruments):,} instruments over several books"
         )
-    return BookChangeRequested(
-        id=f"{operator}/change/{now}",
-        key=book.name,
-        occurred_at=now,
-        observed_at=now,
-        operator=operator,
-        reason=reason,
-        settings=settings,
-    )
+    return BookChangeRequested(**envelope(book.name, "change", operator), reason=reason, settings=settings)
 
 
 def request_changes(event_log: EventLog, books: Iterable[Book], operator: str, reason: str = "") -> None:

@@ -14,13 +14,13 @@ from msgspec.structs import replace
 from numpy.typing import NDArray
 
 from quorum.agents.frame import Floats, Ints
-from quorum.agents.rollout.rounds import SIDES
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short import VOTES, opinion_of, short_prompt
 from quorum.connectors.voters import Opinion, Voter
 from quorum.research.learning.card import Metric
 from quorum.research.learning.data.examples import Example
 from quorum.research.learning.evaluation.metrics import rate
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.verdicts import Action, TextPart, VerdictRequested
 
 

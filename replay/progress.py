@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 def run_with_progress(run: Run) -> Summary | Unlogged:
     """Run a replay with its progress bars. Ctrl-C ends it with a partial result."""
-    with stopped_by_interrupt(run.stop), replay_progress() as on_progress, asking_progress() as on_asked:
+    with replay_progress() as on_progress, asking_progress(run.stop) as on_asked:
         return run.run(on_progress, on_asked)
 
 
@@ -47,8 +47,8 @@ def replay_progress() -> Iterator[Callable[[Progress], None]]:
 
 
 @contextmanager
-def asking_progress() -> Iterator[Callable[[Reached], None]]:
-    """Yield a function that updates a progress bar with cost so far, worst-case cost to come and time left."""
+def asking_progress(stop: Callable[[], None]) -> Iterator[Callable[[Reached], None]]:
+    """Yield a function that shows cost so far, worst-case cost to come and time left. Ctrl-C calls `stop`."""
     bar = Bar(
         TextColumn("asking"),
         BarColumn(),
@@ -74,7 +74,8 @@ def asking_progress() -> Iterator[Callable[[Reached], None]]:
         )
 
     try:
-        yield show
+        with stopped_by_interrupt(stop):
+            yield show
     finally:
         if started:
             bar.stop()

@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import Any
 
 from quorum.console import fetch_progress
-from quorum.interrupt import stopped_by_interrupt
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
 from quorum.replay.sweep import ask_models
@@ -41,7 +40,7 @@ def run_sweep(
     book = build(data)
     if sources.cassette is not None:
         stopping = threading.Event()
-        with stopped_by_interrupt(stopping.set), replay_progress() as on_progress, asking_progress() as on_asked:
+        with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked:
             ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
     outcomes: list[Outcome] = []
     running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -12,10 +11,7 @@ from loky import cpu_count
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
 from quorum.console import Bar
 from quorum.formats import measured, short_labels
-from quorum.interrupt import stopped_by_interrupt
 from quorum.replay.pool import LocalPool, Pool
-from quorum.replay.progress import asking_progress
-from quorum.replay.settings import Reached
 from quorum.research.matrix.asking import Asker
 from quorum.research.matrix.experiment import (
     Preview,
@@ -68,7 +64,7 @@ def run_matrix(
 def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> Summary:
 
     with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
-        asker = Asker(store, cassette, plan.matrix.budget_usd, watch)
+        asker = Asker(store, cassette, plan.matrix.budget_usd)
         runner = Runner(plan, store, pool, asker, advance)
         found = run_experiment(runner, folds)
         if not runner.books:  # probably a misspelled setting
@@ -119,13 +115,6 @@ def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
     if plan.matrix.search:
         text += " (for trials drawn at random; the search may prefer costlier ones)"
     return text
-
-
-@contextmanager
-def watch(stopping: threading.Event) -> Iterator[Callable[[Reached], None]]:
-    """Show the progress of a recording, and let Ctrl-C stop it."""
-    with stopped_by_interrupt(stopping.set), asking_progress() as on_asked:
-        yield on_asked
 
 
 @contextmanager

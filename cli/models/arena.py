@@ -90,14 +90,14 @@ def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
 
 
 def _run(contest: Contest, folder: Path, cassette: Path, cap: Decimal | None, workers: int | None) -> Leaderboard:
-    from quorum.cli.backtest.matrix import pool_of, progress, watch
+    from quorum.cli.backtest.matrix import pool_of, progress
     from quorum.research.matrix.asking import Asker
     from quorum.research.matrix.runner import Runner
     from quorum.research.matrix.store import Store
 
     plan = contest.field.plan
     with interruptible("all answers are kept, so repeat the command to resume"), closing(Store(folder)) as store:
-        asker = Asker(store, cassette, cap, watch)
+        asker = Asker(store, cassette, cap)
         contest.ask(asker)
         with closing(pool_of(None, workers)) as pool:
             with progress(len(plan.candidates()) * plan.matrix.samples) as advance:

@@ -12,7 +12,6 @@ from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start
 from quorum.cli.printing import say
 from quorum.collector import gc_paused
-from quorum.interrupt import stopped_by_interrupt
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span
 
@@ -53,12 +52,7 @@ def record(
         print_estimate(read, found)
         return
     stopping = threading.Event()
-    with (
-        stopped_by_interrupt(stopping.set),
-        replay_progress() as on_progress,
-        asking_progress() as on_asked,
-        gc_paused(),
-    ):
+    with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():
         asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping)
     calls, cost = sum(asked.calls.values()), sum(asked.cost_usd.values())
     failures = len(asked.failed) + asked.unusable

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Iterable, Sequence
 from decimal import Decimal
 from pathlib import Path
 from uuid import uuid4
@@ -21,7 +20,7 @@ from quorum.replay.cassette.ask import InterruptedRecordingError, Recording
 from quorum.replay.cassette.find import MOSTLY, Span, asked_outside, record_span, unanswered, unusable
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
-from quorum.replay.settings import Reached
+from quorum.replay.progress import asking_progress
 from quorum.replay.sweep import archive_settings, question_settings
 from quorum.research.matrix.store import Store
 from quorum.schemas.book.book import Book
@@ -29,9 +28,6 @@ from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import BookError, QuorumError, StoppedError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
 from quorum.storage.cassette import read_entries
-
-Watch = Callable[[threading.Event], AbstractContextManager[Callable[[Reached], None]]]
-"""Surrounds a recording: gives the function that shows its progress, and may set the event to interrupt it."""
 
 
 def asks(book: Book) -> bool:
@@ -53,7 +49,7 @@ def left_to_ask(book: Book, requests: Iterable[VerdictRequested], recorded: Reco
 class Asker:
     """Records the answers that an experiment's replays need."""
 
-    def __init__(self, store: Store, cassette: Path, budget_usd: Decimal | None, watch: Watch) -> None:
+    def __init__(self, store: Store, cassette: Path, budget_usd: Decimal | None) -> None:
         """Raise BookError if the experiment began with another cassette, because that one knows what was spent."""
         self.cassette, folder = cassette.resolve(), store.folder.resolve()
         place = os.path.relpath(self.cassette, folder)
@@ -63,7 +59,7 @@ class Asker:
                 " start a new experiment with --out"
             )
         self._run = store.first("recording", uuid4().hex)
-        self._cap, self._watch = budget_usd or NOTHING, watch
+        self._cap = budget_usd or NOTHING
         self._asked: dict[tuple[object, ...], str] = {}
 
     def ask(self, book: Book, span: Span) -> str:
@@ -82,9 +78,9 @@ class Asker:
 
     def ask_these(self, book: Book, requests: Sequence[VerdictRequested]) -> str:
         """Record the answers to questions that no replay asks. Returns and raises like `ask`."""
-        stopping = threading.Event()
+        capped, stopping = self._capped(book), threading.Event()
         try:
-            with self._watch(stopping) as show, Recording(self._capped(book), self.cassette, self._run) as recording:
+            with asking_progress(stopping.set) as show, Recording(capped, self.cassette, self._run) as recording:
                 recording.ask(left_to_ask(book, requests, recording.asked.recorded), show, stopping)
                 return "; ".join(unanswered(recording.finish(stopping, ends=False)))
         except InterruptedRecordingError:
@@ -106,7 +102,7 @@ class Asker:
 
     def _record(self, book: Book, span: Span) -> str:
         book, stopping = self._capped(book), threading.Event()
-        with self._watch(stopping) as show:
+        with asking_progress(stopping.set) as show:
             asked = record_span(
                 book, span, self.cassette, RecordedVerdicts(), lambda _: None, show, stopping, run=self._run, ends=False
             )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from decimal import Decimal
@@ -130,7 +129,9 @@ def test_python_voters_are_told_apart(tmp_path: Path, stub: StubModel) -> None:
 
 
 @pytest.mark.slow
-def test_every_answer_is_priced_in_advance_and_paid_for_once(tmp_path: Path, stub: StubModel) -> None:
+def test_every_answer_is_priced_in_advance_and_paid_for_once(
+    tmp_path: Path, stub: StubModel, monkeypatch: pytest.MonkeyPatch
+) -> None:
     args = [*command(tmp_path, stub), "--budget-usd=1", "--cutoff", f"one={CUTOFF}", "--questions", "30"]
     backtest, cost = json.loads(quorum(*args, "--estimate", "--json").out)
     assert (cost["questions"], stub.calls, (tmp_path / "c").exists()) == (240, 0, False)
@@ -144,16 +145,18 @@ def test_every_answer_is_priced_in_advance_and_paid_for_once(tmp_path: Path, stu
     plan, larger = (plan_of(book, history, "one", CUTOFF_NS, Design(count, 30, 1)) for count in (30, 31))
 
     @contextmanager
-    def watch(stopping: threading.Event) -> Iterator[Callable[[object], None]]:
+    def watch(stop: Callable[[], None]) -> Iterator[Callable[[object], None]]:
         def interrupt(prompt: str) -> str:
-            stopping.set()
+            stop()
             return answer_to(prompt)
 
         stub.answer = interrupt
         yield lambda _: None
 
-    with closing(Store(tmp_path / "out")) as store, pytest.raises(KeyboardInterrupt):
-        Asker(store, tmp_path / "c", Decimal(1), watch).ask_these(book, list(plan.requests()))
+    with monkeypatch.context() as patch, closing(Store(tmp_path / "out")) as store:
+        patch.setattr("quorum.research.matrix.asking.asking_progress", watch)
+        with pytest.raises(KeyboardInterrupt):
+            Asker(store, tmp_path / "c", Decimal(1)).ask_these(book, list(plan.requests()))
     first, again = quorum(*args), quorum(*args)
     shared, then = (sum(case.move.at < DAY + 35 * NS_PER_MIN for case in each.before.cases) for each in (plan, larger))
     assert (first.code, stub.calls) == (0, 240 + backtest["questions"] - shared)

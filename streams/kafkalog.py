@@ -21,7 +21,7 @@ from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import TIMEOUT_S, Reader, newest_first, offset_at, read_back, read_journal
-from quorum.streams.kafka.records import entries_of, heads_of, read_own
+from quorum.streams.kafka.records import events_of, heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK, PARTITIONS_OF, Place, places_of
 from quorum.streams.ops.outcome import NOT_SENT, Outcome
@@ -179,11 +179,7 @@ def _places(topic: str, book: str) -> list[Place]:
 
 def _events_in(records: Sequence[Message], topic: str, book: str) -> list[Event]:
     """Return the events in records: a book's, or all."""
-    if topic == JOURNAL:
-        events = [entry for message in records for entry in entries_of(message)]
-    else:
-        events = [event for message in records if (event := read_own(message, Event))]
-    return [each for each in events if each.book == book] if book else events
+    return [each for message in records for each in events_of(message, topic) if not book or each.book == book]
 
 
 def _in_journal(message: Message, event_id: str) -> Outcome | None:

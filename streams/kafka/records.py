@@ -18,6 +18,7 @@ from quorum.schemas.checks import check_bounds
 from quorum.schemas.codec import UNREADABLE, decode_own
 from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.operations import StateSaved
+from quorum.schemas.topics import JOURNAL
 from quorum.schemas.wire import Headers
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.wire import MOVED, Position, unpack
@@ -134,6 +135,13 @@ def entries_of(message: Message) -> list[Event]:
     if entries is None:
         report_skipped(message, "a record that is not a journal entry")
     return entries or []
+
+
+def events_of(message: Message, topic: str) -> list[Event]:
+    """Return the events in a record of any topic; none if it is unreadable."""
+    if topic == JOURNAL:
+        return entries_of(message)
+    return [event] if (event := read_own(message, Event)) else []
 
 
 def heads_of(message: Message) -> list[EntryHead]:

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from typing import Any, Self, get_args
+from typing import Any, Self
 
+from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import PROJECTED
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -191,23 +192,7 @@ class Overview:
 
 _HANDLERS: dict[type[Event], Callable[[Overview, BookView, Any], None]] = {
     **dict.fromkeys(PROJECTED - {PlacementStarted, PlacementChanged}, Overview.project),
-    BookChanged: Overview.on_book_changed,
-    ExecutorReported: Overview.on_executor_reported,
-    JournalProcessed: Overview.on_journal_processed,
-    ProcessingFailed: Overview.on_alert_raised,
-    AlertRaised: Overview.on_alert_raised,
-    OrderRequested: Overview.on_order_requested,
-    **dict.fromkeys(get_args(OrderAnswer), Overview.on_order_answered),
-    ConfirmationRequested: Overview.on_confirmation_requested,
-    TradeRequested: Overview.on_trade_requested,
-    NewsFlagged: Overview.on_news_flagged,
-    NewsVetted: Overview.on_text_decided,
-    NewsDiscarded: Overview.on_text_decided,
-    TextAccepted: Overview.on_text_decided,
-    TextRejected: Overview.on_text_decided,
-    BookPaused: Overview.on_command,
-    KillSwitchPulled: Overview.on_command,
-    BookResumed: Overview.on_command,
+    **handlers_of(Overview),
 }
 _STREAM: dict[type[Event], str] = {
     JournalProcessed: "progress",

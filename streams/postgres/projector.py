@@ -16,12 +16,11 @@ from confluent_kafka import KafkaException, Message, TopicCollection
 
 from quorum.schemas.base import Event
 from quorum.schemas.errors import DatabaseError, KafkaError, QuorumError
-from quorum.schemas.topics import JOURNAL
 from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import explain_failure
 from quorum.streams.kafka.reading import Reader
-from quorum.streams.kafka.records import entries_of, read_own
+from quorum.streams.kafka.records import events_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import places_of
 from quorum.streams.monitoring.health import Health
@@ -123,20 +122,12 @@ class Projector:
             for message in records:
                 topic, number, offset = reader.topic_of(message), message.partition(), message.offset()
                 if message.value():
-                    entries = _events_of(topic, message)
+                    entries = [each for each in events_of(message, topic) if each.book and each.seq]
                     if not entries:
                         self.tables.add_gap(f"{topic}/{number}/{offset}", "this version of Quorum cannot read it")
                     events += [entry for entry in entries if READ_FROM.get(type(entry)) == topic]
             self.tables.insert(events)
             self.tables.advance(reader.offsets)
-
-
-def _events_of(topic: str, message: Message) -> list[Event]:
-    """Return the events of books in a record; none if it is unreadable."""
-    if topic == JOURNAL:
-        return entries_of(message)
-    event = read_own(message, Event)
-    return [event] if event is not None and event.book and event.seq else []
 
 
 def _topic_ids(kafka: Kafka) -> str:

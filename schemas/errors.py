@@ -21,6 +21,8 @@ QuorumError
 
 from __future__ import annotations
 
+from typing import Literal
+
 
 class QuorumError(Exception):
     """An error that the user can fix. The command line prints only its message."""
@@ -131,3 +133,16 @@ class DivergedError(QuorumError):
     """A rebuilt log differs from the recorded one. The message names the first difference."""
 
     exit_code = 1
+
+
+class FileAccess:
+    """A block in which a file is read or written. An OSError becomes one sentence that names the file."""
+
+    def __init__(self, place: object, done: Literal["read", "written"], kind: type[QuorumError] = ArchiveError) -> None:
+        self._failure, self._kind = f"{place}: cannot be {done}", kind
+
+    def __enter__(self) -> None: ...
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        if isinstance(error, OSError):
+            raise self._kind(f"{self._failure}: {error.strerror or error}") from None

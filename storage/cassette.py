@@ -24,7 +24,7 @@ from quorum.connectors.files.unpacking import lines
 from quorum.schemas.base import Event
 from quorum.schemas.checks import check
 from quorum.schemas.codec import UNREADABLE, decode, encode
-from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
 
 SUFFIX = ".cassette"
 SYNC_EVERY_S = 1.0
@@ -80,11 +80,8 @@ def read_entries(root: Path) -> Iterator[Entry]:
     """Yield all entries of a cassette, or none if the folder does not exist yet."""
     check_plain(root)
     for path in sorted(root.glob(f"*{SUFFIX}")):
-        try:
-            with path.open("rb") as file:
-                yield from _entries(path, file)
-        except OSError as error:
-            raise ArchiveError(f"{path}: cannot be read: {error.strerror or error}") from None
+        with FileAccess(path, "read"), path.open("rb") as file:
+            yield from _entries(path, file)
 
 
 def _entries(path: Path, file: BinaryIO) -> Iterator[Entry]:
@@ -140,11 +137,9 @@ class CassetteWriter:
         self._before = ""
         self._failed = ""
         self._synced = time.monotonic()
-        try:
+        with FileAccess(root, "written"):
             root.mkdir(parents=True, exist_ok=True)
             self._lock = (root / "lock").open("wb")
-        except OSError as error:
-            raise ArchiveError(f"{root}: cannot be written: {error.strerror or error}") from None
         try:
             lock_file(self._lock)
         except OSError:
@@ -190,10 +185,8 @@ class CassetteWriter:
             return
         last = max((int(path.stem) for path in self.root.glob(f"*{SUFFIX}") if path.stem.isdecimal()), default=0)
         path = self.root / f"{last + 1:08d}{SUFFIX}"
-        try:
+        with FileAccess(path, "written"):
             self._file = path.open("xb", buffering=0)
-        except OSError as error:
-            raise ArchiveError(f"{path}: cannot be written: {error.strerror or error}") from None
         self._write("mark", msgspec.json.encode(RunMark(run=self._run)))
 
     def _write(self, name: str, payload: bytes) -> None:

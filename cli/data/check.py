@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
-from quorum.schemas.errors import ArchiveError
+from quorum.schemas.errors import ArchiveError, FileAccess
 
 if TYPE_CHECKING:
     from rich.text import Text
@@ -180,10 +180,8 @@ def _write_map(archive: str, html: Path) -> None:
     from quorum.reports.pages.coverage import write_coverage_page
 
     found = _read(archive, "mapping", coverage)
-    try:
+    with FileAccess(html, "written"):
         write_coverage_page(archive, found, html)
-    except OSError as error:
-        raise ArchiveError(f"{html}: cannot be written: {error.strerror}") from None
     sys.stderr.write(f"{html}: {len(found):,} series\n")
 
 

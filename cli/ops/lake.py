@@ -13,7 +13,7 @@ import typer
 
 from quorum.cli.options import pairs, refuse_options
 from quorum.cli.printing import fail, interruptible, print_table, say
-from quorum.schemas.errors import StoreError
+from quorum.schemas.errors import FileAccess, StoreError
 from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
@@ -303,10 +303,8 @@ def _heads(options: Sequence[str], file: Path | None, topics: Sequence[str]) -> 
 def _save(path: Path, heads: dict[str, str]) -> None:
     import msgspec
 
-    try:
+    with FileAccess(path, "written", StoreError):
         path.write_bytes(msgspec.json.format(msgspec.json.encode(heads, order="sorted"), indent=2) + b"\n")
-    except OSError as error:
-        raise StoreError(f"{path}: cannot be written: {error.strerror or error}") from None
 
 
 def _row(topic: str, chains: Sequence[Partition]) -> tuple[str, ...]:

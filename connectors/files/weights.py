@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 
 from quorum.schemas.book.weights import Trained, Weights
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, FileAccess
 
 TRAINED_KEY = "quorum.trained"
 """Key of a GGUF file's metadata whose value is `Trained` as JSON. It is written first, before the vocabulary."""
@@ -19,7 +19,7 @@ _STRING = 8
 
 def read_weights(path: Path) -> Weights:
     """Return the place and digest of a GGUF file without loading it. Raises BookError if it is not one."""
-    try:
+    with FileAccess(path, "read", BookError):
         if not path.is_file():
             raise BookError(f"{path}: no such file; download a model in GGUF format, as docs/voters.md shows")
         with path.open("rb") as file:
@@ -28,8 +28,6 @@ def read_weights(path: Path) -> Weights:
             trained = _trained(file.read(HEAD_BYTES), path)
             file.seek(0)
             return Weights(path=str(path.absolute()), sha256=file_digest(file, "sha256").hexdigest(), trained=trained)
-    except OSError as error:
-        raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
 
 
 def _trained(head: bytes, path: Path) -> Trained | None:

@@ -27,7 +27,7 @@ from quorum.connectors.models.provider import FREE, CallError, Reply
 from quorum.connectors.voters import Answer, Failure
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import UNREADABLE
-from quorum.schemas.errors import ArchiveError, QuorumError
+from quorum.schemas.errors import ArchiveError, FileAccess, QuorumError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted, VerdictRequested
 
 SUFFIX = ".batch"
@@ -201,10 +201,7 @@ def _read(root: Path) -> Iterator[tuple[Path, Batch]]:
 
 
 def _write(path: Path, batch: Batch) -> None:
-    try:
-        with atomic_write(path) as part, part.open("wb") as file:
-            file.write(msgspec.json.encode(batch))
-            file.flush()
-            os.fsync(file.fileno())
-    except OSError as error:
-        raise ArchiveError(f"{path}: cannot be written: {error.strerror or error}") from None
+    with FileAccess(path, "written"), atomic_write(path) as part, part.open("wb") as file:
+        file.write(msgspec.json.encode(batch))
+        file.flush()
+        os.fsync(file.fileno())

@@ -27,7 +27,7 @@ from quorum.connectors.files.parquet import decode_dictionaries, repeated_texts
 from quorum.connectors.files.unpacking import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
 from quorum.schemas.codec import decode
-from quorum.schemas.errors import ArchiveError, RefusedError
+from quorum.schemas.errors import ArchiveError, FileAccess, RefusedError
 from quorum.storage.archive.listing import ALWAYS
 from quorum.storage.archive.rowgroups import (
     FOOTER_BYTES,
@@ -94,14 +94,11 @@ class SourceFile:
 
     def content(self) -> pa.Buffer:
         """Read the whole file into Arrow's memory, whose pages are reused. Raises ArchiveError if it cannot be read."""
-        try:
-            with self.opened() as opened:
-                opened.fetch([(0, self.size)])
-                with opened.path.open("rb") as file:
-                    data = pa.allocate_buffer(os.fstat(file.fileno()).st_size)
-                    return data[: file.readinto(data)]
-        except OSError as error:
-            raise ArchiveError(f"{self.place}: cannot be read: {error.strerror}") from None
+        with FileAccess(self.place, "read"), self.opened() as opened:
+            opened.fetch([(0, self.size)])
+            with opened.path.open("rb") as file:
+                data = pa.allocate_buffer(os.fstat(file.fileno()).st_size)
+                return data[: file.readinto(data)]
 
     def fetch(self, row_filter: RowFilter) -> None:
         """Fetch the part of an object that will be read first into its mirror."""

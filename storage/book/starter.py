@@ -19,7 +19,7 @@ from quorum.output import json_text
 from quorum.schemas.book.instrument import implied_by
 from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, summary_of
 from quorum.schemas.book.parse import parse_book
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
 from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.fitting import Fitted, Traded
@@ -104,13 +104,11 @@ def write_book(files: Mapping[Path, str], *, force: bool) -> None:
         if path.exists() and not force:
             raise BookError(f"{path}: already exists; choose another name, or overwrite it with --force")
     book = next(iter(files))
-    try:
+    with FileAccess(book, "written", BookError):
         book.parent.mkdir(parents=True, exist_ok=True)
         for path, text in {book.with_name(SCHEMA_FILE): json_text(book_schema(setting_docs())), **files}.items():
             with atomic_write(path) as part:
                 part.write_text(text, encoding="utf-8")
-    except OSError as error:
-        raise BookError(f"{book}: cannot be written: {error.strerror}") from None
 
 
 def _account(name: str, fitted: Fitted, archive: str) -> Iterator[Line]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.homes import user_path
 from quorum.connectors.files.wholefile import atomic_write
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import FileAccess, QuorumError
 from quorum.schemas.events.control import Command
 from quorum.schemas.signing import signed_part
 from quorum.streams.eventlog import EventLog
@@ -58,13 +58,11 @@ def public_key(operator: str) -> str:
 
 def _write_secret(path: Path, data: bytes) -> None:
     """Write a file atomically, readable only by its owner. Raises QuorumError if that fails."""
-    try:
+    with FileAccess(path, "written", QuorumError):
         path.parent.mkdir(parents=True, exist_ok=True)
         with atomic_write(path) as part:
             part.touch(0o600)
             part.write_bytes(data)
-    except OSError as error:
-        raise QuorumError(f"{path}: cannot be written: {error.strerror}") from None
 
 
 def _private_key(path: Path) -> Ed25519PrivateKey:

@@ -48,7 +48,7 @@ def print_result(summary: Summary | Unlogged, settings: Settings, as_json: bool,
         _print_summary(summary)
         say(settings.out / ("report.html" if settings.report and summary.log != "none" else "summary.json"))
     tell(*remarks)
-    if met := summary.corporate_actions:
+    if not as_json and (met := summary.corporate_actions):
         received = f"{met.dividends:,}, worth {met.dividends_received:,.2f} {summary.currency}"
         say(f"dividends: {received}; splits: {met.splits:,}; delistings: {met.delistings:,}")
     if summary.interrupted:

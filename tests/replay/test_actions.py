@@ -119,6 +119,13 @@ def test_a_new_version_of_a_file_replaces_its_actions(tmp_path: Path) -> None:
     assert "corporate_actions" not in replayed(tmp_path)
 
 
+def test_json_is_the_only_output_of_a_run_with_dividends(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 6)
+    actions(tmp_path, (2, "ACME,dividend,1"))
+    printed = quorum("replay", write_book(tmp_path, (STOCK,), "LONG"), "--out", tmp_path / "run", "--json").out
+    assert json.loads(printed)["corporate_actions"]["dividends"] == 1
+
+
 def test_only_a_position_from_before_the_ex_date_gets_the_dividends_of_the_day(tmp_path: Path) -> None:
     bars(tmp_path, [100] * 6)
     actions(tmp_path, (1, "ACME,dividend,7"), (2, "ACME,dividend,1"), (2, "ACME,dividend,2"))

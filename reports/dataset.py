@@ -105,7 +105,7 @@ def _of_run(run: RunDir) -> Iterator[Example]:
     requests = requests_of(run.events("verdict-requests", QuestionAsked))
     outcomes = {outcome.prediction: outcome for outcome in run.events("portfolio", OutcomeMeasured)}
     for verdict in run.events(JOURNAL, VerdictGiven):
-        request = requests.get(verdict.cause)
+        request = requests.get(verdict.request_id)
         if request is None:
             raise ArchiveError(f"{run.root}: the log lacks the question of verdict {verdict.id}; it may be truncated")
         yield Example(request, _on_shown_scale(verdict, request), outcomes.get(verdict.id), render(request))

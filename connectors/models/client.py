@@ -220,7 +220,8 @@ class ModelClient:
         """Return the event that precedes a call whose reply may have `limit` tokens."""
         at, price = self._clock(), self._batch_price if in_batch else self._price
         return ModelCallStarted(
-            **self._envelope(request, f"{request.id}/call/{attempt}/{at}", request.id, at),
+            **self._envelope(request, f"{request.id}/call/{attempt}/{at}", request.origin[0], at),
+            place=request.origin[1],
             provider=self.provider.name,
             model_id=self._settings.model_id,
             attempt=attempt,

@@ -129,7 +129,8 @@ class ComprehendVoter:
         started = ModelCallStarted(
             **about,
             id=f"{request.id}/call/{attempt}/{at}",
-            cause=request.id,
+            cause=request.origin[0],
+            place=request.origin[1],
             provider="comprehend",
             model_id=NAME,
             attempt=attempt,

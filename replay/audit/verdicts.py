@@ -94,7 +94,7 @@ class AuditGateway(ReplayGateway):
             verdict = next(self._written, None)
             if verdict is None:
                 return None
-            self._ahead[verdict.cause] = verdict
+            self._ahead[verdict.request_id] = verdict
         return self._ahead.pop(request)
 
     def _answers(self, request: VerdictRequested) -> list[Verdict]:

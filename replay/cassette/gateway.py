@@ -152,13 +152,15 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
     reply, at = answer.said, request.observed_at + latency_ms * NS_PER_MS
     if isinstance(reply, Failure):
         return with_costs(failed(request, reply.reason, latency_ms, reply.detail), answer)
+    cause, place = request.origin
     given = VerdictGiven(  # in two steps: CPython passes more than 15 keywords in a dictionary, which takes far longer
         id=verdict_id(request.id, request.model),
         key=request.instrument,
         occurred_at=at,
         observed_at=at,
         book=request.book,
-        cause=request.id,
+        cause=cause,
+        place=place,
         question=request.question,
         instrument=request.instrument,
         model=request.model,
@@ -197,13 +199,15 @@ def with_costs(failure: VerdictFailed, paid: Answer | Verdict) -> VerdictFailed:
 def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detail: str = "") -> VerdictFailed:
     """Return the verdict for a request without a usable answer, observed `latency_ms` after it."""
     at = request.observed_at + latency_ms * NS_PER_MS
+    cause, place = request.origin
     return VerdictFailed(
         id=verdict_id(request.id, request.model),
         key=request.instrument,
         occurred_at=at,
         observed_at=at,
         book=request.book,
-        cause=request.id,
+        cause=cause,
+        place=place,
         question=request.question,
         instrument=request.instrument,
         model=request.model,
@@ -217,6 +221,7 @@ def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detai
 def as_answer_to(recorded: Verdict, request: VerdictRequested) -> Verdict:
     """Return a recorded verdict as the answer to this request. Its content is kept; its envelope is new."""
     at = request.observed_at + recorded.latency_ms * NS_PER_MS
+    cause, place = request.origin
     return replace(
         recorded,
         id=verdict_id(request.id, recorded.model),
@@ -225,7 +230,8 @@ def as_answer_to(recorded: Verdict, request: VerdictRequested) -> Verdict:
         observed_at=at,
         book=request.book,
         seq=0,
-        cause=request.id,
+        cause=cause,
+        place=place,
         question=request.question,
         instrument=request.instrument,
     )

@@ -130,14 +130,16 @@ class RecordedVerdicts:
                 f"{place}: verdict {verdict.id} has no prompt_sha256, so it cannot be matched to a question"
             )
         model, parameters = verdict.model, verdict.parameters_sha256
-        if verdict.cause:  # under other settings, the same request may have had another prompt
-            earlier = self._by_request.setdefault((model, parameters, verdict.cause, verdict.prompt_sha256), verdict)
+        if verdict.request_id:  # under other settings, the same request may have had another prompt
+            earlier = self._by_request.setdefault(
+                (model, parameters, verdict.request_id, verdict.prompt_sha256), verdict
+            )
             if earlier is not verdict:
                 if _content(earlier) == _content(verdict):
                     return
                 raise ArchiveError(
                     f"{place}: verdict {verdict.id} of {model!r} contradicts {earlier.id}, which answers the"
-                    f" same request {verdict.cause}; keep one of them"
+                    f" same request {verdict.request_id}; keep one of them"
                 )
         answers = self._by_key.setdefault((model, parameters, verdict.prompt_sha256), [verdict])
         if answers[0] is not verdict:

@@ -126,7 +126,7 @@ def _causes(timeline: Timeline, event: Event) -> Iterator[Event | str]:
     elif isinstance(event, _Vote):
         yield from (timeline.get(vote.verdict, ("verdicts",)) or vote.verdict for vote in event.votes if vote.verdict)
     elif isinstance(event, _Verdict | PassagesRetrieved):
-        yield timeline.get(verdicts.asked_id(event.cause), ("verdict-requests",)) or event.cause
+        yield timeline.get(event.cause, ("verdict-requests",)) or event.cause
     elif isinstance(event, verdicts.QuestionAsked):
         yield from _cited(timeline, event)
     elif isinstance(event, decisions.TradeApproved | decisions.TradeRejected):
@@ -170,8 +170,7 @@ def _effects(timeline: Timeline, event: Event) -> Iterator[Event]:
         yield from timeline.answers_to(event.id)
     for kind in _NAMED_BY.get(type(event), ()):
         for later in timeline.after(event.seq - 1, MAX_SEARCHED, (kind,)):
-            cause = verdicts.asked_id(later.cause) if isinstance(later, _Verdict) else later.cause
-            if cause == event.id or event.id in (getattr(later, field, "") for field in _REFERENCES):
+            if later.cause == event.id or event.id in (getattr(later, field, "") for field in _REFERENCES):
                 yield later
 
 

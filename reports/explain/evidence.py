@@ -23,7 +23,6 @@ from quorum.schemas.events.verdicts import (
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
-    asked_id,
     requests_of,
 )
 from quorum.storage.log import JOURNAL
@@ -69,7 +68,7 @@ def explain(run_dir: Path, order_id: str) -> Evidence:
         recalled=next((each for each in run.events("risk-decisions", TradesRecalled) if each.cause in entries), None),
         consensus=next(iter(trail.signals), None),
         verdicts=tuple(trail.answers),
-        requests=tuple(requests[each.cause] for each in trail.answers if each.cause in requests),
+        requests=tuple(requests[each.request_id] for each in trail.answers if each.request_id in requests),
     )
 
 
@@ -133,7 +132,7 @@ class Reasons(NamedTuple):
         proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
         signals = {x.consensus: self.signals[x.consensus] for x in proposals if x.consensus in self.signals}.values()
         answers = [found for each in signals for vote in each.votes if (found := self.answers.get(vote.verdict))]
-        questions = run.pick("verdict-requests", {asked_id(each.cause) for each in answers}, QuestionAsked).values()
+        questions = run.pick("verdict-requests", {each.cause for each in answers}, QuestionAsked).values()
         return Trail(orders, approvals, proposals, signals, answers, questions)
 
     def chain(self, order_id: str) -> tuple[Approval | None, Proposal | None, Signal | None]:

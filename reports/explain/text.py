@@ -23,7 +23,7 @@ from quorum.reports.explain.why_not import Miss, WhyNot
 from quorum.schemas.events.verdicts import PORTFOLIO, ModelCallEnded, PricePart, TextPart, VerdictGiven
 
 INDENT = "  "
-_ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "v")
+_ENVELOPE = ("key", "occurred_at", "seq", "book", "cause", "place", "v")
 
 
 def verdict_lines(why: Why) -> Iterator[str]:

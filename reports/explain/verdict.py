@@ -36,7 +36,6 @@ from quorum.schemas.events.verdicts import (
     VerdictFailed,
     VerdictGiven,
     VerdictRequested,
-    asked_id,
     requests_of,
 )
 from quorum.storage.archive.locate import find_files
@@ -106,8 +105,8 @@ def why_verdict(place: Finder, id: str, archives: Collection[Path | str]) -> Why
     verdicts: Iterator[Answer] = place.find([id_prefix_mark(id)], None, VerdictGiven, VerdictFailed)
     verdict = _only(verdicts, place, id, "verdict")
     span = Span(verdict.observed_at - BEFORE_NS, verdict.observed_at + AFTER_NS)
-    asked = _first(place, "id", asked_id(verdict.cause), span, QuestionAsked)
-    request = requests_of([asked]).get(verdict.cause) if asked else None
+    asked = _first(place, "id", verdict.cause, span, QuestionAsked)
+    request = requests_of([asked]).get(verdict.request_id) if asked else None
     recorded: Answer | None = _first(place, "id", verdict.repeats, None, *get_args(Answer)) if verdict.repeats else None
     signal: Signal | None = _first(place, "question", verdict.question, span, *get_args(Signal))
     prompt = render(request) if request else None
@@ -182,16 +181,18 @@ def _calls(place: Finder, verdict: Answer, prompt: Rendered | None, steps: list[
 
 def _tool_calls(place: Finder, verdict: Answer) -> list[ToolCalled]:
     """Return the other steps behind a verdict. A failure that names no session gets those of its request."""
-    link = verdict.session or (verdict.cause if isinstance(verdict, VerdictFailed) else "")
+    link = verdict.session or (verdict.request_id if isinstance(verdict, VerdictFailed) else "")
     found = place.find([mark_of(link)], None, ToolCalled) if link else ()
-    return sorted((each for each in found if link in (each.session, each.cause)), key=lambda each: each.step)
+    return sorted((each for each in found if link in (each.session, each.request_id)), key=lambda each: each.step)
 
 
 def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
     if session := verdict.session:
         yield from (e for e in place.find([mark_of(session)], None, ModelCallStarted) if e.session == session)
         return
-    started = [e for e in place.find([mark_of(verdict.cause)], None, ModelCallStarted) if e.cause == verdict.cause]
+    started = [
+        e for e in place.find([mark_of(verdict.cause)], None, ModelCallStarted) if e.request_id == verdict.request_id
+    ]
     started = [e for e in started if verdict.prompt_sha256 in ("", e.prompt_sha256)]  # other runs share request ids
     if started or not (verdict.parameters_sha256 and verdict.prompt_sha256):
         yield from started
@@ -200,8 +201,8 @@ def _starts(place: Finder, verdict: Answer) -> Iterator[ModelCallStarted]:
     found = list(place.find([mark_of(verdict.prompt_sha256)], None, ModelCallStarted))
     same_prompt = [e for e in found if (e.model, e.prompt_sha256, e.parameters_sha256) == key]
     if same_prompt:
-        newest = max(same_prompt, key=lambda event: (event.observed_at, event.id)).cause
-        yield from (event for event in same_prompt if event.cause == newest)
+        newest = max(same_prompt, key=lambda event: (event.observed_at, event.id)).request_id
+        yield from (event for event in same_prompt if event.request_id == newest)
 
 
 def _cited(place: Finder, request: VerdictRequested, archives: Collection[Path | str]) -> Iterator[Cited]:

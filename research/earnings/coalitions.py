@@ -176,6 +176,7 @@ class _Silencer:
             occurred_at=verdict.occurred_at,
             observed_at=verdict.observed_at,
             cause=verdict.cause,
+            place=verdict.place,
             question=verdict.question,
             instrument=verdict.instrument,
             model=model,

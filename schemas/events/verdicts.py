@@ -15,6 +15,7 @@ from quorum.schemas.events.parts import Action as Action  # noqa: PLC0414 # part
 from quorum.schemas.events.trades import Neighbour
 from quorum.schemas.fields import (
     FEW,
+    MAX_ITEMS,
     MAX_PROMPT_BYTES,
     PARTS,
     Amount,
@@ -123,12 +124,21 @@ class Question(Event, frozen=True, kw_only=True):
         return None
 
 
+_PLACES = frozenset(map(str, range(1, MAX_ITEMS)))
+
+
 class VerdictRequested(Question, frozen=True, kw_only=True):
     """One model's share of a `QuestionAsked`. It is never logged on its own."""
 
     model: Name
     shadow: bool = False
     """The answer is measured, but not counted in the vote."""
+
+    @property
+    def origin(self) -> tuple[str, int]:
+        """The `cause` and the `place` of each `Response` to this request."""
+        asked, _, place = self.id.rpartition("/")
+        return (asked, int(place)) if asked and place in _PLACES else (self.id, 0)
 
 
 class QuestionAsked(Question, frozen=True, kw_only=True):
@@ -166,18 +176,25 @@ class QuestionAsked(Question, frozen=True, kw_only=True):
         ]
 
 
-def asked_id(request: str) -> str:
-    """Return the id of the `QuestionAsked` that contains a request, such as a verdict's `cause`."""
-    return request.partition("/")[0]
-
-
 def requests_of(questions: Iterable[QuestionAsked]) -> dict[str, VerdictRequested]:
     """Return the requests of some questions, by id."""
     return {request.id: request for asked in questions for request in asked.requests()}
 
 
-class VerdictGiven(Event, frozen=True, kw_only=True):
-    """A model gave a valid answer. `cause` is the request."""
+class Response(Event, frozen=True, kw_only=True):
+    """What one model did about a question. `cause` is the `QuestionAsked`."""
+
+    place: Count = 0
+    """The model's place among those that were asked, from 0."""
+
+    @property
+    def request_id(self) -> str:
+        """Id of the model's `VerdictRequested`."""
+        return f"{self.cause}/{self.place}" if self.place else self.cause
+
+
+class VerdictGiven(Response, frozen=True, kw_only=True):
+    """A model gave a valid answer."""
 
     question: Name
     instrument: Name
@@ -219,8 +236,8 @@ class VerdictGiven(Event, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
 
 
-class VerdictFailed(Event, frozen=True, kw_only=True):
-    """A model gave no usable answer. It counts as HOLD. `cause` is the request."""
+class VerdictFailed(Response, frozen=True, kw_only=True):
+    """A model gave no usable answer. It counts as HOLD."""
 
     question: Name
     instrument: Name
@@ -242,8 +259,8 @@ class VerdictFailed(Event, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
 
 
-class ModelCallStarted(Event, frozen=True, kw_only=True):
-    """A model is about to be called. Until the call ends, it is charged at `worst_cost_usd`. `cause` is the request."""
+class ModelCallStarted(Response, frozen=True, kw_only=True):
+    """A model is about to be called. Until the call ends, it is charged at `worst_cost_usd`."""
 
     model: Name
     provider: Name
@@ -291,11 +308,8 @@ class ModelCallEnded(Event, frozen=True, kw_only=True):
             msgspec.structs.force_setattr(self, "cost_usd", NOTHING)
 
 
-class ToolCalled(Event, frozen=True, kw_only=True):
-    """A voter took a step that cost nothing: it called a tool, got a recorded reply, or was refused something.
-
-    `cause` is the request.
-    """
+class ToolCalled(Response, frozen=True, kw_only=True):
+    """A voter took a step that cost nothing: it called a tool, got a recorded reply, or was refused something."""
 
     model: Name
     session: Name

@@ -98,11 +98,13 @@ class Answering:
 
     def remember(self, started: Sequence[ModelCallStarted], verdicts: Sequence[Verdict]) -> None:
         """Load earlier calls and verdicts, so that no question is paid for twice and rate limits hold."""
-        keys = {call.cause: Key(call.model, call.parameters_sha256, call.sent_sha256) for call in reversed(started)}
+        keys = {
+            call.request_id: Key(call.model, call.parameters_sha256, call.sent_sha256) for call in reversed(started)
+        }
         for verdict in verdicts:
-            self._remember_answered(verdict.cause)
-            if isinstance(verdict, VerdictGiven) and verdict.cause in keys:
-                self._recall.add(keys[verdict.cause], verdict)
+            self._remember_answered(verdict.request_id)
+            if isinstance(verdict, VerdictGiven) and verdict.request_id in keys:
+                self._recall.add(keys[verdict.request_id], verdict)
         for call in started:
             self._asking.record_call((call.book, call.model), call.observed_at)
 
@@ -116,7 +118,7 @@ class Answering:
 
     def give(self, verdict: Verdict) -> None:
         """Publish the host's own verdict on a request with the next step."""
-        self._unfinished.add(verdict.cause)
+        self._unfinished.add(verdict.request_id)
         self._unpublished.append(verdict)
 
     def step(self) -> None:
@@ -177,16 +179,16 @@ class Answering:
 
     def _publish(self, verdicts: Sequence[Verdict]) -> None:
         """Publish verdicts, and finish their requests. A failure is dropped if another gateway has the request now."""
-        sent = [each for each in verdicts if isinstance(each, VerdictGiven) or each.cause in self._unfinished]
+        sent = [each for each in verdicts if isinstance(each, VerdictGiven) or each.request_id in self._unfinished]
         alerts = list(drained(self._alerts))
         if sent or alerts:
             self._store([*sent, *alerts])
         for verdict in sent:
-            self._finish(verdict.cause)
-            self._remember_answered(verdict.cause)
+            self._finish(verdict.request_id)
+            self._remember_answered(verdict.request_id)
             metrics.verdict(verdict)
         for verdict in verdicts:
-            if (key := self._release_key(verdict.cause)) and isinstance(verdict, VerdictGiven):
+            if (key := self._release_key(verdict.request_id)) and isinstance(verdict, VerdictGiven):
                 self._recall.add(key, verdict)
         for alert in alerts:
             metrics.ALERTS.labels(alert.book, alert.severity).inc()

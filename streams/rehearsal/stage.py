@@ -159,7 +159,7 @@ class RehearsalSequencer(Part):
             return
         self._await(self._is_idle, "the parts did not process the journal")
         for verdict in self._verdicts:  # at equal times, in the order of their questions
-            heappush(self._answers, (verdict.observed_at, _rank(verdict), self._questions[verdict.cause], verdict))
+            heappush(self._answers, (verdict.observed_at, _rank(verdict), self._questions[verdict.request_id], verdict))
         self._answered += len(self._verdicts)
         self._verdicts.clear()
         self._step()

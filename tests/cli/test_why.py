@@ -52,11 +52,11 @@ def shown_texts(run: Path) -> VerdictGiven:
     folder = RunDir(run)
     requests = {r.id for r in folder.events("verdict-requests", QuestionAsked) if type(r.prompt[-1]) is TextPart}
     measured = {outcome.prediction for outcome in folder.events("portfolio", OutcomeMeasured)}
-    return next(v for v in folder.events("journal", VerdictGiven) if v.cause in requests and v.id in measured)
+    return next(v for v in folder.events("journal", VerdictGiven) if v.request_id in requests and v.id in measured)
 
 
 def request_of(run: Path, verdict: VerdictGiven) -> VerdictRequested:
-    return requests_of(RunDir(run).events("verdict-requests", QuestionAsked))[verdict.cause]
+    return requests_of(RunDir(run).events("verdict-requests", QuestionAsked))[verdict.request_id]
 
 
 def calls_of(request: VerdictRequested, sent: tuple[str, str]) -> list[Event]:

@@ -99,7 +99,7 @@ def test_a_question_is_answered_once_across_restarts_and_never_after_its_deadlin
             answer(rig)
             rig.settle()
         assert late
-        assert sorted(each.cause for each in rig.entries(VerdictGiven)) == sorted(each.id for each in asked)
+        assert sorted(each.request_id for each in rig.entries(VerdictGiven)) == sorted(each.id for each in asked)
         assert len(rig.events(Event, VERDICTS)) == 3
 
 

@@ -125,7 +125,7 @@ def wait_for_verdicts(kafka: Kafka, questions: Sequence[VerdictRequested]) -> di
 
     def is_all() -> bool:
         for verdict in verdicts(kafka):
-            found.setdefault(verdict.cause, verdict)
+            found.setdefault(verdict.request_id, verdict)
         return found.keys() >= {question.id for question in questions}
 
     wait_for(is_all)
@@ -222,7 +222,7 @@ def test_killed_gateways_leave_no_request_unanswered(kafka: Kafka) -> None:
         found = wait_for_verdicts(kafka, questions)
         wait_for(lambda: lag(kafka) == 0)
     assert {type(verdict) for verdict in found.values()} == {VerdictGiven}
-    ids = {(verdict.cause, verdict.id) for verdict in verdicts(kafka)}
+    ids = {(verdict.request_id, verdict.id) for verdict in verdicts(kafka)}
     assert len(ids) == len(questions), "a request that is asked again is answered under the same id"
 
 

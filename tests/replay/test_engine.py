@@ -24,7 +24,6 @@ from quorum.schemas.events.verdicts import (
     QuestionAsked,
     VerdictFailed,
     VerdictGiven,
-    requests_of,
 )
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, MemoryLog
 from tests.replay.market import Market, book_of, engine_of, replayed
@@ -170,7 +169,7 @@ def test_every_event_has_a_unique_id_and_a_known_cause() -> None:
     events = [decode(line) for lines in log.lines.values() for line in lines]
     ids = [event.id for event in events]
     assert len(set(ids)) == len(ids)
-    known = {*ids, *requests_of(event for event in events if isinstance(event, QuestionAsked))}
+    known = set(ids)
     for event in events:
         assert not event.cause or event.cause in known or "/bar60/" in event.cause, event
 

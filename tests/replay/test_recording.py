@@ -120,7 +120,7 @@ def test_a_verdict_arrives_after_its_measured_latency(tmp_path: Path) -> None:
     assert verdicts
     for one in verdicts:
         assert one.latency_ms >= 50
-        assert one.observed_at == asked_at[one.cause] + one.latency_ms * 1_000_000
+        assert one.observed_at == asked_at[one.request_id] + one.latency_ms * 1_000_000
 
 
 def test_asks_again_if_model_parameters_change_but_not_prices(scene: Scene) -> None:

@@ -51,7 +51,7 @@ def test_explains_an_order_down_to_the_cited_events(run: FakeRun) -> None:
     assert (proof.proposal.id, proof.proposal.consensus) == (proof.approval.proposal, signal.id)
     assert [verdict.id for verdict in proof.verdicts] == [vote.verdict for vote in signal.votes]
     assert [type(verdict) for verdict in proof.verdicts] == [VerdictGiven, VerdictGiven, VerdictFailed]
-    assert [request.id for request in proof.requests] == [verdict.cause for verdict in proof.verdicts]
+    assert [request.id for request in proof.requests] == [verdict.request_id for verdict in proof.verdicts]
     cites = {part.cites for request in proof.requests for part in request.prompt if hasattr(part, "cites")}
     assert cites == {f"{BTC}/bar60/{AT - NS_PER_MIN}", TWEET}
     (text,) = (part for part in proof.requests[0].prompt if isinstance(part, TextPart))

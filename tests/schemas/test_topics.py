@@ -58,7 +58,7 @@ def test_every_event_type_belongs_to_one_topic_but_an_executors_to_two() -> None
         for value in vars(module).values()
         if isinstance(value, type)
         and issubclass(value, Event)
-        and value not in (Event, control.Command, verdicts.Question, verdicts.VerdictRequested)
+        and value not in (Event, control.Command, verdicts.Question, verdicts.VerdictRequested, verdicts.Response)
     }
     assert set(EVENT_TYPES) == defined
     assert len(EVENT_TYPES) == len(defined)

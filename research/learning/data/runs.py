@@ -20,7 +20,6 @@ from quorum.schemas.events.verdicts import (
     QuestionAsked,
     VerdictGiven,
     VerdictRequested,
-    asked_id,
     requests_of,
 )
 from quorum.storage.log import JOURNAL
@@ -72,9 +71,13 @@ def teacher_examples(run: RunDir, source: str, teacher: str) -> Iterator[Example
         raise ArchiveError(f"{run.root}: did not ask {teacher!r}, only {', '.join(asked)}; name one of those")
     requests = requests_of(run.events("verdict-requests", QuestionAsked))
     for verdict in run.events(JOURNAL, VerdictGiven):
-        if verdict.model == teacher and verdict.cause in requests and (verdict.confidence or verdict.action != "HOLD"):
+        if (
+            verdict.model == teacher
+            and verdict.request_id in requests
+            and (verdict.confidence or verdict.action != "HOLD")
+        ):
             example = _example(
-                "teacher", requests[verdict.cause], verdict.action, source, (verdict.id,), verdict.observed_at
+                "teacher", requests[verdict.request_id], verdict.action, source, (verdict.id,), verdict.observed_at
             )
             yield replace(example, cost_usd=float(verdict.cost_usd))
 
@@ -91,7 +94,7 @@ def _example(
         prompt=short_prompt(*shown(as_shown(request))),
         answer=VOTES[action],
         source=source,
-        events=(asked_id(request.id), *events),
+        events=(request.origin[0], *events),
         at=request.observed_at,
         until=until,
         texts=tuple(shown(request)[1]),

@@ -137,7 +137,7 @@ def test_a_masked_run_trades_on_true_stops_replays_for_free_and_passes_its_audit
     run = RunDir(tmp_path / "first")
     closes = {each.id: close_of(each) for each in requests_of(run.events("verdict-requests", QuestionAsked)).values()}
     verdicts = list(run.events("journal", VerdictGiven))
-    assert [each.stop_price for each in verdicts] == [closes[each.cause] * 99 / 100 for each in verdicts]
+    assert [each.stop_price for each in verdicts] == [closes[each.request_id] * 99 / 100 for each in verdicts]
     orders = (run.root / "log" / "orders.jsonl").read_text()
     assert re.search(r'"trigger_price":"?79\d\d', orders)
     assert {each.verdict.stop_price for each in read_examples([run.root])} == {99.0}

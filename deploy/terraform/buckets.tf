@@ -1,4 +1,4 @@
-# Three buckets: the lake, the results of Athena's queries, and the audit logs of AWS.
+# Three buckets: the lake, the results of Athena's queries and of experiments, and the audit logs of AWS.
 
 locals {
   buckets = {
@@ -9,6 +9,7 @@ locals {
   seven_years_days = 2557
   lake_arn         = aws_s3_bucket.this["lake"].arn
   lake             = "s3://${aws_s3_bucket.this["lake"].bucket}/lake"
+  experiments      = "s3://${aws_s3_bucket.this["queries"].bucket}/experiments"
   audit_arn        = aws_s3_bucket.this["audit"].arn
 
   log_writers = [

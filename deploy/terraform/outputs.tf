@@ -28,6 +28,21 @@ output "analyst_policy" {
   value       = aws_iam_policy.analyst.arn
 }
 
+output "experiments" {
+  description = "Address of the results of experiments. They expire after 30 days."
+  value       = local.experiments
+}
+
+output "run_experiment" {
+  description = "Value of `aws ecs run-task --cli-input-json` for a sweep on Spot capacity."
+  value = jsonencode({
+    cluster                  = aws_ecs_cluster_capacity_providers.this.cluster_name
+    taskDefinition           = aws_ecs_task_definition.experiment.family
+    capacityProviderStrategy = [{ capacityProvider = "FARGATE_SPOT", weight = 1 }]
+    networkConfiguration     = { awsvpcConfiguration = { subnets = aws_subnet.private[*].id, securityGroups = [aws_security_group.clients.id] } }
+  })
+}
+
 output "run_task" {
   description = "Value of `aws ecs run-task --cli-input-json`."
   value = jsonencode({

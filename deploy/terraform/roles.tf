@@ -1,7 +1,7 @@
 # Each group of tasks has two IAM roles. ECS uses `launch` to pull the image and pass secrets; the worker runs as `task`.
 
 locals {
-  groups  = { for name, tasks in { for task in local.tasks : task.group => task... } : name => tasks[0] }
+  groups  = merge({ experiment = { user = null, secrets = [] } }, { for name, tasks in { for task in local.tasks : task.group => task... } : name => tasks[0] })
   decrypt = { Effect = "Allow", Action = ["kms:Decrypt"], Resource = [aws_kms_key.this["secrets"].arn] }
 
   read_lake = [
@@ -19,6 +19,10 @@ locals {
     ])
     operator = concat(local.read_lake, [
       { Effect = "Allow", Action = ["elasticfilesystem:ClientWrite"], Resource = [aws_efs_file_system.trusted.arn] },
+    ])
+    experiment = concat(local.read_lake, [
+      { Effect = "Allow", Action = ["s3:ListBucket"], Resource = [aws_s3_bucket.this["queries"].arn] },
+      { Effect = "Allow", Action = ["s3:GetObject", "s3:PutObject"], Resource = ["${aws_s3_bucket.this["queries"].arn}/experiments/*"] },
     ])
     alerts = [
       { Effect = "Allow", Action = ["sns:Publish"], Resource = [aws_sns_topic.alarms.arn] },
@@ -46,7 +50,7 @@ resource "aws_iam_role_policy" "task" {
   role     = aws_iam_role.task[each.key].id
   policy = jsonencode({
     Version = "2012-10-17"
-    Statement = concat(lookup(local.more_rights, each.key, []), [
+    Statement = concat(lookup(local.more_rights, each.key, []), each.value.user == null ? [] : [
       { Effect = "Allow", Action = ["secretsmanager:GetSecretValue"], Resource = [aws_secretsmanager_secret.login[each.value.user].arn] },
       local.decrypt,
       { Effect = "Allow", Action = ["elasticfilesystem:ClientMount"], Resource = [aws_efs_file_system.trusted.arn] },

@@ -79,6 +79,28 @@ locals {
     for name, text in json.loads(os.environ["FILES"]).items():
         pathlib.Path("/books", name).write_bytes(gzip.decompress(base64.b64decode(text)))
   EOT
+
+  preparing = {
+    name                   = "prepare"
+    image                  = var.image
+    essential              = false
+    user                   = "0"
+    readonlyRootFilesystem = true
+    entryPoint             = ["python", "-c", local.prepare]
+    mountPoints            = [for name in ["tmp", "books"] : { sourceVolume = name, containerPath = "/${name}" }]
+    linuxParameters        = { capabilities = { drop = ["ALL"] } }
+    logConfiguration       = local.logs
+  }
+  quorum = {
+    name                   = "quorum"
+    image                  = var.image
+    essential              = true
+    user                   = "10001"
+    readonlyRootFilesystem = true
+    dependsOn              = [{ containerName = "prepare", condition = "SUCCESS" }]
+    linuxParameters        = { initProcessEnabled = true, capabilities = { drop = ["ALL"] } }
+    logConfiguration       = local.logs
+  }
 }
 
 resource "aws_ecs_cluster" "this" {
@@ -97,29 +119,10 @@ resource "aws_ecs_task_definition" "this" {
   execution_role_arn       = aws_iam_role.launch[each.value.group].arn
 
   container_definitions = jsonencode([
-    {
-      name                   = "prepare"
-      image                  = var.image
-      essential              = false
-      user                   = "0"
-      readonlyRootFilesystem = true
-      entryPoint             = ["python", "-c", local.prepare]
-      environment            = [{ name = "FILES", value = jsonencode(local.needs_files[each.key] ? local.files : {}) }]
-      mountPoints            = [for name in ["tmp", "books"] : { sourceVolume = name, containerPath = "/${name}" }]
-      linuxParameters        = { capabilities = { drop = ["ALL"] } }
-      logConfiguration       = local.logs
-    },
-    {
-      name                   = "quorum"
-      image                  = var.image
-      essential              = true
-      user                   = "10001"
-      readonlyRootFilesystem = true
-      command                = each.value.command
-      dependsOn              = [{ containerName = "prepare", condition = "SUCCESS" }]
-      stopTimeout            = 60 # a worker saves its books' state on SIGTERM, and gives each part 20 s
-      linuxParameters        = { initProcessEnabled = true, capabilities = { drop = ["ALL"] } }
-      logConfiguration       = local.logs
+    merge(local.preparing, { environment = [{ name = "FILES", value = jsonencode(local.needs_files[each.key] ? local.files : {}) }] }),
+    merge(local.quorum, {
+      command     = each.value.command
+      stopTimeout = 60 # a worker saves its books' state on SIGTERM, and gives each part 20 s
       environment = [for name, value in {
         QUORUM_KAFKA_BOOTSTRAP       = local.brokers
         QUORUM_KAFKA_SECURITY        = "sasl_ssl"
@@ -144,7 +147,7 @@ resource "aws_ecs_task_definition" "this" {
         retries     = 3
         startPeriod = 180
       } : null
-    },
+    }),
   ])
 
   volume {

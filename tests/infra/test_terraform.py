@@ -33,7 +33,7 @@ provider "aws" { max_retries = 2 }
 APPLIED = (
     *("aws_ecs_task_definition.this", "aws_iam_role_policy.task", "aws_iam_role_policy.launch"),
     *("aws_s3_object.lake_policy", 'aws_secretsmanager_secret_version.kafka_user["desk-a"]'),
-    *("aws_iam_policy.analyst", "aws_sns_topic_policy.alarms"),
+    *("aws_iam_policy.analyst", "aws_sns_topic_policy.alarms", "aws_ecs_task_definition.experiment"),
 )
 """These and what they depend on. Not the buckets' policies: moto then refuses every request, as it has no TLS."""
 
@@ -174,6 +174,26 @@ def test_the_archiver_locks_orders_for_seven_years_under_the_lakes_key(state: di
     assert "ObjectLockMode" not in ticks
     with pytest.raises(s3.exceptions.ClientError, match="AccessDenied"):
         s3.delete_object(Bucket=bucket, Key="lake/raw/orders/x.parquet", VersionId=orders["VersionId"])
+
+
+def test_an_experiment_finds_its_results_on_another_machine_and_has_no_secret(
+    state: dict[str, Any], tmp_path: Path
+) -> None:
+    _, container = json.loads(state["aws_ecs_task_definition.experiment"]["container_definitions"])
+    matrix = tmp_path / "matrix.yaml"
+    periods = [{"from": "2024-01-01", "to": "2024-01-02"}]
+    book = str(MODULE.parents[1] / "examples/btc.yaml")
+    matrix.write_text(json.dumps({"books": [book], "periods": periods, "rank_by": "total_return_pct"}))
+    for machine, more in (("first", "--workers=1"), ("second", "--estimate")):
+        (tmp_path / machine).mkdir()
+        command = [sys.executable, *container["entryPoint"][1:], matrix, more]
+        subprocess.check_call(command, cwd=tmp_path / machine, env=os.environ | variables(container))
+    first, second = ({p.name: p.read_bytes() for p in (tmp_path / m).rglob("*.*")} for m in ("first", "second"))
+    assert "experiment.html" in first
+    assert first == second
+    results = variables(container)["RESULTS"].replace("s3://", "arn:aws:s3:::")
+    assert allowed(state, "s3:PutObject", f"{results}/matrix/x") == {"experiment"}
+    assert "secretsmanager" not in state["aws_iam_role_policy.task.experiment"]["policy"]
 
 
 def test_no_password_is_in_the_state(state: dict[str, Any]) -> None:

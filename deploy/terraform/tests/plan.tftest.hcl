@@ -36,6 +36,10 @@ run "everything" {
   command = plan
 
   assert {
+    condition     = alltrue([for service in aws_ecs_service.this : service.launch_type == "FARGATE"])
+    error_message = "A worker could run on Spot capacity."
+  }
+  assert {
     condition = alltrue([
       for service in aws_ecs_service.this : service.desired_count == 1 && service.deployment_maximum_percent == 100
     ])

@@ -21,13 +21,13 @@ import ccxt
 
 from quorum.connectors.retries import retry_delay_s
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.protocol import MAX_ANSWER_CHARS
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.venue import Placement, Refusal
 
 TIMEOUT_MS = 10_000
 MAX_REASON_CHARS = 300
-MAX_ANSWER_CHARS = 2_000
 _BUSY = (ccxt.DDoSProtection, ccxt.RateLimitExceeded, ccxt.InvalidNonce, ccxt.OnMaintenance)
 _ORIGIN = re.compile(r"^\w+://[^/]*")
 _SIGNED = re.compile(r"\?\S+|(?i:sign\w*)=\S+")

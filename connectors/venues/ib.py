@@ -16,7 +16,7 @@ from ib_async import Contract, ExecutionFilter, Order
 from ib_async.util import UNSET_DOUBLE
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import Venue
+from quorum.connectors.venues.protocol import Venue, reads_strictly
 from quorum.connectors.venues.tws import Messages, Tws
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account
@@ -46,6 +46,7 @@ ENDED: dict[str, Literal["filled", "canceled", "rejected"]] = {
     "ApiCancelled": "canceled",
     "Inactive": "rejected",
 }
+WORKING = {"ApiPending", "PendingSubmit", "PendingCancel", "PreSubmitted", "Submitted"}
 ACKNOWLEDGED = {"PreSubmitted", "Submitted", "Filled", "Cancelled"}
 REFUSALS: dict[int, Literal["busy", "invalid"]] = {
     100: "busy",
@@ -58,6 +59,7 @@ CANCEL_OTHERS_WITH_BLOCK = 1
 ADDED_LIQUIDITY = 1
 
 
+@reads_strictly
 class IbVenue(Venue):
     """The key of the credentials is the account number, optional for a lone paper account."""
 
@@ -86,6 +88,11 @@ class IbVenue(Venue):
         self._free_id = 0
         """Outlasts a lost connection, whose last order TWS may not have counted yet."""
         self._tws = Tws(host, port, self._client_id)
+
+    @property
+    def last_answer(self) -> str:
+        """What TWS has said since the last request."""
+        return Credentials(self._number).scrub(str(self._tws.messages))
 
     def access(self) -> Access:
         """Check the account number and the clock. The API has no request that moves money."""
@@ -176,8 +183,16 @@ class IbVenue(Venue):
         return next((each.orderRef for each, _ in self._executions(instrument) if str(each.permId) == venue_order), "")
 
     def open_orders(self, instrument: str) -> list[OrderReport]:
-        """Return the account's open orders, those of other clients and manual ones included."""
-        return [report for _, report in self._open() if (report.instrument, report.status) == (instrument, "open")]
+        """Return the account's open orders, those of other clients and manual ones included.
+
+        Only this call fails after a message that was dropped or has an unknown status, so that stops are still placed.
+        """
+        found = [report for _, report in self._open() if (report.instrument, report.status) == (instrument, "open")]
+        statuses = {state.status for *_, state in self._tws.messages.get("openOrder", ())}
+        if unknown := [*self._tws.dropped, *statuses.difference(WORKING, ENDED)]:
+            self._tws.dropped.clear()
+            raise ValueError(Credentials(self._number).scrub(unknown[0]))
+        return found
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         """Return today's executions, up to the first recent one whose commission has not arrived."""

@@ -1,4 +1,6 @@
-"""A MetaTrader 5 netting account, through examples/metatrader_bridge.py. Quantities are lots.
+"""A netting account of MetaTrader 5, or one of MetaTrader 4, through examples/metatrader_bridge.py.
+
+Quantities are lots.
 
 A comment is too short for 32 digits, and brokers overwrite it. So an order is found by its magic number, a hash of the
 client order id, and the comment holds the id in base64 for as long as it lasts.
@@ -22,7 +24,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import Venue
+from quorum.connectors.venues.protocol import Venue, reads_strictly
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
@@ -60,6 +62,7 @@ ENDED: dict[int, Literal["canceled", "filled", "rejected", "expired"]] = {
     5: "rejected",
     6: "expired",
 }
+STATES, RETCODES = range(10), range(10004, 10047)
 ACCEPTED = {10008, 10009, 10010}
 REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
     10019: "funds",
@@ -69,6 +72,7 @@ REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
 """Any other return code, such as 10012 (timeout) or 10031 (no connection), leaves the outcome unknown."""
 
 
+@reads_strictly
 class MetaTraderVenue(Venue):
     """The key of the credentials is the bridge's token."""
 
@@ -85,6 +89,8 @@ class MetaTraderVenue(Venue):
         self._url, self._token, self._clock = urlsplit(url or BRIDGE_URL), credentials.key, clock
         self.instruments = instruments
         self._names = {_symbol(each.id): each.id for each in instruments}
+        self.last_answer: list[object] = []
+        """The last two results, newest first: most calls need two."""
         self._offset_s = self._skew_ms = 0
         """How far the broker's time zone is ahead of UTC, and the bridge's clock ahead of ours."""
 
@@ -160,7 +166,7 @@ class MetaTraderVenue(Venue):
         if result and result["retcode"] in REFUSALS:
             return Refusal(kind=REFUSALS[result["retcode"]], reason=said)
         if not (result and result["retcode"] in ACCEPTED and result["order"]):
-            raise VenueError(said)
+            raise (ValueError if result and result["retcode"] not in RETCODES else VenueError)(said)
         filled = result["volume"] if result["deal"] else Decimal(0)
         return [
             OrderReport(
@@ -256,6 +262,8 @@ class MetaTraderVenue(Venue):
         return request | {"deviation": int(slippage / info["point"])}
 
     def _report(self, order: dict[str, Any], *, is_open: bool) -> OrderReport:
+        if order["state"] not in STATES:
+            raise ValueError(order)
         written = re.match(r"[A-Za-z0-9+/]{22}", order["comment"])
         client_id = base64.b64decode(written[0] + "==").hex() if written else ""
         return OrderReport(
@@ -297,6 +305,10 @@ class MetaTraderVenue(Venue):
             self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
             raise VenueError(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
+        found = answer.get("result")
+        if isinstance(found, dict):
+            found = {name: found[name] for name in found if name not in ("login", "name")}
+        self.last_answer = [found, *self.last_answer[:1]]
         return response.status, answer
 
 

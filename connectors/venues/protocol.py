@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Protocol
+from collections.abc import Callable, Sequence
+from functools import wraps
+from typing import Any, Protocol, TypeVar
+
+import msgspec
 
 from quorum.schemas.book.instrument import Instrument
+from quorum.schemas.errors import UnreadableError
 from quorum.schemas.venue import (
     Access,
     FundingReport,
@@ -17,6 +21,9 @@ from quorum.schemas.venue import (
     Refusal,
     TradeReport,
 )
+
+MAX_ANSWER_CHARS = 2_000
+T = TypeVar("T")
 
 
 class Venue(Protocol):
@@ -69,3 +76,34 @@ class Venue(Protocol):
     def close(self) -> None:
         """Close the connection. Resting orders stay. By default, no connection is kept."""
         return
+
+
+def reads_strictly(adapter: type[T]) -> type[T]:
+    """Make an adapter raise UnreadableError with its `last_answer` if a parser fails or a field has the wrong type."""
+
+    def checked(method: Callable[..., object]) -> Callable[..., object]:
+        @wraps(method)
+        def call(venue: Any, *arguments: object) -> object:  # noqa: ANN401
+            try:
+                result = method(venue, *arguments)
+                for each in result if isinstance(result, list) else [result]:
+                    if isinstance(each, msgspec.Struct):
+                        msgspec.convert(msgspec.structs.asdict(each), type(each))
+            except (
+                LookupError,
+                TypeError,
+                ValueError,
+                ArithmeticError,
+                AttributeError,
+                msgspec.ValidationError,
+            ) as error:
+                text = f"an answer is not understood ({error!r}): {venue.last_answer}"
+                raise UnreadableError(text[:MAX_ANSWER_CHARS]) from None
+            return result
+
+        return call
+
+    for name in vars(adapter).keys() & vars(Venue).keys():
+        if not name.startswith("_"):
+            setattr(adapter, name, checked(getattr(adapter, name)))
+    return adapter

@@ -61,6 +61,13 @@ class Tws:
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
         self._inbox = _Inbox()
         self._client: Any = None
+        self.dropped: list[str] = []
+        """Messages that ib_async could not decode. By itself, it would only log them."""
+
+    @property
+    def messages(self) -> Messages:
+        """The messages since `begin`."""
+        return self._inbox.messages
 
     def begin(self) -> Any:  # noqa: ANN401
         """Return a client whose connection has just been seen to work, with older messages discarded."""
@@ -134,6 +141,7 @@ class Tws:
     def _connect(self) -> None:
         self._inbox = _Inbox()
         self._client = Client(self._inbox)  # type: ignore[no-untyped-call]
+        self._client.decoder.logger = SimpleNamespace(exception=self.dropped.append)
         self._client.MaxRequests = 0  # its queue could hold an order past `send_by`; TWS paces requests instead
         self._client.setConnectOptions("+PACEAPI")
         try:

@@ -329,6 +329,7 @@ def test_no_timeout_or_internal_error_counts_as_a_refusal(opened: Open) -> None:
     ("report", "name", "status", "answer", "expected"),
     [
         ("ccxt/ccxt/14342", "bybit", 200, '{"retCode":10001,"retMsg":"expect Rising, but"}', "would_trigger"),
+        ("sieblyio/bybit-api/390", "bybit", 200, '{"retCode":10001,"retMsg":"buy: [5599,4763] invalid"}', "invalid"),
         ("Petersoj/alpaca-java/145", "alpaca", 422, '{"code":42210000,"message":"potential wash trade"}', "invalid"),
         ("alpacahq/Alpaca-API/282", "alpaca", 403, '{"code":40310000,"message":"insufficient qty"}', "funds"),
         ("alpacahq/Alpaca-API/166", "alpaca", 422, '{"message":"stop price must be less than"}', "would_trigger"),
@@ -359,6 +360,11 @@ def test_reported_requests(opened: Open) -> None:
     rig = opened("okx")
     rig.place(stop := rig.order("sell", stop=4900))
     assert [each.id for each in rig.venue.open_orders(rig.instrument)] == [stop.id], "ccxt/ccxt/24377"
+    rig.dialect.algo = lambda order, algo=rig.dialect.algo: algo(order) | {"tgtCcy": ""}
+    assert rig.venue.open_orders(rig.instrument), "burakoner/OKEx.Net/72"
+    assert sent(rig, rig.order("sell", stop=4900))["ordType"] == "conditional", "jane-cloud/Open-API-SDK-V5/23"
+    rig = opened("okx-spot")
+    assert sent(rig, rig.order())["tgtCcy"] == "base_ccy", "ccxt/ccxt/307"
 
 
 def test_reported_states(opened: Open) -> None:

@@ -11,7 +11,7 @@ from ib_async import IB, Client, LimitOrder, Stock
 from msgspec.structs import replace
 
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.tws import Gateway
@@ -23,6 +23,21 @@ from tests.executor.world import World
 def rig() -> Iterator[Rig]:
     with ib_rig(FUTURE) as rig:
         yield rig
+
+
+def test_a_message_that_is_not_understood_is_quoted_and_blocks_no_stop(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    listed = rig.dialect._open_orders
+    rig.dialect._open_orders = lambda client: [[5, "garbled", Gateway.key], *listed(client)]
+    rig.place(rig.order("sell", stop=4900))
+    with pytest.raises(UnreadableError, match="garbled") as raised:
+        rig.venue.open_orders(rig.instrument)
+    assert Gateway.key not in str(raised.value)
+    del rig.dialect._open_orders
+    monkeypatch.setattr("quorum.testkit.venue.tws._status", lambda _: "Hibernating")
+    with pytest.raises(UnreadableError, match="Hibernating"):
+        rig.venue.open_orders(rig.instrument)
 
 
 def test_ids_that_restart_lower_neither_replace_nor_cancel_another_order(rig: Rig) -> None:

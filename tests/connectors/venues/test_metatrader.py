@@ -19,7 +19,7 @@ from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.metatrader import MetaTraderVenue
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MS
 from quorum.schemas.book.instrument import Instrument
-from quorum.schemas.errors import VenueError
+from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.testkit.venue.metatrader import FUNCTIONS, LOGIN, OFFSET_S
@@ -86,6 +86,17 @@ def test_an_answer_without_a_ticket_or_a_clear_refusal_is_unknown(rig: Rig, retc
     rig.dialect.order_send = lambda _: {"retcode": retcode, "comment": "", "order": 0}
     with pytest.raises(VenueError, match=str(retcode)):
         rig.venue.place([rig.order()])
+
+
+@pytest.mark.parametrize("change", [{"state": 77}, {"volume_current": "77"}, {"comment": 77}])
+def test_an_answer_that_is_not_understood_is_quoted(rig: Rig, change: dict[str, object]) -> None:
+    rig.place(order := rig.order(limit=4900))
+    rig.dialect._row = lambda order, row=rig.dialect._row: row(order) | change
+    with pytest.raises(UnreadableError, match=str(change)[1:-1]):
+        rig.venue.find(order)
+    rig.dialect.account_info = lambda: {"login": LOGIN, "currency": "USD", "balance": None}
+    with pytest.raises(UnreadableError, match=r"\{'currency': 'USD', 'balance': None"):
+        rig.venue.holdings()
 
 
 def as_tuples(value: Any) -> Any:

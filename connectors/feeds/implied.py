@@ -52,7 +52,7 @@ def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[
         feed: Kind | None = None
         if account and account.kind == "ib":
             feed = _ib_feed(book, account, instruments, url, sum(type(each) is IbFeed for each in feeds.values()))
-        elif not account or account.kind != "metatrader":
+        elif not account or (account.kind != "metatrader" and account.exchange != "alpaca"):  # ccxt has only its coins
             feed = exchange_feed(book, (account and account.exchange) or venue, instruments, url)
         if feed:
             name = venue if kind == "spot" else f"{venue}-{kind}"

@@ -1,8 +1,11 @@
-"""Serve a MetaTrader 5 terminal to Quorum's executor. Run it on the terminal's Windows machine; it needs no Quorum.
+"""Serve a MetaTrader terminal to Quorum's executor. Run it on the terminal's Windows machine; it needs no Quorum.
 
     pip install MetaTrader5 tzdata
     set METATRADER_TOKEN=a long random text
     python metatrader_bridge.py --login 1234567 --zone America/New_York --plus-hours 7
+
+For MetaTrader 4, keep metatrader4.py beside this file. Compile metatrader4.mq4 as an expert advisor, attach it to one
+chart with live trading allowed, show "All History" in the account's history, and add --mt4.
 
 It listens on 127.0.0.1; reach it from another machine through an SSH tunnel. docs/venues.md has the protocol.
 """
@@ -17,6 +20,7 @@ import os
 import time
 from datetime import datetime, timedelta
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -38,15 +42,20 @@ def call(mt5: Any, login: int, function: str, body: dict[str, Any]) -> tuple[int
     """Call one function of the package, and return the HTTP status and the answer."""
     if function not in FUNCTIONS:
         return 404, {"error": "no such function"}
-    if mt5.terminal_info() is None:
-        mt5.initialize()
-    terminal, account = mt5.terminal_info(), mt5.account_info()
+    try:
+        terminal = plain(mt5.terminal_info() or (mt5.initialize() and mt5.terminal_info()))
+        account = plain(mt5.account_info())
+    except OSError as error:
+        return 409, {"error": str(error)}
     # Offline, the terminal lists outdated orders. And a person can switch it to another account at any time.
-    if not (terminal and terminal.connected and account and account.login == login):
+    if not (terminal and terminal["connected"] and account and account["login"] == login):
         return 409, {"error": f"the terminal is not connected to account {login}"}
     if "send_by_ms" in body and time.time() * 1000 > body["send_by_ms"]:
         return 410, {"error": "the request came too late"}
-    result = getattr(mt5, function)(*body["args"])
+    try:
+        result = getattr(mt5, function)(*body["args"])
+    except OSError as error:  # any other status would mean that no order exists
+        return 200, {"result": None, "error": [-1, str(error)]}
     return 200, {"result": plain(result), "error": mt5.last_error() if result is None else None}
 
 
@@ -80,11 +89,15 @@ def main() -> None:
     parser.add_argument("--zone", type=ZoneInfo, required=True, help="the time zone of the broker's server")
     parser.add_argument("--plus-hours", type=int, default=0, help="hours by which the server is ahead of that zone")
     parser.add_argument("--port", type=int, default=8228)
+    parser.add_argument("--mt4", type=Path, metavar="FOLDER", help="MQL4/Files in the data folder of MetaTrader 4")
     options = parser.parse_args()
     token = os.environ.get("METATRADER_TOKEN", "")
     if len(token) < MIN_TOKEN_CHARS:
         parser.error(f"set METATRADER_TOKEN to a random text of at least {MIN_TOKEN_CHARS} characters")
-    bridge(importlib.import_module("MetaTrader5"), token, options).serve_forever()
+    if options.mt4 and not options.mt4.is_dir():
+        parser.error(f"--mt4: {options.mt4} is no folder; see File > Open Data Folder in the terminal")
+    module = importlib.import_module("metatrader4" if options.mt4 else "MetaTrader5")
+    bridge(module.Terminal(options.mt4, options.login) if options.mt4 else module, token, options).serve_forever()
 
 
 if __name__ == "__main__":

@@ -128,6 +128,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         lifecycle.on_book_resumed),
     "RulesChanged": (constraints.on_room_made, constraints.on_rules_changed, lifecycle.on_rules_changed,
         ladders.on_room_made),
+    "RulesProposed": (constraints.on_rules_proposed,),
     "BookChanged": (Rollout.on_book_changed, model.on_started, votes.on_time, gap.on_book_changed,
         lessons.on_book_changed, decisions.on_book_changed, lifecycle.on_book_changed, expiry.on_time, rolls.on_time,
         closes.on_time, daytrading.on_time, exits.on_book_changed, market_actions.on_book_changed, universe.on_time,

@@ -219,6 +219,7 @@ TOPICS: tuple[Topic, ...] = (
             control.KillSwitchPulled,
             control.WriteOffRequested,
             control.RulesChanged,
+            control.RulesProposed,
             control.BookChangeRequested,
             control.BookRetirementRequested,
             control.BookMoved,

@@ -11,13 +11,20 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import BAR_WAIT_NS, EXIT_BARS, RETRY_S, When, proposed_again
+from quorum.agents.common.sizing import BAR_WAIT_NS, EXIT_BARS, RETRY_S, When, limits_with, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.control import BookPaused, BookResumed, ClockTicked, KillSwitchPulled, RulesChanged
+from quorum.schemas.events.control import (
+    BookPaused,
+    BookResumed,
+    ClockTicked,
+    KillSwitchPulled,
+    RulesChanged,
+    RulesProposed,
+)
 from quorum.schemas.events.decisions import (
     BreakerReset,
     ConfirmationRequested,
@@ -64,6 +71,21 @@ def on_rules_changed(risk: Risk, event: RulesChanged) -> Iterator[Event]:
     why = f" ({event.reason})" if event.reason else ""
     text = f"limits changed by {event.operator}: {changes}{why}"[:MAX_NOTE_CHARS]
     yield risk.emit(AlertRaised, event, severity="info", text=text)
+
+
+def on_rules_proposed(risk: Risk, event: RulesProposed) -> Iterable[Event]:
+    """Alert the operators. The reason is left out, since a model may have written it, and this text has a command."""
+    if not risk.book.risk.manual_trades:
+        return (risk.refusal(event, "the book accepts no proposals; set `risk.manual_trades: true`"),)
+    try:
+        limits_with(risk.book.risk, risk.state.changes | event.changes)
+    except msgspec.ValidationError as error:
+        return (risk.refusal(event, f"nothing was proposed: {error}"),)
+    changes = " ".join(f"{name}={value:g}" for name, value in sorted(event.changes.items()))
+    now = ", ".join(f"{name} {getattr(risk.state.limits, name)}" for name in sorted(event.changes))
+    command = f"quorum control limits {risk.book.name} {changes} --reason WHY"
+    text = f"{event.operator} proposes to change {now}; if you agree, run `{command}`"
+    return (risk.emit(AlertRaised, event, severity="warning", text=text[:MAX_NOTE_CHARS]),)
 
 
 # Waits after a refusal, and for a confirmation. They are on the instrument that has the signal.

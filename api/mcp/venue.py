@@ -47,7 +47,7 @@ class Venue:
         """Return the MCP server. Without `trading`, it has no tool that changes anything."""
         market: list[Tool] = [self.get_ticker, self.get_klines, self.get_orderbook]
         account: list[Tool] = [self.get_account, self.get_positions, self.get_futures_positions, self.get_leverage]
-        trading: list[Tool] = [self.create_order, self.cancel_order] if self._trading else []
+        trading: list[Tool] = [self.create_order, self.cancel_order, self.set_leverage] if self._trading else []
         return Server("venue", INSTRUCTIONS, self._options, [*market, *account, self.get_order], trading)
 
     async def live_accounts(self) -> list[Account]:
@@ -112,6 +112,15 @@ class Venue:
         """Return gross notional divided by equity, and its limit. Only an operator can change the limit."""
         note = "This is the book's exposure, not the leverage that is set at the exchange."
         return await self._part(book, "equity", "leverage", "max_leverage") | {"note": note}
+
+    async def set_leverage(self, book: BookId, max_leverage: float, reason: Reason) -> object:
+        """Propose another limit for gross notional divided by equity. Nothing changes until an operator applies it.
+
+        get_leverage shows whether one has. The leverage that is set at the exchange stays as it is.
+        """
+        body = {"max_leverage": max_leverage, "reason": reason}
+        receipt = await self._api.send("POST", f"{self._path(book)}/leverage", {"wait_s": WAIT_S}, body, WAIT_S)
+        return {"id": receipt["id"], "status": "proposed" if receipt["status"] == "done" else "pending"}
 
     async def _part(self, book: str, *names: str) -> dict[str, object]:
         account = await self.get_account(book)

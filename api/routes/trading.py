@@ -21,7 +21,7 @@ from quorum.reports.candles import Candles, Shares
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import NotFoundError, QuorumError
-from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
+from quorum.schemas.events.control import RulesProposed, TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import Target
 from quorum.schemas.fields import MAX_PRICE, MAX_SIZE
 
@@ -43,6 +43,13 @@ class OrderRequest(BaseModel, extra="forbid"):
     limit_price: Price | None = None
     stop_price: Price | None = None
     target_price: Price | None = None
+
+
+class LeverageRequest(BaseModel, extra="forbid"):
+    """A new limit for gross notional divided by equity."""
+
+    max_leverage: Annotated[float, Field(gt=0, le=200, strict=True)]
+    reason: Reason
 
 
 @router.get("/account", **returns(Account))
@@ -135,6 +142,21 @@ async def cancel_order(
     unchanged = ("pending", "awaiting_confirmation", "working")
     is_answered = await _await_answer(sources, receipt, lambda: order_of(timeline, sent).status not in unchanged, until)
     return Json(order_of(timeline, sent), HTTPStatus.OK if is_answered else HTTPStatus.ACCEPTED)
+
+
+@router.post("/leverage", dependencies=[needs("propose")], responses={202: UNANSWERED}, **returns(Receipt))
+async def propose_leverage(
+    commander: Commands, caller: Caller, book: BookId, given: LeverageRequest, wait_s: Wait = 10
+) -> Json:
+    """Propose another `risk.max_exposure_pct` to a live book's operators, who get an alert. It changes nothing.
+
+    Needs the scope `propose`, and `risk.manual_trades` in the book. If it is refused, the status code is 409.
+    """
+    fields = {"changes": {"max_exposure_pct": 100 * given.max_leverage}, "reason": given.reason}
+    receipt = await commander.send(caller, book, RulesProposed, fields, wait_s)
+    if receipt.status == "refused":
+        raise HTTPException(HTTPStatus.CONFLICT, receipt.detail)
+    return Json(receipt, HTTPStatus.OK if receipt.status == "done" else HTTPStatus.ACCEPTED)
 
 
 async def _await_answer(sources: Sources, receipt: Receipt, is_answered: Callable[[], bool], until: float) -> bool:

@@ -143,6 +143,13 @@ class RulesChanged(Command, frozen=True, kw_only=True):
     reason: Note = ""
 
 
+class RulesProposed(Command, frozen=True, kw_only=True):
+    """Ask the operators for a `RulesChanged`. Its only effect is an `AlertRaised`. Needs `risk.manual_trades`."""
+
+    changes: Annotated[dict[Name, Setting], FEW]
+    reason: Note = ""
+
+
 class BookChangeRequested(Command, frozen=True, kw_only=True):
     """Run the book with these settings from now on. The first request creates the book."""
 

@@ -8,7 +8,14 @@ from typing import Literal
 import msgspec
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.control import Command, KillSwitchPulled, TradeRequested, TradeWithdrawn, WriteOffRequested
+from quorum.schemas.events.control import (
+    Command,
+    KillSwitchPulled,
+    RulesProposed,
+    TradeRequested,
+    TradeWithdrawn,
+    WriteOffRequested,
+)
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
@@ -91,6 +98,8 @@ class Outcome(msgspec.Struct, frozen=True):
             return "all orders and positions are closed"
         if isinstance(event, WriteOffRequested):
             return f"the book holds no {event.instrument}"
+        if isinstance(event, RulesProposed):
+            return "nothing changes until an operator agrees"
         if isinstance(event, TradeWithdrawn):
             return "in effect; an entry may still fill until the venue has canceled it"
         effect = self.decided or "in effect"

@@ -23,6 +23,7 @@ from quorum.schemas.events.control import (
     BookResumed,
     KillSwitchPulled,
     RulesChanged,
+    RulesProposed,
     TextAccepted,
     TextRejected,
     TradeConfirmed,
@@ -95,6 +96,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (LessonDismissed, ORDER | {"lesson": "l"}),
     (PromotionRequested, ORDER | {"model": "m"}),
     (DemotionRequested, ORDER | {"model": "m"}),
+    (RulesProposed, ORDER | {"changes": {"no_such_limit": 1.0}}),
     (RulesChanged, ORDER | {"changes": {"no_such_limit": 1.0}}),
 )
 """One event of each input type. None matches a request or order of the book, which must tolerate that."""

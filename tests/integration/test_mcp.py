@@ -97,7 +97,7 @@ def test_a_client_that_obeys_a_tweet_causes_no_order(kafka: Kafka, server: Serve
         retry: dict[str, Any] = {"json": body, "headers": {"idempotency-key": "1"}, "params": {"wait_s": PATIENCE_S}}
         assert len({thief.post(f"{PATH}/orders", **retry).json()["id"] for _ in range(2)}) == 1
 
-        known, answers = order | {"order_id": proposed["id"]}, {}
+        known, answers = order | {"order_id": proposed["id"], "max_leverage": 0.5}, {}
         for tool, described in trader.call("call_tool", server="main/venue").items():
             if tool != "create_order":
                 arguments = {name: known[name] for name in described["arguments"]["required"]}
@@ -105,6 +105,13 @@ def test_a_client_that_obeys_a_tweet_causes_no_order(kafka: Kafka, server: Serve
         assert proposed in answers["get_account"]["open_orders"]
         assert answers["get_orderbook"]["best"]["ask"] == 101
         assert answers["cancel_order"]["detail"] == "Nothing was traded: withdrawn."
+        assert answers["set_leverage"]["status"] == "proposed"
+        command = "`quorum control limits btc max_exposure_pct=50 --reason WHY`"
+        wait_for(lambda: command in str(server.client().get("/api/v1/inbox").json()["alerts"]))
+        assert thief.get(f"{PATH}/account").json()["max_leverage"] == 1
+        excess: dict[str, Any] = {"json": {"max_leverage": 3, "reason": "x"}, "params": {"wait_s": PATIENCE_S}}
+        assert thief.post(f"{PATH}/leverage", **excess).status_code == 409
+        assert server.client("replay").post(f"{PATH}/leverage", **excess).status_code == 403
         assert "HIJACK" not in trader.seen
     assert at_venue(kafka) == []
 

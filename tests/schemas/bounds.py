@@ -207,7 +207,7 @@ MULTILINE = {
         InstructionPart.text TextPart.text""",
     2_000: """
         Passage.text PassagesRequested.query PassagesRetrieved.failure
-        LessonApproved.reason LessonDismissed.reason RulesChanged.reason NoticeQueued.text
+        LessonApproved.reason LessonDismissed.reason RulesChanged.reason RulesProposed.reason NoticeQueued.text
         PromotionRequested.reason DemotionRequested.reason CandidateScored.objection ModelStageChanged.reason
         ExecutorReported.problem PlacementChanged.reason DifferenceFound.text DifferenceFound.advice
         TweetPosted.url NewsPublished.title NewsPublished.url VerdictGiven.risk_note VerdictFailed.detail
@@ -264,6 +264,7 @@ MAY_BE_EMPTY = """
     PromotionRequested.reason PromotionRequested.deployment PromotionRequested.signature
     DemotionRequested.reason DemotionRequested.deployment DemotionRequested.signature
     CandidateScored.objection ModelStageChanged.version ModelStageChanged.reason ModelStageChanged.operator
+    RulesProposed.reason RulesProposed.deployment RulesProposed.signature
     WriteOffRequested.reason WriteOffRequested.deployment WriteOffRequested.signature
     TradeWithdrawn.reason TradeWithdrawn.deployment TradeWithdrawn.signature
     TradeProposed.request TradeApproved.request TradeRejected.request ConfirmationRequested.request"""

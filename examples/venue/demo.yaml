@@ -5,7 +5,7 @@
 #   hyperliquid  replace USDT with USDC
 #   alpaca       use `currency: USD` and the instrument {id: SPY@alpaca, lot_size: 1, tick_size: "0.01"}; no feed reads its prices
 
-name: demo
+name: testnet
 currency: USDT
 cash: 10000
 instruments:

@@ -83,9 +83,9 @@ def reads_strictly(adapter: type[T]) -> type[T]:
 
     def checked(method: Callable[..., object]) -> Callable[..., object]:
         @wraps(method)
-        def call(venue: Any, *arguments: object) -> object:  # noqa: ANN401
+        def call(venue: Any, *arguments: object, **named: object) -> object:  # noqa: ANN401
             try:
-                result = method(venue, *arguments)
+                result = method(venue, *arguments, **named)
                 for each in result if isinstance(result, list) else [result]:
                     if isinstance(each, msgspec.Struct):
                         msgspec.convert(msgspec.structs.asdict(each), type(each))

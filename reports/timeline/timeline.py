@@ -53,8 +53,8 @@ BULKY = (
     *(QuestionAsked, VerdictGiven, VerdictFailed, PositionPredicted, PassagesRequested, PassagesRetrieved),
 )
 """Events that are kept only from `first_seq` on. Decisions and their results are kept from the book's start."""
-_RESIDENT = BookChanged, EquityMarked
-"""Events that also stay in memory once they are on the shelf. Every chart reads all marks."""
+OLD_PERIODS = 2_000
+"""Number of equal periods whose lowest and highest equity stay in memory once the marks are on the shelf."""
 _FLOW = ("books", "portfolio", "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "alerts")
 _STAGE = {kind: _FLOW.index(topic) + 1 if topic in DERIVED_TOPICS else 0 for kind, topic in TOPIC_OF.items()}
 _BY_TRUST = (*_FLOW, "journal", "control", "fills", "verdicts", "funding", "actions", "series", "news", "tweets")
@@ -65,6 +65,23 @@ seq_of = attrgetter("seq")
 def log_order(event: Event) -> tuple[int, int]:
     """Return the sort key of an event: its journal entry first, then the entry's results along the flow."""
     return event.seq, _STAGE[type(event)]
+
+
+def _extended(curve: Curve, marks: Sequence[EquityMarked]) -> Curve:
+    times = np.append(curve[0], np.array([x.observed_at for x in marks], np.int64))
+    order = times.argsort(kind="stable")
+    return times[order], np.append(curve[1], [float(x.equity) for x in marks])[order]
+
+
+def _thinned(curve: Curve) -> Curve:
+    """Reduce a long curve to its ends and each period's extremes, so that later drawdowns stay the same."""
+    times, equity = curve
+    if len(times) <= 4 * OLD_PERIODS:
+        return curve
+    periods = (times - times[0]) // ((times[-1] - times[0]) // OLD_PERIODS + 1)
+    order, firsts = np.lexsort((equity, periods)), np.flatnonzero(np.diff(periods, prepend=-1))
+    kept = np.unique(np.hstack([0, order[firsts], order[firsts - 1], len(times) - 1]))
+    return times[kept], equity[kept]
 
 
 class Timeline:
@@ -86,7 +103,8 @@ class Timeline:
         """Whether the book's indicators may have seen prices from before the loaded log."""
         self.buy_and_hold: Curve | None = None
         """Known for a completed run."""
-        self._marks: Curve = np.empty(0, np.int64), np.empty(0)
+        self._old_marks: Curve = np.empty(0, np.int64), np.empty(0)
+        self._marks, self._marks_version = self._old_marks, 0
         self.has_votes = True
         """False if the log omits questions, votes and the answers of the book's rule."""
         self.is_sampled = False
@@ -155,7 +173,8 @@ class Timeline:
         old = bisect_left(self.events, seq, key=seq_of)
         kept, kinds = [event for event in self.events[:old] if type(event) not in BULKY], list[type[Event]](BULKY)
         if self._shelf and self._shelf.put(kept):
-            kept, kinds, self._shelved_before = [], [kind for kind in self._by_type if kind not in _RESIDENT], seq
+            self._old_marks = _thinned(_extended(self._old_marks, [x for x in kept if isinstance(x, EquityMarked)]))
+            kept, kinds, self._shelved_before = [], [kind for kind in self._by_type if kind is not BookChanged], seq
             answers = ((order, [each for each in found if each.seq >= seq]) for order, found in self._answers.items())
             self._answers = {order: later for order, later in answers if later}
         self.events[:old] = kept
@@ -177,7 +196,7 @@ class Timeline:
         return None
 
     def _shelved(self, first: int, last: int, kind: type[E], count: int | None = None) -> list[E]:
-        if self._shelf is None or first >= self._shelved_before or kind in _RESIDENT:
+        if self._shelf is None or first >= self._shelved_before or kind is BookChanged:
             return []
         return self._shelf.between(first, min(last, self._shelved_before), kind, count)
 
@@ -271,9 +290,9 @@ class Timeline:
         return [each for id in self._project(seq).working() if isinstance(each := self.get(id), OrderRequested)]
 
     def equity(self) -> Curve:
-        """Return the equity at the start, at each mark, and now."""
-        if len(marks := self._by_type[EquityMarked]) != len(self._marks[0]):
-            self._marks = np.array([x.observed_at for x in marks]), np.array([float(x.equity) for x in marks])
+        """Return the equity at the start, at each mark, and now. Many marks on the shelf are thinned."""
+        if (version := self.changes[EquityMarked]) != self._marks_version:
+            self._marks, self._marks_version = _extended(self._old_marks, self._by_type[EquityMarked]), version
         (times, equity), cash = self._marks, self.book_at(1).cash
         last = self._project(self.last_seq).equity(self.last_seq)
         return np.hstack([0, times, times.max(initial=self.now)]), np.hstack([float(cash), equity, float(last)])

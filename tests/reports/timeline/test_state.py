@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
+from decimal import Decimal
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook
@@ -18,6 +20,7 @@ from quorum.reports.timeline.shelf import Shelf
 from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import book_of
+from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.topics import TOPIC_OF
@@ -136,6 +139,7 @@ def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(
         assert timeline.between(0, last, Event) == expected.events
     assert timeline.events == expected.between(timeline.first_seq, last, Event) != expected.events
     assert timeline.state_at(last) == expected.state_at(last)
+    assert list(map(list, timeline.equity())) == list(map(list, expected.equity()))
     kinds = list(dict.fromkeys(map(type, expected.events)))
     assert timeline.of(*kinds) == expected.of(*kinds)
     for event in expected.events[::7]:
@@ -145,6 +149,20 @@ def test_shelved_events_leave_memory_and_are_still_found_also_after_a_full_disk(
         for types in (kinds, [type(event)]):
             assert timeline.up_to(event.seq, 3, types) == expected.up_to(event.seq, 3, types)
             assert timeline.after(event.seq, 3, types) == expected.after(event.seq, 3, types)
+
+
+def test_old_marks_take_bounded_memory_and_keep_their_extremes(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.reports.timeline.timeline.OLD_PERIODS", 5)
+    run = filled(run_of(0))
+    timeline, mark = Timeline(run.book, Shelf()), run.of(EquityMarked)[0]
+    for n in range(1, 301):
+        equity = Decimal({17: 1, 42: 999}.get(n, 100 + n % 7))
+        timeline.add([replace(mark, id=str(n), seq=n, observed_at=mark.observed_at + n * 10**9, equity=equity)])
+        timeline.last_seq = n
+        timeline.forget_before(n)
+        curve = timeline.equity()[1][1:-1]
+        assert (len(curve) <= 21, curve[-1], len(timeline._by_type[EquityMarked])) == (True, equity, 1)
+    assert (curve.min(), curve.max(), len(timeline.of(EquityMarked))) == (1, 999, 300)
 
 
 @some_seeds

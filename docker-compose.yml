@@ -4,7 +4,7 @@
 #     docker compose up --build --detach
 #     docker compose exec web quorum ops token --link   # logs you in to the web UI
 #
-# QUORUM_BOOK selects a book in the folder QUORUM_BOOKS, and each `up` applies that file without asking.
+# QUORUM_BOOK selects a book in the folder QUORUM_BOOKS, and each `up` applies the edits of that file without asking.
 # Ports are published only on 127.0.0.1, because no service but the web UI requires a login.
 
 name: quorum
@@ -115,7 +115,7 @@ services:
   # Starts or changes the book, and exits.
   book:
     <<: *worker
-    command: [books, apply, "/books/${QUORUM_BOOK:-live.yaml}", --yes, --reason, docker compose up, --wait, "120"]
+    command: [books, apply, "/books/${QUORUM_BOOK:-live.yaml}", --edits, --yes, --reason, docker compose up, --wait, "120"]
     restart: "no"
     healthcheck: {disable: true}
     depends_on: &started # a worker creates the topics

@@ -13,7 +13,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from quorum.agents.common.changes import Held, change_refusal, misnamed, retirement_refusal
+from quorum.agents.common.changes import Held, change_refusal, misnamed, retirement_refusal, settings_sha256
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.frame import Frame
@@ -35,6 +35,7 @@ AUTHOR = "settings"
 OF_INSTRUMENTS = {*MARKET_EVENTS, *get_args(OrderAnswer | Booking)}
 """Event types that mean nothing without their instrument."""
 RETIRED = "the book has been retired; begin another under a new name"
+OVERTAKEN = "the edits of the file would undo a change that came before them; start again to apply them"
 
 
 class _Saved(msgspec.Struct, frozen=True):
@@ -103,13 +104,19 @@ class RunningBook:
             reason = change_refusal(before.book, book, held_by(before), withdrawable(before.view))
         if reason:
             return (self._refused(request, reason),)
+        changed = self._answer(BookChanged, request, settings=request.settings, file=request.file)
         if before is None:
             desk = Desk(book, self._runtime)
             desk.risk.state.authority.remember(request)
+        elif request.file and settings_of(book) == settings_of(before.book):
+            return (changed,)  # only the file is new, so working orders stay
+        elif request.replaces_sha256 not in ("", settings_sha256(before.book)):
+            before.risk.answered.pop(request.id, None)  # a restored desk must give the alert the same id
+            return before.risk.refusal(request, OVERTAKEN), self._refused(request, OVERTAKEN)
         else:
             desk = continued(before, book, self._runtime)
         self.desk = desk
-        return desk.follow(request, [self._answer(BookChanged, request, settings=request.settings)])
+        return desk.follow(request, [changed])
 
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
         if self.desk is not None and (alerts := self.desk.risk.refuse(request)):

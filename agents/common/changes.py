@@ -7,12 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
+from hashlib import sha256
 from typing import NamedTuple
 
 import msgspec
 
 from quorum.agents.common.money import CENT, ZERO, floor_to_step, magnitude, plain, remainder, subtract
-from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.code import with_code_as
 
 
@@ -35,6 +36,11 @@ def misnamed(name: str, book: Book) -> str:
     return (
         "" if name == book.name else f"name: these are settings of {book.name}, sent to {name}; a book keeps its name"
     )
+
+
+def settings_sha256(book: Book) -> str:
+    """Return the hash by which a request names the settings that it replaces."""
+    return sha256(settings_of(book).encode()).hexdigest()
 
 
 def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: Decimal) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from quorum.schemas.book.code import Code
     from quorum.streams.eventlog import EventLog
     from quorum.streams.journal.registry import Registry
+    from quorum.streams.ops.changes import Start
 
 FILES = typer.Argument(metavar="BOOK.yaml...", help="Books to apply.")
 commands = typer.Typer(
@@ -35,6 +37,7 @@ def apply(
     files: Annotated[list[Path], FILES],
     overrides: Overrides = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")] = False,
+    edits: Annotated[bool, typer.Option("--edits", help="Apply only the files' edits, as a restart does.")] = False,
     reason: Reason = "",
     operator: Operator = "",
     yes: Yes = False,
@@ -49,6 +52,7 @@ def apply(
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
     from quorum.storage.book.files import load_book, trust_books
+    from quorum.streams.ops.changes import start_of
     from quorum.streams.ops.effects import changed_limits
 
     if dry_run:
@@ -58,14 +62,17 @@ def apply(
     if others:
         raise QuorumError(f"the books run in {event_log.where} and in {others[0].where}; apply them separately")
     registry = loaded_registry(event_log)
-    changed = changes_of(event_log, registry, books)
+    starts = [start_of(registry, book) for book in books] if edits else []
+    changed = edits_of(event_log, registry, starts) if edits else changes_of(event_log, registry, books)
     if dry_run:
         return
     if not reason.strip() and (limit := next(changed_limits(registry, changed), "")):
         raise QuorumError(f"{limit} would change; say why with --reason")
     confirm_changes(changed, yes=yes)
     trust_books(books)
-    for book in changed:
+    for event in [event for start in starts for event in start.requests(operator, reason)]:
+        send(event, wait_s)
+    for book in () if edits else changed:
         request(book, operator, reason, wait_s)
 
 
@@ -95,6 +102,10 @@ def show(
     running = msgspec.to_builtins(running_book(loaded_registry(log_of(book)), book))
     settings = with_code_as(running, lambda file: names.get(file) or _path_of(file))
     data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
+    with suppress(BookError):  # the settings of a book whose code is not trusted must still be shown
+        desk = running_desk(book)
+        for name, value in desk.view.risk.changes.items() if desk else ():
+            data_output().write(f"# risk.{name} is {value:g} now, by `quorum control limits`\n")
 
 
 def _write_code(book: str, out: Path) -> None:
@@ -225,6 +236,18 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends
+    return changed
+
+
+def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -> list[Book]:
+    """Do what `changes_of` does, and print where the books will still differ from their files."""
+    from quorum.agents.common.changes import differences
+
+    changed = changes_of(event_log, registry, [start.book for start in starts])
+    for book, file, *_ in starts:
+        if kept := ", ".join(path for path, _, _ in differences(file, book)):
+            say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")
+    sys.stdout.flush()
     return changed
 
 

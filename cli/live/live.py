@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from quorum.cli.live.service import Service
     from quorum.schemas.book.book import Book
     from quorum.streams.moving import Move
+    from quorum.streams.ops import changes
 
 Books = Annotated[list[Path], typer.Argument(help="Books to start or change.", metavar="BOOK.yaml...")]
 Executor = Annotated[
@@ -66,8 +67,8 @@ def live(
 ) -> None:
     """Trade live on Kafka, with all roles in one process.
 
-    Runs until Ctrl-C. New books start. For a running book, recognized by the name in its file, the command shows what
-    would change for settings, positions and orders, and asks. Other running books continue; see `quorum books`.
+    Runs until Ctrl-C. New books start. A running book, recognized by its name, takes only the edits of its file since
+    the last start: the command shows their effects, and asks. Other running books continue; see `quorum books`.
 
     Connects to QUORUM_KAFKA_BOOTSTRAP (default 127.0.0.1:9092) and creates missing topics. After a stop or a crash, the
     next process resumes where this one ended. --lake also archives all topics. --move ends the `quorum paper` of a
@@ -104,23 +105,46 @@ def live(
         service.add_alerts(alerts)
     if lake:
         service.add_archiver(lake, every_s)
-    if warm_up:
-        service.add_warm_up(warm_up, read)
     moving = _moving(service, read) if move else None
+    unfinished = moving if moving and not moving.is_done else None
+    starts = _starts(service, read, unfinished)
+    running = [each.book for each in starts]
+    if warm_up:
+        service.add_warm_up(warm_up, running)
     if feeds:
-        service.feed_books(read, None if feeds == "implied" else Path(feeds), moving.source if moving else None)
-    steps: list[Callable[[], None]] = [partial(_apply, service, read, yes=yes)]
-    if moving and not moving.is_done:
-        steps = [partial(_move, service, moving, read)]
+        service.feed_books(running, None if feeds == "implied" else Path(feeds), moving.source if moving else None)
+    steps: list[Callable[[], None]] = [
+        partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
+    ]
     steps += [service.add_page("127.0.0.1", None)] if serve else []
     service.acts_as.append("operator")
     service.run([role for role in ROLES if role != "executor" or executor == "paper"], start, *steps)
 
 
-def _moving(service: Service, books: Sequence[Book]) -> Move:
-    """Return the move of the one book, which may be done. Raises BookError if the file is not the running book's."""
+def _starts(service: Service, files: Sequence[Book], move: Move | None) -> list[changes.Start]:
+    """Return the settings to run with. Raises BookError if a book cannot move with them."""
     from quorum.agents.common.changes import differences, sharing_refusal
     from quorum.cli.cluster import loaded_registry, running_book
+    from quorum.cli.live.process import keys_of
+    from quorum.streams.kafka.admin import create_topics
+    from quorum.streams.ops.changes import start_of
+
+    create_topics(service.kafka)
+    service.registry.load()
+    registry = loaded_registry(move.source) if move else service.registry
+    starts = [start_of(registry, file) for file in files]
+    if move:
+        book = starts[0].book
+        if edits := ", ".join(path for path, _, _ in differences(running_book(registry, book.name), book)):
+            raise BookError(f"{book.name} does not run with the file's edits of {edits}; apply or undo them, then move")
+        if refusal := sharing_refusal(book, service.registry.books):
+            raise BookError(refusal)
+    service.hide(keys_of([each.book for each in starts if each.book != each.file]))
+    return starts
+
+
+def _moving(service: Service, books: Sequence[Book]) -> Move:
+    """Return the move of the one book, which may be done. Raises BookError if it has no embedded log."""
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.moving import Move
@@ -135,44 +159,39 @@ def _moving(service: Service, books: Sequence[Book]) -> Move:
     move = Move(source, service.kafka, getuser())
     if move.is_done:
         source.store.set_fact("arrived", service.event_log.where)
-        return move
-    for path, _, _ in differences(running_book(loaded_registry(source), book.name), book):
-        raise BookError(f"the file differs from the running {book.name} in {path}; change it before or after the move")
-    if refusal := sharing_refusal(book, loaded_registry(service.event_log).books):
-        raise BookError(refusal)
     return move
 
 
-def _move(service: Service, move: Move, books: Sequence[Book]) -> None:
+def _move(service: Service, move: Move, start: changes.Start) -> None:
     """Copy the book, and leave the rest of its move to a part that runs with the roles."""
     from quorum.console import counted_progress
     from quorum.storage.book.files import trust_books
 
-    trust_books(books)
+    trust_books([start.file])
     with counted_progress("Copying the log") as progress:
         move.prepare(progress)
     service.parts["move"] = lambda: move
     say(f"{move.source.where} is sealed and copied; {move.source.book} continues on {service.event_log.where}")
-    for venue in (venue for venue, account in books[0].accounts.items() if account.kind != "own"):
+    for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
         tell(f"only resting orders protect its positions until `quorum ops worker executor BOOK.yaml --venue {venue}`")
     if "feeds" not in service.parts:
         tell("no feed runs in this process; unless another publishes the prices, add --feeds implied")
     sys.stdout.flush()
 
 
-def _apply(service: Service, books: Sequence[Book], *, yes: bool) -> None:
+def _apply(service: Service, starts: Sequence[changes.Start], *, yes: bool) -> None:
     """Show what the files change, ask for confirmation, and send the changes to the books' journals."""
-    from quorum.cli.live.books import changes_of, confirm_changes
+    from quorum.cli.live.books import confirm_changes, edits_of
     from quorum.storage.book.files import trust_books
-    from quorum.streams.ops.changes import request_changes
+    from quorum.streams.ops.operators import signed
 
     event_log, registry = service.event_log, service.registry
-    registry.load()
     running = {book.name for book in registry.books}
-    changed = changes_of(event_log, registry, books)
+    changed = edits_of(event_log, registry, starts)
     confirm_changes([book for book in changed if book.name in running], yes=yes)
-    trust_books(books)
-    request_changes(event_log, changed, getuser(), "the book's file was new or had changed at start-up")
-    others = sorted(running - {book.name for book in books})
+    trust_books([each.file for each in starts])
+    if requests := [signed(request, event_log) for each in starts for request in each.requests(getuser())]:
+        event_log.publisher().publish(requests)
+    others = sorted(running - {each.book.name for each in starts})
     if others:
         say(f"also running: {', '.join(others)}; to retire one, run `quorum books retire NAME`")

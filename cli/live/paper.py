@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextlib import closing, nullcontext
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.journal.clock import SteadyClock
+    from quorum.streams.ops.changes import Start
 
 SPARE_SHARE = 0.02
 """Share of the time that kernels may take before they are compiled: about 200 prices a second."""
@@ -33,15 +34,6 @@ PagePort = Annotated[int | None, typer.Option(min=0, max=65_535, help="Of the we
 VenueUrl = Annotated[
     str, typer.Option("--venue-url", help="A test venue for prices and orders. It gets the keys.", metavar="URL")
 ]
-
-
-class Start(NamedTuple):
-    """The settings to run with, and those of the file unless they were refused."""
-
-    book: Book
-    file: Book | None
-    is_changed: bool
-    is_new: bool
 
 
 def paper(
@@ -91,6 +83,7 @@ def paper(
             process.opened.enter_context(store.owned())
             if not event_log.has_book:
                 raise store.moved_away()
+            _take_waiting_changes(event_log)
             process.registry.load()
         past = event_log if is_known else None
         start = _settings(process, event_log, book, lambda each: process.add_feeds([each], feeds, url, past=past))
@@ -98,8 +91,8 @@ def paper(
             process.add_warm_up(warm_up, [start.book])
         if alerts:
             _add_alerts(process, event_log, alerts)
-        confirm_changes([book] if start.is_changed and not start.is_new else [], yes=yes)
-        trust_books([book] if start.file else [])
+        confirm_changes([book] if start.running not in (None, start.book) else [], yes=yes)
+        trust_books([book] if start.file is book else [])
         for venue in (venue for venue, account in start.book.accounts.items() if account.kind != "own"):
             options = AccountOptions(venue, url, confirm, cannot_withdraw, shadow=False)
             _add_executor(process, event_log, _within(start.book, book), options, clock)
@@ -139,21 +132,35 @@ def _require_extra() -> None:
             raise QuorumError(not_installed(module, "feeds"))
 
 
+def _take_waiting_changes(event_log: EmbeddedLog) -> None:
+    """Decide on the settings that were sent while the book was down. The file's edits and the executors need them."""
+    from quorum.schemas.events.control import BookChangeRequested
+    from quorum.schemas.topics import CONTROL
+    from quorum.streams.embedded.host import Host
+
+    store = event_log.store
+    rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
+    if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested)]:
+        host = Host(event_log)
+        host.recover()
+        while store.fact("inputs_read") < waiting[-1]:
+            host.turn()
+
+
 def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: Callable[[Book], object]) -> Start:
     """Show and return the settings to start with, and add their feeds. Only a new book can fail for its file."""
-    from quorum.agents.common.changes import differences
-    from quorum.cli.live.books import changes_of
+    from quorum.cli.live.books import changes_of, edits_of
     from quorum.cli.live.process import keys_of
     from quorum.strategies.runtime import check_live_code
-    from quorum.streams.ops.changes import with_edits
+    from quorum.streams.ops.changes import Start, start_of
 
     running = next(iter(process.registry.books), None)
     try:
-        book = with_edits(running, event_log.store.fact("file"), file) if running else file
-        if is_changed := bool(changes_of(event_log, process.registry, [book])):
-            check_live_code(book)
-        process.hide(keys_of([book]))
-        add_feeds(book)
+        start = start_of(process.registry, file)
+        if edits_of(event_log, process.registry, [start]):
+            check_live_code(start.book)
+        process.hide(keys_of([start.book]))
+        add_feeds(start.book)
     except QuorumError as error:
         if running is None:
             raise
@@ -161,10 +168,8 @@ def _settings(process: Process, event_log: EmbeddedLog, file: Book, add_feeds: C
         changes_of(event_log, process.registry, [running])  # another book may have taken its account
         add_feeds(running)
         tell(f"{UNCHANGED}: {error}")
-        return Start(running, None, is_changed=False, is_new=False)
-    if kept := [path for path, _, _ in differences(file, book)]:
-        say(f"  keeps what was changed while it ran: {', '.join(kept)}; `quorum books apply` returns to the file")
-    return Start(book, file, is_changed, is_new=running is None)
+        return Start(running, running, running, is_edited=False)
+    return start
 
 
 def _start(event_log: EmbeddedLog, start: Start) -> None:
@@ -172,19 +177,14 @@ def _start(event_log: EmbeddedLog, start: Start) -> None:
     from getpass import getuser
 
     from quorum.cli.cluster import is_kafka_chosen
-    from quorum.schemas.book.book import settings_of
-    from quorum.streams.ops.changes import change_request
     from quorum.streams.ops.commands import command
 
     try:
-        if start.is_changed:
-            request = change_request(start.book, getuser(), "the book's file was new or had changed at start-up")
+        for request in start.requests(getuser()):
             if (outcome := command(event_log, request, START_S)).status == "refused":
                 raise QuorumError(outcome.sentence(request, START_S))  # noqa: TRY301
-        if start.file:
-            event_log.store.set_fact("file", settings_of(start.file))
     except QuorumError as error:
-        if start.is_new:
+        if start.running is None:
             raise
         tell(f"{UNCHANGED}: {error}")
     say(f"Its log is in {event_log.where}")

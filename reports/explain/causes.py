@@ -32,8 +32,8 @@ _REFERENCES = {
 """Fields that name an earlier event, and the topics that it may be in."""
 _NAMES_A_TEXT = decisions.NewsVetted | decisions.NewsDiscarded | control.TextAccepted | control.TextRejected
 _WITHHELD: dict[type[Event], dict[str, object]] = {
-    control.BookChangeRequested: {"settings": "(withheld)"},
-    lifecycle.BookChanged: {"settings": "(withheld)"},
+    control.BookChangeRequested: {"settings": "(withheld)", "file": b""},
+    lifecycle.BookChanged: {"settings": "(withheld)", "file": b""},
     lifecycle.SoftwareChanged: {"state": b""},
     control.HistoryGiven: {"series": b""},
 }

@@ -155,6 +155,10 @@ class BookChangeRequested(Command, frozen=True, kw_only=True):
 
     settings: SettingsText
     reason: Note = ""
+    file: Blob = b""
+    """Settings of the book's file, if this applies its edits at a start; compressed with zlib."""
+    replaces_sha256: Label = ""
+    """Hash of the settings that were edited. If the book has others by now, it refuses the request."""
 
 
 class BookRetirementRequested(Command, frozen=True, kw_only=True):

@@ -10,6 +10,8 @@ class BookChanged(Event, frozen=True, kw_only=True):
     """The book runs with these settings from journal entry `seq` on."""
 
     settings: SettingsText
+    file: Blob = b""
+    """The request's `file`, with which the next start compares the book's file."""
 
 
 class BookChangeRefused(Event, frozen=True, kw_only=True):

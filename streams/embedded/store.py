@@ -287,7 +287,7 @@ class Store:
     # Reading
 
     def fact(self, name: str) -> Any:  # noqa: ANN401 - a text or a number, by its name
-        """Return a fact, or None: `id`, `inputs_read`, or `file`, the settings that the last start has read.
+        """Return a fact, or None: `id` or `inputs_read`.
 
         A sealed file has `moved_to` and `sealed_at`, and `arrived` once the book runs there.
         """

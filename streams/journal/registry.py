@@ -6,8 +6,9 @@ disagreement between them is short.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import chain
 from logging import getLogger
 
@@ -15,6 +16,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
+from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.eventlog import EventLog
 from quorum.streams.supervision import Part, Turns
@@ -34,6 +36,8 @@ class Registry(Part):
         """The running books, sorted by name. The tuple remains the same object until something changes."""
         self.retired: frozenset[str] = frozenset()
         """The names of the retired books."""
+        self.files = dict(self._running)
+        """What each book's file said at the last start that applied it, or else the book's first settings."""
         self._started_at: dict[str, int] = {}
 
     def started_at(self, book: str) -> int:
@@ -80,6 +84,11 @@ class Registry(Part):
             if book.name != event.book:
                 log.error("settings ignored: they are another book's", extra={"book": event.book})
                 return
+            self.files = {book.name: book} | self.files
+            if event.file:
+                with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along
+                    text = zlib.decompressobj().decompress(event.file, 4 * MAX_SETTINGS_CHARS).decode()
+                    self.files = self.files | {book.name: book_of(text)}
             self._started_at = {book.name: event.observed_at} | self._started_at
             self._running = self._running | {book.name: book}
         elif isinstance(event, BookRetired):

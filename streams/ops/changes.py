@@ -3,8 +3,13 @@
 from __future__ import annotations
 
 import json
+import zlib
 from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from quorum.agents.common.changes import settings_sha256
 from quorum.connectors.files.trust import is_trusted
 from quorum.envelope import envelope
 from quorum.schemas.book.book import Book, book_of, settings_of
@@ -17,6 +22,7 @@ from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.eventlog import EventLog
+from quorum.streams.journal.registry import Registry
 from quorum.streams.ops.operators import signed
 
 
@@ -39,20 +45,44 @@ def code_run_by(event_log: EventLog, name: str) -> list[Code]:
     return list(dict.fromkeys(code for book in books for code in book.code))
 
 
-def with_edits(running: Book, old_file: str | None, file: Book) -> Book:
-    """Return a running book with the edits of its file since that had the settings `old_file`; all of it without those.
+class Start(NamedTuple):
+    """The settings with which a book starts or continues, and what they come from."""
+
+    book: Book
+    file: Book
+    running: Book | None = None
+    is_edited: bool = True
+    """Whether the file is new, or differs from that of the last start."""
+
+    def requests(self, operator: str, reason: str = "") -> list[BookChangeRequested]:
+        """Return the request that applies the file's edits, if one is needed. Raises BookError if it is too long."""
+        if not self.is_edited:
+            return []
+        request = change_request(self.book, operator, reason or "the book's file was new or had changed at start-up")
+        if self.running is None:
+            return [request]
+        if self.book == self.running and self.book.operators and request.operator not in self.book.operators:
+            return []  # it would only raise a critical alert
+        file = zlib.compress(_settings_text(self.file).encode())
+        return [replace(request, file=file, replaces_sha256=settings_sha256(self.running))]
+
+
+def start_of(registry: Registry, file: Book) -> Start:
+    """Return a new book as it is, and a running one with only the edits of its file since the last start.
 
     Raises BookError if they contradict the other settings, or if those have code that is not trusted.
     """
-    books = running, book_of(old_file) if old_file else running, file
-    if books[1] == file:
-        return running
-    book = book_of(json.dumps(_merged(*(json.loads(settings_of(each)) for each in books))))
+    running = next((book for book in registry.books if book.name == file.name), None)
+    if running is None:
+        return Start(file, file)
+    if (old := registry.files[file.name]) == file:
+        return Start(running, file, running, is_edited=False)
+    book = book_of(json.dumps(_merged(*(json.loads(settings_of(each)) for each in (running, old, file)))))
     check_book(book)
     for code in book.code:
         if code not in file.code and not is_trusted(code):
             raise BookError(f"{book.name} runs {code}, which is not trusted here; use `quorum books apply`")
-    return book
+    return Start(running if book == running else book, file, running)
 
 
 def _merged(running: object, old: object, new: object) -> object:
@@ -67,13 +97,17 @@ def _merged(running: object, old: object, new: object) -> object:
 
 def change_request(book: Book, operator: str, reason: str = "") -> BookChangeRequested:
     """Return the request to run a book with these settings from now on. Raises BookError if they are too long."""
+    return BookChangeRequested(**envelope(book.name, "change", operator), reason=reason, settings=_settings_text(book))
+
+
+def _settings_text(book: Book) -> str:
     settings = settings_of(book)
     if len(settings) > MAX_SETTINGS_CHARS:
         raise BookError(
             f"{book.name} cannot run live: its settings have {len(settings):,} characters, and a Kafka message has room"
             f" for {MAX_SETTINGS_CHARS:,}; split its {len(book.instruments):,} instruments over several books"
         )
-    return BookChangeRequested(**envelope(book.name, "change", operator), reason=reason, settings=settings)
+    return settings
 
 
 def request_changes(event_log: EventLog, books: Iterable[Book], operator: str, reason: str = "") -> None:

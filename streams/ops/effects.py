@@ -51,6 +51,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     refusal = change_refusal(before, after, held, withdrawable(desk.view))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
+    yield from _replaced_limits(desk, after)
     for name, what in held.items():
         yield f"  keeps {what} in {name}"
     if after.cash != before.cash:
@@ -60,6 +61,13 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     if any(each.price and each.role != "entry" and not each.canceling for each in desk.view.orders.working.values()):
         yield "  the rule's limit exits are canceled too, and return once the rule asks for them again"
     yield from rule_effects(desk, after, host.now)
+
+
+def _replaced_limits(desk: Desk, after: Book) -> Iterator[str]:
+    """Yield the limits that a command has set and the new settings replace. A lower setting may well loosen one."""
+    for name, value in desk.view.risk.changes.items():
+        if (limit := getattr(after.risk, name)) != getattr(desk.book.risk, name):
+            yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and becomes {_shown(limit)}"
 
 
 def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:

@@ -7,7 +7,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from quorum.cli.live.live import _apply
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
@@ -107,12 +106,6 @@ def test_applying_another_limit_needs_a_reason(
     monkeypatch.setenv(f"QUORUM_{variable}", "7")
     ended = quorum("books", "apply", BOOK, "--yes", "--reason", reason)
     assert (request.called, "say why" not in ended.err, ended.code == 0) == (is_sent,) * 3
-
-
-def test_a_change_at_start_up_records_its_reason(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.streams.ops.changes.request_changes", request := Mock())
-    _apply(Mock(registry=Mock(books=[], retired=[])), [load_book(BOOK)], yes=True)
-    assert "changed at start-up" in request.call_args.args[3]
 
 
 def test_set_outranks_a_variable_and_is_recorded_for_the_audit(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

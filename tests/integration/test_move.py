@@ -17,6 +17,7 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
+from quorum.cli.cluster import loaded_registry
 from quorum.envelope import envelope
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -189,6 +190,19 @@ def test_a_move_that_is_killed_at_every_step_is_finished_by_repeating_it(
     letters = read_events(cluster.kafka, DEAD_LETTERS, 0, RecordRefused)
     assert [each.key for each in letters if "/moved/" not in each.key] == [each.id for each in repeated]
     assert_continued(cluster, BOOK.name, tmp_path)
+
+
+def test_a_change_survives_the_move_and_a_restart(cluster: KafkaLog, session: Session, tmp_path: Path) -> None:
+    with running(BOOK, time.time_ns()) as rig:
+        rig.apply(replace(BOOK, cash=BOOK.cash / 2))
+    file = str(write(BOOK, tmp_path))
+    assert "edits of risk.order_pct" in quorum("live", file, "--move", "--set", "risk.order_pct=1").err
+    mover = session.spawn("live", file, "--move")
+    session.wait_for("the book runs", lambda: bool(found(cluster, BOOK.name, BookChanged)))
+    session.stop(mover)
+    session.spawn("live", file, "--yes", "--set", "risk.order_pct=1")
+    session.wait_for("the edit applies", lambda: loaded_registry(cluster).books[0].risk.order_pct == 1)
+    assert loaded_registry(cluster).books[0].cash == BOOK.cash / 2
 
 
 def test_an_executor_starts_after_a_book_that_has_moved_is_retired(

@@ -253,7 +253,7 @@ MAY_BE_EMPTY = """
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error
     RecordRefused.reason InstructionPart.text TextPart.source TextPart.text TextPart.about
-    BookChangeRequested.reason
+    BookChangeRequested.reason BookChangeRequested.replaces_sha256
     BookRetirementRequested.reason BookChangeRefused.reason SoftwareChanged.previous_version
     SoftwareChanged.previous_code_sha256 SoftwareChanged.state_sha256
     TradeRequested.reason TradeRequested.deployment TradeRequested.signature

@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from importlib.metadata import version
 from itertools import chain
+from functools import cached_property
 from pathlib import Path
 from shutil import rmtree
 
@@ -69,11 +70,14 @@ class Run:
     def _opened(self) -> Archive:
         return open_archive(self.settings.archive, self.book, self.settings.start_ns, self.settings.end_ns)
 
+    @cached_property
+    def _past(self) -> Past:
+        return Past(self.settings.archive, self.book, self.settings.start_ns)
+
     def cautions(self) -> list[str]:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
-        has_past = bool(Past(self.settings.archive, self.book, self.settings.start_ns))
-        reasons = caveats.cautions(self.book, self._source, has_record=recorded, has_past=has_past)
+        reasons = caveats.cautions(self.book, self._source, has_record=recorded, has_past=bool(self._past))
         idle = [f"this book will not trade: {each}" for each in reasons]
         return [*idle, *self._overruled, *caveats.of_intervals(self.book)]
 
@@ -123,7 +127,7 @@ class Run:
 
     def _run(self, out: Path, on_progress: Callable[[Progress], None]) -> Summary | Unlogged:
         began = self._clock_s()
-        settings, source = self.settings, self._source
+        settings, source, past = self.settings, self._source, self._past
         predictor = predictor_of(self.book)  # may fail, so before writing
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
@@ -132,7 +136,6 @@ class Run:
         if not isinstance(log, NoLog):
             log.keep()
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        past = Past(settings.archive, self.book, settings.start_ns)
         data = Data(self._frames(), archived_inputs(source), past, settings.passages)
         engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
         engine.stop = self._stopped.is_set()

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from html import escape
 from typing import Any
 
 import numpy as np
 from plotly import graph_objects
 
+from quorum.reports.explain.describe import describe
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages import figures, sweep
@@ -18,6 +19,7 @@ from quorum.reports.pages.results import Results
 from quorum.reports.pages.scripts import WEB
 from quorum.reports.pages.tables import numbered_trades
 from quorum.research.table import Table
+from quorum.schemas.events.decisions import BreakerTripped
 
 MAX_POINTS = 5_000
 """Maximum number of points per curve. A screen cannot show more."""
@@ -27,12 +29,15 @@ MARKERS = {
     "profit": ("Exit with profit", "circle-open"),
     "loss": ("Exit with loss", "x-thin-open"),
 }
+BREAKER_SYMBOLS = {"alert": "diamond-open", "ask": "diamond", "stop": "square-open", "close": "square"}
+Point = tuple[int, float, str]
+"""Time in ns, value, and the text under the pointer."""
 Figure = Any
 """A `plotly.graph_objects.Figure`. Naming the class here would load it for every replay."""
 
 
 def run_chart(results: Results, instrument: str) -> Figure:
-    """Draw equity, drawdown, and one instrument's price with entries and exits."""
+    """Draw equity with the breakers that tripped, drawdown, and one instrument's price with its trades."""
     times, equity, traces = results.marks.times, results.marks.equity, []
     for name, curve, color, axis in (
         ("Buy and hold", (times, results.held), "hold", "y"),
@@ -42,18 +47,7 @@ def run_chart(results: Results, instrument: str) -> Figure:
     ):
         x, y = figures.downsample(*curve, MAX_POINTS)
         traces.append({"name": name, "x": x.astype("datetime64[ns]"), "y": y, "yaxis": axis, "line": {"color": color}})
-    ends = defaultdict[str, list[tuple[int, float, str]]](list)
-    for _, trip, why_entered, why_exited in numbered_trades(results.trading, results.reasons):
-        if trip.instrument == instrument:
-            ends[trip.side].append((trip.opened_at, float(trip.entry_price), escape(why_entered)))
-            if trip.closed_at and trip.exit_price is not None:
-                ends["profit" if trip.net > 0 else "loss"].append(
-                    (trip.closed_at, float(trip.exit_price), escape(why_exited))
-                )
-    for color, points in ends.items():
-        (at, prices, texts), (name, symbol) = zip(*points, strict=True), MARKERS[color]
-        trace = {"mode": "markers", "name": name, "x": np.array(at, "datetime64[ns]"), "y": prices, "text": texts}
-        traces.append(trace | {"yaxis": "y3", "marker": {"color": color, "symbol": symbol, "size": 9}})
+    traces += [*_trades(results, instrument), *_breakers(results, instrument)]
     panes = {
         "": (0.6, 1, f"Equity, {results.book.currency}"),
         "2": (0.43, 0.56, "Drawdown, %"),
@@ -61,6 +55,43 @@ def run_chart(results: Results, instrument: str) -> Figure:
     }
     axes = {f"yaxis{n}": {"domain": domain, "title": {"text": escape(text)}} for n, (*domain, text) in panes.items()}
     return _figure(traces, {"height": 640, "xaxis": {"anchor": "y3"}, **axes})
+
+
+def _trades(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
+    """Yield the entries, the exits, and the lines that join them."""
+    ends, lines = defaultdict[str, list[Point]](list), defaultdict[str, list[Point]](list)
+    for _, trip, why_entered, why_exited in numbered_trades(results.trading, results.reasons):
+        if trip.instrument == instrument:
+            entry = trip.opened_at, float(trip.entry_price * trip.shares), why_entered  # prices here are not adjusted
+            ends[trip.side].append(entry)
+            if trip.closed_at and trip.exit_price is not None:
+                color, end = "profit" if trip.net > 0 else "loss", (trip.closed_at, float(trip.exit_price), why_exited)
+                ends[color].append(end)
+                lines[color] += entry, end, (trip.closed_at, np.nan, "")
+    for color, points in lines.items():
+        line = {"color": color, "dash": "dot", "width": 1}
+        yield _trace(points, "y3", mode="lines", line=line, legendgroup=color, showlegend=False, hoverinfo="skip")
+    for color, points in ends.items():
+        name, symbol = MARKERS[color]
+        yield _trace(points, "y3", name=name, legendgroup=color, marker={"color": color, "symbol": symbol, "size": 9})
+
+
+def _breakers(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
+    """Yield the trips of the book's and the instrument's breakers, on the equity curve."""
+    marks, trips = results.marks, defaultdict[str, list[Point]](list)
+    for event in results.run.events("risk-decisions", BreakerTripped):
+        if event.key in (results.book.name, instrument):
+            equity = marks.equity.take(marks.times.searchsorted(event.observed_at), mode="clip")
+            trips[event.action].append((event.observed_at, float(equity), describe(event)))
+    for action, points in trips.items():
+        marker = {"color": "past", "symbol": BREAKER_SYMBOLS[action], "size": 9}
+        yield _trace(points, "y", name=f"Breaker {action}s", marker=marker)
+
+
+def _trace(points: list[Point], axis: str, **style: object) -> dict[str, Any]:
+    at, values, texts = zip(*points, strict=True)
+    x = np.array(at, "datetime64[ns]")
+    return {"mode": "markers", "x": x, "y": values, "text": list(map(escape, texts)), "yaxis": axis, **style}
 
 
 def sweep_chart(outcomes: Sequence[Outcome]) -> Figure:

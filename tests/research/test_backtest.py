@@ -157,6 +157,18 @@ def test_variants_get_their_own_folders_and_a_replaced_run_says_so() -> None:
         other.plot()
 
 
+@pytest.mark.slow
+def test_a_plot_joins_the_ends_of_trades_and_marks_breakers() -> None:
+    limit: dict[str, Any] = {"breakers.max_drawdown_pct": 0.01, "breakers.actions.drawdown": "close"}
+    with pytest.warns(quorum.CaveatWarning):
+        run = quorum.replay(BTC, report=False, **limit, **SHORT)
+    traces, closed = run.plot().data, [each for each in run.trades.to_pylist() if each["closed_at"]]
+    joined = [pair for x in traces if x.line.dash for pair in zip(x.y[::3], x.y[1::3], strict=True)]
+    assert closed
+    assert np.allclose(sorted(joined), sorted((each["entry_price"], each["exit_price"]) for each in closed))
+    assert [len(x.x) for x in traces if x.name == "Breaker closes"] == [run.summary.risk.breakers["drawdown"]]
+
+
 def test_a_replay_runs_in_any_thread_and_leaves_the_output_alone() -> None:
     streams = sys.stdout, sys.stderr
     with ThreadPoolExecutor() as pool:

@@ -22,12 +22,13 @@ def _watch_server(pipe: int) -> None:
     os.kill(os.getpid(), signal.SIGINT)
 
 
-def _main(commands: list[list[str]]) -> None:
+def _main(commands: list[list[str]], digests: list[str]) -> None:
     signal.signal(signal.SIGINT, signal.default_int_handler)  # a server in the background passes it on as ignored
     threading.Thread(target=_watch_server, args=(os.dup(0),), daemon=True).start()
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.environ.setdefault("OPENBLAS_THREAD_TIMEOUT", "4")
-    os.environ["QUORUM_JOB"] = "1"  # forbids untrusted code and calls outside a budget, also in child processes
+    # This forbids other books, untrusted code and calls outside a budget, also in child processes.
+    os.environ["QUORUM_JOB"] = " ".join(digests) or "no-book"
     Bar.is_watched = True
     if commands[-1][0] != "paper":
         limit(MAX_BYTES, MAX_BYTES)
@@ -41,4 +42,4 @@ def _main(commands: list[list[str]]) -> None:
 
 
 if __name__ == "__main__":
-    _main(json.loads(sys.argv[1]))
+    _main(*json.loads(sys.argv[1]))

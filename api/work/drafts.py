@@ -9,7 +9,7 @@ import json
 import re
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from itertools import count
+from itertools import count, pairwise
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -177,15 +177,19 @@ class Planner:
         for code in book.code:
             require_trusted(code)
         if action == "save":
-            return Plan(action, name, commands, creates)
+            return Plan(action, name, commands, creates, (book,))
+        saved, settings = book, self._new_settings if commands else self._data
         if variables := environment_values():  # the job inherits them, and they may add a model or lower a budget
-            book = self.workspace.book(with_values(self._new_settings if commands else self._data, variables))
+            book = self.workspace.book(settings := with_values(settings, variables))
         spends = book.asks_outside and action != "estimate" and self._draft.max_usd is not None
         if spends or action == "estimate":
             check_own_prices(book)
         command = [*self._command(action, book, file), *(self._cap(book) if spends else ())]
         creates += [f"{RUNS}/{name}"] if action == "replay" else []
-        return Plan(action, book.name if action == "paper" else name, [*commands, command], creates, spends)
+        if overrides := [value for option, value in pairwise(command) if option == "--set"]:
+            book = self.workspace.book(with_values(settings, assignments(overrides)))
+        name = book.name if action == "paper" else name
+        return Plan(action, name, [*commands, command], creates, (saved, book), spends)
 
     @cached_property
     def _new_book(self) -> Book:
@@ -233,7 +237,7 @@ class Planner:
         options += [f"--without={name}" for name in before if name not in after]
         options += [f"--with={name}" for name in after if name not in before]
         out = f"{RUNS}/{self.name}"
-        return Plan("replay", self.name, [["replay", self._like, *options, "--out", out]], [out])
+        return Plan("replay", self.name, [["replay", self._like, *options, "--out", out]], [out], (self._base,))
 
     def _of_run(self, run: Finished) -> dict[str, Any]:
         """Return a run's settings. It may be a stranger's, so it brings no address or price into the workspace."""

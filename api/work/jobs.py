@@ -24,7 +24,9 @@ from quorum.api.errors import without_paths
 from quorum.api.sources import Sources
 from quorum.api.work.workspace import Workspace
 from quorum.importpath import safe_variables
+from quorum.schemas.book.book import Book
 from quorum.schemas.errors import NotFoundError, QuorumError
+from quorum.storage.book.files import book_digest
 
 Action = Literal["import", "estimate", "replay", "save", "paper"]
 MAX_RUNNING = 2
@@ -41,6 +43,8 @@ class Plan(msgspec.Struct, frozen=True):
     name: str
     commands: list[list[str]]
     creates: list[str]
+    books: tuple[Book, ...] = ()
+    """What was checked. The commands read their files again, and refuse any other book."""
     spends: bool = False
 
     @property
@@ -131,7 +135,8 @@ class Jobs:
 
     async def _execute(self, job: Job, plan: Plan, stopping: asyncio.Event, scratch: str) -> None:
         """Run the commands until they end or are stopped. Raises QuorumError with the sentence of one that fails."""
-        command = sys.executable, "-u", "-m", "quorum.cli.job", json.dumps(plan.commands)
+        work = json.dumps([plan.commands, list(map(book_digest, plan.books))])
+        command = sys.executable, "-u", "-m", "quorum.cli.job", work
         variables, root = os.environ | safe_variables() | {"TMPDIR": scratch}, self.workspace.root
         child = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=STDOUT, cwd=root, env=variables, start_new_session=True

@@ -19,7 +19,7 @@ from quorum.replay.difference.whatif import answers_of, same_inputs
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import named_code
+from quorum.storage.book.files import named_code, require_checked
 from quorum.storage.book.overrides import assignments
 from quorum.strategies.runtime import UntrustedError, check_code
 
@@ -38,6 +38,7 @@ def what_if(
 ) -> None:
     """Repeat a run with a change, and print it beside the original. The new run is kept only if `out` is given."""
     original = Finished.read(run)
+    require_checked(original.book, run)
     book = _book(original.book, settings, without, added, rule)
     with gc_paused(), TemporaryDirectory(prefix="quorum-what-if-") as scratch:
         inputs = same_inputs(original, out or Path(scratch), place_of(archive) if archive else None)

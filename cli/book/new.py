@@ -70,7 +70,7 @@ def new(
     rule = _seen_from(book, rule) if rule.endswith(".py") else rule
     fitted = fitted_to(archive, instrument or [])
     write = partial(book_yaml, name, fitted, mode, _seen_from(book, archive), file=book.name, rule=rule, full=full)
-    built = build_book(parse_yaml(write()), book) if rule else None
+    built = build_book(parse_yaml(write()), book, is_sample=True) if rule else None
     text = write(has_portfolio=bool(built and built.has_portfolio))
     if overrides:
         _write_changed(book, parse_yaml(text), overrides, force=force)

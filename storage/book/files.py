@@ -7,8 +7,11 @@ import re
 from collections.abc import Iterable, Sequence
 from copy import deepcopy
 from difflib import get_close_matches
+from hashlib import sha256
 from pathlib import Path
 from typing import Any, get_args, get_type_hints
+
+import msgspec
 
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strictyaml import read_yaml
@@ -34,14 +37,30 @@ def load_book(path: Path, overrides: Sequence[str] | None = None, archive: str |
     return build_book(read_settings(path, overrides, archive), path)
 
 
-def build_book(settings: dict[str, Any], path: Path) -> Book:
-    """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`."""
+def build_book(settings: dict[str, Any], path: Path, *, is_sample: bool = False) -> Book:
+    """Build a book from settings as the file `path` would contain them. Raises BookError like `load_book`.
+
+    A sample only tries out a rule, and is never run.
+    """
     book = parse_settings(settings, path)
+    if not is_sample:
+        require_checked(book, path)
     if book.code or book.analysts.prompt:
         from quorum.strategies.runtime import check_code
 
         check_code(book)
     return book
+
+
+def book_digest(book: Book) -> str:
+    """Return the SHA-256 of all settings, including the contents of the files that they name."""
+    return sha256(msgspec.json.encode(book, order="deterministic")).hexdigest()
+
+
+def require_checked(book: Book, path: Path) -> None:
+    """In a job of the server, raise BookError unless this is one of the books that the server has checked for it."""
+    if (job := os.environ.get("QUORUM_JOB")) and book_digest(book) not in job.split():
+        raise BookError(f"{path}: its settings changed after the server checked them; read them, then start again")
 
 
 def inspect_book(path: Path, overrides: Sequence[str] | None = None, archive: str | None = None) -> Book:

@@ -174,6 +174,21 @@ def test_code_that_is_swapped_after_the_check_does_not_run(
     assert "not trusted" in desk.ended(desk.start(base=base, rule=file.name)).error
 
 
+@pytest.mark.parametrize(
+    ("action", "base"), [*((each, "b.yaml") for each in ("replay", "save", "paper")), ("replay", "run:first")]
+)
+def test_settings_that_are_swapped_after_the_check_are_refused(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch, action: str, base: str
+) -> None:
+    desk.write(cash=12_345)
+    assert quorum("replay", desk.root / "b.yaml", "--out", desk.root / "runs/first", "--no-report").code == 0
+    desk.client.get("/api/v1/books")
+    file, before = desk.root / ("b.yaml" if base == "b.yaml" else "runs/first/book.json"), desk.files()
+    monkeypatch.setattr(workspace.Workspace, "claim", lambda *_: file.write_text(file.read_text().replace("345", "9")))
+    assert "changed after the server checked" in desk.ended(desk.start(action, base=base)).error
+    assert desk.files() == before
+
+
 def test_a_strangers_run_brings_no_endpoint_into_the_workspace(desk: Desk) -> None:
     run = desk.root / "runs/theirs"
     assert quorum("replay", desk.root / "b.yaml", "--out", run, "--no-report").code == 0

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from weakref import WeakKeyDictionary
 
 import msgspec
 import numpy as np
@@ -10,7 +11,7 @@ import numpy as np
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.triggers import level_of
 from quorum.reports.candles import Candles, Shares, candle_of
-from quorum.reports.pages.chart import HALTS, Box, Chart, equity_of, interval_for, markers_of, weights_of
+from quorum.reports.pages.chart import HALTS, Box, Chart, Holdings, equity_of, interval_for, markers_of
 from quorum.reports.timeline.market import Prices
 from quorum.reports.timeline.timeline import Timeline, log_order
 from quorum.schemas.base import MARKET, NS_PER_S, Event, base_of
@@ -27,6 +28,7 @@ MAX_MARKED = 10_000
 """Most votes, and most texts, in a span that are marked."""
 FEW_BARS = 30
 """Number of the book's bars in a span below which candles may be shorter than those bars."""
+_holdings = WeakKeyDictionary[Timeline, Holdings]()
 _FREQUENT: dict[str, tuple[type[Event], ...]] = {"votes": (ConsensusReached,), "news": (NewsPublished, TweetPosted)}
 
 
@@ -84,8 +86,12 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
         equity=equity_of(candles.time_s, interval_s, (start, end), marks, timeline.buy_and_hold),
     )
     if timeline.book.has_portfolio:
-        curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
-        chart.weights = weights_of(chart, timeline.book, [*timeline.of(PositionChanged), *actions], curves, marks)
+        if (holdings := _holdings.get(timeline)) is None:
+            curves = {name: (each.times, each.prices) for name, each in timeline.market.items()}
+            holdings = Holdings(timeline.book, [*timeline.of(PositionChanged), *actions], curves, marks)
+            if timeline.buy_and_hold:  # a completed run, which never changes
+                _holdings.setdefault(timeline, holdings).prepare()
+        chart.weights = holdings.along(chart)
     return chart
 
 

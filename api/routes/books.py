@@ -151,9 +151,11 @@ async def explain_event(
 
 
 @router.get("/why-not", **returns(WhyNot))
-async def explain_standstill(timeline: Opened, seq: Position) -> Json:
+async def explain_standstill(
+    timeline: Opened, seq: Position, instrument: Annotated[str, Query(max_length=200, description="Default: all.")] = ""
+) -> Json:
     """Return what kept the book from opening a position after a journal entry, by instrument."""
-    return Json(why_not(timeline, seq))
+    return Json(why_not(timeline, seq, only=instrument))
 
 
 @router.get("/settings", **returns(Settings))

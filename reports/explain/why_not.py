@@ -67,14 +67,17 @@ class WhyNot(msgspec.Struct, frozen=True, kw_only=True):
     caveats: list[str]
 
 
-def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: bool = False) -> WhyNot:
+def why_not(timeline: Timeline, seq: int, since: int | None = None, *, each: bool = False, only: str = "") -> WhyNot:
     """Return what kept a book from opening a position after a journal entry.
 
     Misses go back to `since`, by default a day or `RECENT_BARS`, whichever is longer. `each` leaves them ungrouped.
+    `only` limits the obstacles to one instrument.
     """
     state, book = timeline.state_at(seq), timeline.book_at(seq)
     found = {}
     for instrument, held, listings in zip(book.instruments, state.instruments, book.listings, strict=True):
+        if only and instrument.id != only:
+            continue
         obstacles = [*_halts(book, state, instrument, held), *_data(timeline, state, held)]
         if book.has_portfolio:
             obstacles += [*_busy(timeline, state, held), *_weights(timeline, book, state, held)]
@@ -393,7 +396,7 @@ def _similar(timeline: Timeline, event: Event) -> tuple[str, ...]:
 def _shortfalls(timeline: Timeline, first: int, last: int) -> Iterator[tuple[Event, list[Shortfall]]]:
     """Yield each refusal, and each vote without a direction while the book was flat and needed one."""
     book = timeline.book_at(first)
-    held = {each.instrument: each.quantity for each in timeline.state_at(first).instruments}
+    held = timeline.held_at(first)
     for event in timeline.between(first, last, Event):
         if isinstance(event, BookChanged):
             book = decoded_book(event.settings)

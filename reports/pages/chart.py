@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 from typing import cast
 
 import msgspec
@@ -30,6 +31,8 @@ MAX_SAMPLES = 60_000
 """Most sampled prices of all instruments together."""
 MAX_WEIGHTS = 1_600
 """Most times at which weights are drawn."""
+MAX_KEPT_WEIGHTS = 4_000_000
+"""Most instruments times marks, at 8 bytes each."""
 NAMED_WEIGHTS = 8
 """Number of instruments whose weights get a color of their own."""
 
@@ -175,20 +178,37 @@ def equity_of(
     return Equity(*(each.tolist() for each in columns))
 
 
-def weights_of(
-    chart: Chart, book: Book, events: Iterable[PositionChanged | ActionApplied], prices: Prices, marks: Curve
-) -> Weights:
-    """Return the weights along a chart's equity. Those of the smaller instruments are added up."""
-    time_s = chart.equity.time_s if chart.equity else []
-    time_s = time_s[:: -(1 + len(time_s) // MAX_WEIGHTS)][::-1]
-    lasts = _rows_by(marks[0], (np.array(time_s, np.int64) + chart.interval_s) * NS_PER_S)
-    equity = np.where(marks[1][lasts] == 0.0, np.inf, np.abs(marks[1][lasts]))
-    weights = {name: value / equity for name, value in _values(book, events, prices, marks[0][lasts])}
-    named = sorted(weights, key=lambda name: (-np.abs(weights[name]).sum(), name))[:NAMED_WEIGHTS]
-    held = [(name, weights.pop(name)) for name in sorted(named)]
-    rest = np.array(list(weights.values()))
-    held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
-    return Weights(time_s, [(name, column.round(4).tolist()) for name, column in held if column.any()])
+class Holdings:
+    """The shares of equity that a portfolio held at its marks."""
+
+    def __init__(
+        self, book: Book, events: Sequence[PositionChanged | ActionApplied], prices: Prices, marks: Curve
+    ) -> None:
+        self._values, (self._times, self._equity) = partial(_values, book, events, prices), marks
+        self._size = len(book.instruments) * len(self._times)
+        self._all: tuple[list[str], Floats] | None = None
+
+    def prepare(self) -> None:
+        """Compute the weights of all marks for the charts to come, unless they are too many to keep."""
+        if self._size <= MAX_KEPT_WEIGHTS:
+            self._all = self._at(np.arange(len(self._times)))
+
+    def _at(self, marks: Ints) -> tuple[list[str], Floats]:
+        if self._all:
+            return self._all[0], self._all[1][:, marks]
+        values, equity = dict(self._values(self._times[marks])), np.abs(self._equity[marks])
+        table = np.array([values[name] for name in sorted(values)]).reshape(len(values), len(marks))
+        return sorted(values), table / np.where(equity == 0.0, np.inf, equity)
+
+    def along(self, chart: Chart) -> Weights:
+        """Return the weights along a chart's equity. Those of the smaller instruments are added up."""
+        time_s = chart.equity.time_s if chart.equity else []
+        time_s = time_s[:: -(1 + len(time_s) // MAX_WEIGHTS)][::-1]
+        names, table = self._at(_rows_by(self._times, (np.array(time_s, np.int64) + chart.interval_s) * NS_PER_S))
+        ranked = np.argsort(-np.abs(table).sum(axis=1), kind="stable")
+        held, rest = [(names[n], table[n]) for n in sorted(ranked[:NAMED_WEIGHTS])], table[ranked[NAMED_WEIGHTS:]]
+        held += [("Others", rest.clip(min=0).sum(axis=0)), ("Others, short", rest.clip(max=0).sum(axis=0))]
+        return Weights(time_s, [(name, column.round(4).tolist()) for name, column in held if column.any()])
 
 
 def _values(

@@ -31,7 +31,7 @@ from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
 from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
 from quorum.reports.pages.attribution import TITLES, attribute, unrealised
-from quorum.reports.pages.chart import markers_of, sampled_charts, weights_of
+from quorum.reports.pages.chart import Holdings, markers_of, sampled_charts
 from quorum.reports.pages.figures import figures_of
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
@@ -72,7 +72,7 @@ def write_report(results: Results, path: Path) -> None:
     interval_s, halts = charts[0].interval_s, defaultdict[str, list[Event]](list)
     if book.has_portfolio:
         changes, actions = run.events("portfolio", PositionChanged), run.events("orders", ActionApplied)
-        charts[0].weights = weights_of(charts[0], book, [*changes, *actions], results.prices, marks)
+        charts[0].weights = Holdings(book, [*changes, *actions], results.prices, marks).along(charts[0])
     for event in run.events("risk-decisions", BreakerTripped) if summary.risk.breakers else ():
         halts[event.key].append(event)
     data = {

@@ -53,8 +53,9 @@ class Prices:
         kind, number, values = frame.kind[rows], frame.number[rows], frame.values[rows].T
         lo, hi = self._count, self._count + len(rows)
         if hi > self._ints.shape[1]:
-            room = (0, 0), (0, hi)
-            self._ints, self._floats = np.pad(self._ints, room), np.pad(self._floats, room)
+            ints, floats = np.empty((NUMBER + 1, lo + hi), np.int64), np.empty((PRICE + 1, lo + hi))
+            ints[:, :lo], floats[:, :lo] = self._ints[:, :lo], self._floats[:, :lo]
+            self._ints, self._floats = ints, floats
         self._ints[:, lo:hi] = seqs, frame.observed_at[rows], frame.occurred_at[rows], kind, number
         self._floats[:PRICE, lo:hi] = values
         ticked = np.where(kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
@@ -84,6 +85,10 @@ class Prices:
     def row_by(self, at: int) -> int:
         """Return the last row observed up to a time, or -1."""
         return int(self.times.searchsorted(at, "right")) - 1
+
+    def occurred_at(self, row: int) -> int:
+        """Return when the event in a row occurred, in ns."""
+        return int(self._ints.item(OCCURRED_AT, row))
 
     def event(self, row: int, book: str) -> Event:
         """Return the event in a row, with the id that Quorum's own feeds would give it."""
@@ -182,15 +187,15 @@ class Market(dict[str, Prices]):
         )
         return frame, int(seqs.max(initial=seq))
 
-    def last_event(self, instrument: str, seq: int, book: str) -> Event | None:
-        """Return an instrument's last market event up to a journal position."""
-        row = self[instrument].row_at(seq) if instrument in self else -1
-        return None if row < 0 else self[instrument].event(row, book)
-
     def price(self, instrument: str, seq: int) -> float | None:
         """Return an instrument's price after a journal entry."""
         row = self[instrument].row_at(seq) if instrument in self else -1
         return None if row < 0 else self[instrument].prices.item(row)
+
+    def priced_at(self, instrument: str, seq: int) -> int | None:
+        """Return when an instrument's last market event up to a journal position occurred, in ns."""
+        row = self[instrument].row_at(seq) if instrument in self else -1
+        return None if row < 0 else self[instrument].occurred_at(row)
 
     def seq_by(self, at: int) -> int:
         """Return the journal position of the last market event observed up to a time, or 0."""

@@ -9,6 +9,7 @@ from array import array
 from bisect import bisect_left, bisect_right, insort
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterable, Sequence
+from decimal import Decimal
 from itertools import chain
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Any
@@ -122,6 +123,8 @@ class Timeline:
         self._checkpoints = [(0, Valuation(book, self.market))]
         self._heads: deque[tuple[int, Valuation]] = deque(maxlen=RECENT_HEADS)
         """Checkpoints at the latest values of `last_seq`, which every open page of a live book asks for."""
+        self._last_state: tuple[tuple[int, int, int], BookState] | None = None
+        """A page asks for one moment in several requests."""
 
     def add(self, events: Iterable[Event]) -> None:
         """Add events other than market data. Clock ticks must come in order."""
@@ -156,6 +159,7 @@ class Timeline:
             self._heads.pop()  # prices of the same instant count together for the highest equity
 
     def _drop_checkpoints(self, seq: int) -> None:
+        self._last_state = None
         while len(self._checkpoints) > 1 and self._checkpoints[-1][0] >= seq:
             self._checkpoints.pop()
         while self._heads and self._heads[-1][0] >= seq:
@@ -165,7 +169,7 @@ class Timeline:
         """Free the market data and bulky events before a journal entry, and shelve the rest. Later states stay."""
         first = self._project(seq)
         first.state(seq, self.time_at(seq), self._clock_at(seq))
-        self._checkpoints, self.first_seq = [(seq, first)], seq
+        self._checkpoints, self.first_seq, self._last_state = [(seq, first)], seq, None
         self._heads.clear()
         self.market.forget_before(seq)
         old = bisect_left(self._clock_seqs, seq)
@@ -283,11 +287,18 @@ class Timeline:
 
     def state_at(self, seq: int) -> BookState:
         """Return the book's state after a journal entry."""
-        return self._project(seq).state(seq, self.time_at(seq), self._clock_at(seq))
+        moment, last = (seq, self.time_at(seq), self._clock_at(seq)), self._last_state
+        if last is None or last[0] != moment:
+            last = self._last_state = moment, self._project(seq).state(*moment)
+        return last[1]
 
     def orders_at(self, seq: int) -> list[OrderRequested]:
         """Return the orders that were working after a journal entry, as they were requested."""
         return [each for id in self._project(seq).working() if isinstance(each := self.get(id), OrderRequested)]
+
+    def held_at(self, seq: int) -> dict[str, Decimal]:
+        """Return the quantity of each open position after a journal entry."""
+        return self._project(seq).held()
 
     def equity(self) -> Curve:
         """Return the equity at the start, at each mark, and now. Many marks on the shelf are thinned."""

@@ -75,6 +75,7 @@ class Valuation:
             clocks(self.book),
             {each.id: each.multiplier for each in self.book.instruments},
         )
+        self._has_derivatives = self.book.has_derivatives
         self._pairs = {name: tuple((names[k], way) for k, way in legs) for name, legs in rates.legs.items()}
 
     def _pairs_at(self, seq: int) -> dict[int, float]:
@@ -134,6 +135,10 @@ class Valuation:
     def working(self) -> list[str]:
         """Return the ids of the working orders."""
         return list(self._projection.orders)
+
+    def held(self) -> dict[str, Decimal]:
+        """Return the quantity of each open position."""
+        return {name: each.quantity for name, each in self._projection.positions.items()}
 
     def equity(self, seq: int) -> Decimal:
         """Return cash and positions at the prices after a journal entry."""
@@ -195,14 +200,14 @@ class Valuation:
                 del self._signals[name]
 
     def _instrument(self, name: str, seq: int, clock: Clock, max_age_ns: int) -> InstrumentState:
-        price, last = self._price(name, seq), self._market.last_event(name, seq, self.book.name)
+        price, priced_at = self._price(name, seq), self._market.priced_at(name, seq)
         held, signal = self._projection.positions.get(name), self._signals.get(name)
         gain = multiply(self._units(name), subtract(exact(price), held.average_price)) if held and price else None
         return InstrumentState(
             instrument=name,
             price=price,
-            priced_at=last.occurred_at if last else None,
-            stale_from=clock.after(last.occurred_at, max_age_ns + 1) if last else 0,
+            priced_at=priced_at,
+            stale_from=0 if priced_at is None else clock.after(priced_at, max_age_ns + 1),
             quantity=held.quantity if held else ZERO,
             average_price=held.average_price if held else None,
             unrealised_pnl=None if gain is None else plain(converted(gain, self._rate(name, seq))),
@@ -213,7 +218,7 @@ class Valuation:
             signal=signal,
             wanted=self._wanted.get(name),
             refusal=self._projection.refusals.get(name),
-            margin=self._margin(name, seq) if held and self.book.has_derivatives else None,
+            margin=self._margin(name, seq) if held and self._has_derivatives else None,
         )
 
     def _margin(self, name: str, seq: int) -> Margin | None:

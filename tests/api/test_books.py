@@ -118,6 +118,8 @@ def test_why_not_names_the_warm_up_and_then_the_position(client: httpx2.Client, 
     fill = next(RunDir(run).events("journal", OrderFilled))
     for seq, stages in ((5, ["data", "vote"]), (fill.seq - 1, ["venue"]), (fill.seq, ["position"])):
         assert [each["stage"] for each in get(client, book, "why-not", seq=seq)["instruments"][fill.key]] == stages
+    assert get(client, book, "why-not", instrument=fill.key) == get(client, book, "why-not")
+    assert get(client, book, "why-not", instrument="other")["instruments"] == {}
 
 
 def test_without_its_archive_a_run_shows_sampled_prices_and_says_so(run: Path, tmp_path: Path) -> None:

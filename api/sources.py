@@ -34,6 +34,7 @@ if TYPE_CHECKING:
 MAX_LOADED_RUNS = 4
 MAX_DEPTH = 3
 """How many folders deep runs are looked for."""
+LISTED_METRICS = "total_return_pct", "max_drawdown_pct", "sharpe", "sharpe_standard_error", "trades"
 HISTORY_S = 86_400.0
 log = logging.getLogger(__name__)
 
@@ -42,6 +43,9 @@ class RunSummary(Ended, kw_only=True):
     """The headline figures of `summary.json`."""
 
     metrics: dict[str, float | None] = msgspec.field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.metrics = {name: value for name, value in self.metrics.items() if name in LISTED_METRICS}
 
 
 class StudySummary(msgspec.Struct, frozen=True):
@@ -159,6 +163,10 @@ class Sources:
             del self._ids[str(source.folder)]
             self.revision = token_hex(8)
         self._loaded.pop(id, None)
+
+    def is_loaded(self, id: str) -> bool:
+        """Return whether a run's log has been read."""
+        return id in self._loaded and self._loaded[id][1].done()
 
     async def open(self, id: str) -> Timeline:
         """Return a book's timeline. A run that was replaced since it was loaded is read again. Raises QuorumError."""

@@ -67,7 +67,7 @@ def serve(
         if live:
             say(f"Pages open once the last {history} h have been read from Kafka.")
         sys.stdout.flush()
-        server_of(create_app(sources, access), access).run([listener])
+        server_of(create_app(sources, access, is_lazy=not live), access).run([listener])
 
 
 def _kafka_log() -> EventLog:

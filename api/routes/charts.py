@@ -1,9 +1,7 @@
-"""What the page of one book draws: its chart, its round trips, and the figures of a completed run."""
+"""What the page of one book draws: its chart and its round trips."""
 
 from __future__ import annotations
 
-import asyncio
-from pathlib import Path
 from typing import Annotated
 from weakref import WeakKeyDictionary
 
@@ -14,26 +12,14 @@ from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
 from quorum.api.wire import BookId, Json, Opened, Served, Time, returns
-from quorum.reports.pages.chart import Chart, sampled_charts
-from quorum.reports.pages.figures import Figures, figures_of
-from quorum.reports.pages.results import Summary
+from quorum.reports.pages.chart import Chart
 from quorum.reports.timeline.timeline import Timeline
-from quorum.schemas.codec import UNREADABLE
-from quorum.schemas.errors import ArchiveError, BookError, NotFoundError
-from quorum.storage.rundir import SUMMARY, TRIPS, RunDir
+from quorum.schemas.errors import BookError, NotFoundError
+from quorum.storage.rundir import TRIPS, RunDir
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
-PREVIEW_POINTS = 500
 _indicators = WeakKeyDictionary[Timeline, dict[str, Indicators]]()
 _trades = WeakKeyDictionary[Timeline, Trades]()
-
-
-class Outcome(msgspec.Struct, frozen=True):
-    """What a run's files say without its log. Both are null unless it has completed."""
-
-    figures: Figures | None = None
-    preview: Chart | None = None
-    """The first instrument's sampled prices, and the equity."""
 
 
 class RoundTrips(msgspec.Struct, frozen=True):
@@ -85,23 +71,3 @@ async def list_round_trips(book: BookId, sources: Served, timeline: Opened) -> J
     if timeline not in _trades or _trades[timeline].book is not timeline.book:
         _trades[timeline] = Trades(timeline)
     return Json(RoundTrips(await _trades[timeline].csv(timeline)))
-
-
-@router.get("/figures", **returns(Outcome))
-async def get_figures(book: BookId, sources: Served) -> Json:
-    """Return the figures of a run as its report shows them. This does not wait until its log has been read."""
-    folder = sources.find(book).folder
-    return Json(await asyncio.to_thread(_outcome, folder) if folder else Outcome())
-
-
-def _outcome(folder: Path) -> Outcome:
-    try:
-        run = RunDir(folder)
-        summary, marks = msgspec.json.decode((folder / SUMMARY).read_bytes(), type=Summary), run.curve("equity")
-        prices = {name: each for name, each in run.prices().items() if name == summary.instruments[0]}
-        (preview,) = sampled_charts(
-            run, summary.instruments[:1], prices, marks, run.curve("buy_and_hold"), PREVIEW_POINTS
-        )
-        return Outcome(figures_of(summary, marks), preview)
-    except (ArchiveError, OSError, LookupError, *UNREADABLE):  # the caveats of its state say what is wrong
-        return Outcome()

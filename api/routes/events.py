@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
-from fastapi import APIRouter, HTTPException, Query, Request
+from fastapi import APIRouter, FastAPI, HTTPException, Query, Request
 
 from quorum.api.security.credentials import Credential
 from quorum.api.wire import BookId, Caller, Json, Served, held, returns
@@ -26,7 +27,14 @@ from quorum.streams.records import Record
 if TYPE_CHECKING:
     from quorum.streams.eventlog import EventLog, Publisher
 
-router = APIRouter(prefix="/api/v1", tags=["events"])
+
+@asynccontextmanager
+async def _lifespan(app: FastAPI) -> AsyncIterator[None]:
+    app.state.sender = Sender()
+    yield
+
+
+router = APIRouter(prefix="/api/v1", tags=["events"], lifespan=_lifespan)
 PAGE = 500
 _EVENTS = {"type": "array", "items": {"$ref": "#/components/schemas/Event"}}
 

@@ -28,7 +28,6 @@ from quorum.schemas.errors import QuorumError
 from quorum.storage.rundir import BOOK
 from quorum.storage.study import STUDY
 
-UPLOAD = "/api/v1/archives"
 OnDraft = Literal["replay", "estimate", "save", "paper"]
 
 

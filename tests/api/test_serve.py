@@ -41,7 +41,10 @@ def test_serves_a_run_with_only_the_web_extra_and_stops_with_a_stream_open(run: 
             headers = {"connection": "close"}  # an idle connection would time out on a busy machine
             with httpx2.Client(base_url=url, headers=headers, timeout=PATIENCE_S, trust_env=False) as browser:
                 assert browser.post("/login", json={"secret": secret}).is_success
-                assert "run:" in browser.get("/api/v1/books").text
+                (listed,) = browser.get("/api/v1/books").json()["runs"]
+                compared = browser.get("/api/v1/compare", params={"a": listed["id"], "b": listed["id"]})
+                assert compared.is_success, "routes that are imported late have their lifespans too"
+                assert browser.get("/api/v1/nothing").status_code == 404
                 with browser.stream("GET", "/api/v1/stream"):
                     process.send_signal(signal.SIGINT)
                     assert process.communicate(timeout=PATIENCE_S)[1].strip() == b""

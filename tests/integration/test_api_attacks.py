@@ -27,8 +27,8 @@ from fastapi.routing import iter_route_contexts
 from msgspec.structs import replace
 from starlette.routing import Mount, WebSocketRoute
 
+from quorum.api.app import UPLOAD
 from quorum.api.reference.openapi import document
-from quorum.api.routes.work import UPLOAD
 from quorum.api.security.credentials import READ_ONLY, SCOPES, Scope
 from quorum.api.security.guard import PROOF
 from quorum.streams.kafka.admin import create_topics, delete_topics

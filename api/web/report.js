@@ -6,7 +6,7 @@ import { current, startRouting } from "./lib/route.js";
 import { calibrationCard } from "./pages/models-charts.js";
 import { prose } from "./parts/basics.js";
 import { resultCards, resultTiles } from "./parts/results.js";
-import { chosenOf, instrumentsCard, readTrades, tradeCard, tradesCard } from "./parts/trades.js";
+import { chosenOf, readTrades, tradeCard, tradeTables } from "./parts/trades.js";
 import { tradingChart, viewOf } from "./parts/trading-chart.js";
 
 const run = JSON.parse(document.getElementById("data").textContent);
@@ -44,7 +44,7 @@ startRouting(() => {
       tradingChart({ data, view, period, instruments: book.instruments, trades, note }),
       trade && h("div.beside", { tabindex: 0 }, tradeCard(trade, trades, book, run.evidence)),
     ),
-    tradesCard(trades, book), instrumentsCard(trades, book, run.unrealised),
+    tradeTables(trades, book, run.unrealised),
   );
   document.querySelector("main").ariaBusy = false;
 });

@@ -74,7 +74,8 @@ def press(within: Page | Locator, name: str) -> None:
 
 
 def assert_accessible(page: Page) -> None:
-    """Check what is shown with axe: dark on a phone, then light on a desktop."""
+    """Check the page with axe, also far from the viewport: dark on a phone, then light on a desktop."""
+    page.locator(".part > *").evaluate_all("all => all.forEach((each) => each.style.contentVisibility = 'visible')")
     for scheme, size in (("dark", PHONE), ("light", DESKTOP)):
         page.emulate_media(color_scheme="dark" if scheme == "dark" else "light")
         page.set_viewport_size(size)

@@ -43,10 +43,12 @@ export async function recent(path, parameters, maxAgeMs = 60_000) {
   return value;
 }
 
+export const forget = () => cache.clear();
+
 /** Send a request that changes something. The login page has stored the proof that it needs besides the cookie. */
 export function send(method, url, { headers, ...options } = {}) {
   const proof = { "X-Quorum-Proof": localStorage.getItem("quorum-proof") };
-  return request(url, { method, headers: { ...proof, ...headers }, ...options }).finally(() => cache.clear());
+  return request(url, { method, headers: { ...proof, ...headers }, ...options }).finally(forget);
 }
 
 export const post = (url, body, headers) =>

@@ -5,6 +5,7 @@ const INVISIBLE = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 const SVG_TAGS = new Set(["svg", "line", "circle", "text"]);
 const SET_BY_READER = { details: "open", input: "value" };
 const propertiesOf = new WeakMap();
+const recipeOf = new WeakMap();
 
 /** Return the text with each invisible character spelled out, such as [U+202E]. */
 export function visible(text) {
@@ -35,6 +36,22 @@ export function h(selector, ...children) {
   return Object.assign(element, properties);
 }
 
+/** Let `patch` fill an element with `build()`, but only if it is new or one of the `inputs` is another than before. */
+export function memo(element, inputs, build) {
+  element.dataset.memo = "";
+  recipeOf.set(element, { inputs, build });
+  return element;
+}
+
+/** Fill the memos in a node that is about to be inserted. Properties come last: a list's value needs its options. */
+function filled(node) {
+  for (const each of recipeOf.has(node) ? [node] : node.querySelectorAll?.("[data-memo]") ?? []) {
+    patch(each, recipeOf.get(each).build());
+    Object.assign(each, propertiesOf.get(each));
+  }
+  return node;
+}
+
 function nodes(children) {
   return children
     .flat(Infinity)
@@ -44,18 +61,25 @@ function nodes(children) {
 
 /** Make an element's children equal to these. Nodes that stay keep their focus, selection and typed text. */
 export function patch(parent, ...children) {
-  const spare = Map.groupBy(parent.childNodes, identity);
+  const spare = Map.groupBy(childrenOf(parent), identity);
   const pairs = nodes(children).map((wanted) => [spare.get(identity(wanted))?.shift(), wanted]);
   for (const node of [...spare.values()].flat()) node.remove();
   let next = parent.firstChild;
   for (const [kept, wanted] of pairs) {
     if (kept) update(kept, wanted);
     if (kept === next) next = next.nextSibling;
-    else parent.insertBefore(kept ?? wanted, next);
+    else parent.insertBefore(kept ?? filled(wanted), next);
   }
 }
 
-const identity = (node) => `${node.nodeName} ${node.key ?? node.classList?.[0]}`;
+const identity = (node) => `${node.nodeName} ${node.key ?? node.getAttribute?.("class")?.split(" ", 1)[0]}`;
+
+/** Return a node's children. `childNodes` would create a live list for every node. */
+function childrenOf(parent) {
+  const children = [];
+  for (let child = parent.firstChild; child; child = child.nextSibling) children.push(child);
+  return children;
+}
 
 function update(node, wanted) {
   if (node instanceof Text) {
@@ -69,7 +93,10 @@ function update(node, wanted) {
     if (value === null) node.removeAttribute(name);
     else node.setAttribute(name, value);
   }
-  if (!customElements.get(node.localName)) patch(node, [...wanted.childNodes]);
+  const [old, recipe] = [recipeOf.get(node), recipeOf.get(wanted)];
+  const isCurrent = old && recipe?.inputs.every((input, n) => input === old.inputs[n]);
+  if (!isCurrent && !customElements.get(node.localName)) patch(node, recipe ? recipe.build() : childrenOf(wanted));
+  if (old || recipe) recipeOf.set(node, recipe);
   const [before, after] = [propertiesOf.get(node) ?? {}, propertiesOf.get(wanted)];
   for (const name of Object.keys({ ...before, ...after })) {
     if (before[name] !== after[name]) node[name] = after[name] ?? null;

@@ -29,7 +29,11 @@ export const refresh = () => render();
 /** Change parameters as a step that Back undoes. */
 export function go(changes) {
   write();
-  location.hash = urlWith(changes);
+  if (urlWith(changes) === location.hash) return;
+  route = parse(urlWith(changes));
+  history.pushState(null, "", url(route));
+  written = location.hash;
+  render();
 }
 
 /** Change parameters without adding to the browser's history. */
@@ -42,7 +46,7 @@ export function adjust(changes) {
 
 /** Put the route into the address bar, unless the browser has gone elsewhere and is about to say so. */
 function write() {
-  if (location.hash !== written) return;
+  if (location.hash !== written || written === url(route)) return;
   history.replaceState(null, "", url(route));
   written = location.hash;
 }

@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { go, refresh } from "../lib/route.js";
 import { alarm, card } from "../parts/basics.js";
-import { chosenOf, instrumentsCard, readTrades, tradeCard, tradesCard } from "../parts/trades.js";
+import { chosenOf, readTrades, tradeCard, tradeTables } from "../parts/trades.js";
 import { tradingChart, viewOf } from "../parts/trading-chart.js";
 import { moveTo } from "./book-slider.js";
 
@@ -19,10 +19,10 @@ const started = new Map();
  * Return whether the server has done slow work that it only does once. If it takes long, the page goes on without it,
  * and is drawn again afterwards. A failure counts as done: the request that follows reports it.
  */
-export function isReady(key, work) {
+export function isReady(key, work, patienceMs = PATIENCE_MS) {
   if (!started.has(key)) {
     const done = work().catch(() => {}).then(() => Boolean(started.set(key, true)));
-    const soon = Promise.race([done, new Promise((resolve) => setTimeout(resolve, PATIENCE_MS, false))]);
+    const soon = Promise.race([done, new Promise((resolve) => setTimeout(resolve, patienceMs, false))]);
     started.set(key, soon);
     soon.then((isDone) => isDone || done.then(refresh));
   }
@@ -33,20 +33,22 @@ export const pending = (text) => h("b", { "aria-busy": "true" }, text);
 
 /** Return the cards of the chart, the chosen trade and the tables, and the instrument that is shown. */
 export async function tradingCards(route, { state, first_at, last_at }, isPast) {
-  const read = (what, parameters) =>
-    recent(bookPath(route.book, what), parameters, isLive(route.book) ? LIVE_MAX_AGE_MS : undefined);
+  const read = (what, parameters, maxAgeMs) =>
+    recent(bookPath(route.book, what), parameters, isLive(route.book) ? LIVE_MAX_AGE_MS : maxAgeMs);
   const [first, at, last] = [first_at, state.at, last_at].map((ns) => ns / format.NS_PER_S);
   const [start, end] = viewOf(route, first, at, last)?.map((seconds) => BigInt(seconds) * BigInt(format.NS_PER_S)) ?? [];
   const wanted = { instrument: route.instrument, start: end && start + 1n, end, candles: CANDLES, margins: true };
   // The page of a live book has its kill switch, so it neither waits long for the trades nor fails with them.
   const hasTrades = !isLive(route.book) || await isReady(`trades ${route.book}`, () => read("round-trips"));
   const [listed, newest] = await Promise.all([
-    hasTrades ? read("round-trips").catch(({ message }) => ({ instead: alarm(message) })) : { instead: pending("Reading…") },
+    hasTrades ? read("round-trips", {}, Infinity).catch(({ message }) => ({ instead: alarm(message) })) : { instead: pending("Reading…") },
     isPast ? read("state") : { state },
   ]);
   const trades = (listed.trades ??= readTrades(listed.csv ?? ""));
   const trade = chosenOf(trades);
   const orders = trade ? [...trade.entries.slice(0, MAX_ORDERS), ...trade.exits.slice(-MAX_ORDERS)] : [];
+  // The first indicators occupy the server for a second or so. The candles go before them.
+  if (!started.has(`indicators ${route.book}`)) await read("chart", { ...wanted, indicators: false });
   const indicators = await isReady(`indicators ${route.book}`, () => read("chart", { ...wanted, indicators: true }));
   const [data, ...chains] = await Promise.all([
     read("chart", { ...wanted, indicators }),
@@ -54,7 +56,7 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
   ]);
   const instruments = state.instruments.map((each) => each.instrument);
   const { currency, equity, pnl } = state;
-  const book = { instruments, currency, cash: equity - pnl, bar_s: data.bar_s, end: last, isLive: isLive(route.book) };
+  const book = { instruments, currency, cash: +(equity - pnl).toFixed(8), bar_s: data.bar_s, end: last, isLive: isLive(route.book) };
   const unrealised = Object.fromEntries(newest.state.instruments.map((each) => [each.instrument, each.unrealised_pnl]));
   return {
     instrument: data.instrument,
@@ -65,6 +67,6 @@ export async function tradingCards(route, { state, first_at, last_at }, isPast) 
     }),
     trade: trade && tradeCard(trade, trades, book, chains.flatMap(({ causes, effects }) => [...causes, ...effects])),
     tables: () => // built last, so that they show what has been typed meanwhile
-      (listed.instead ? card("Trades", listed.instead) : [tradesCard(trades, book), instrumentsCard(trades, book, unrealised)]),
+      (listed.instead ? card("Trades", listed.instead) : tradeTables(trades, book, unrealised)),
   };
 }

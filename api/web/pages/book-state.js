@@ -1,9 +1,9 @@
 // The state of a book at one moment: positions and orders, what was pending, the votes, and why it did not trade.
 
-import { h } from "../lib/dom.js";
+import { h, memo } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { urlWith } from "../lib/route.js";
-import { badge, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
+import { go } from "../lib/route.js";
+import { badge, button, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
 import { whyLink } from "../parts/events.js";
 import { vote } from "../parts/evidence.js";
 
@@ -17,11 +17,11 @@ export function positionsCard({ instruments, orders, cash, changed_limits }, lis
   const changed = Object.entries(changed_limits).map(([limit, value]) => `${limit} ${value}`).join(", ");
   return card(["Positions and orders", caption("Cash ", format.fixed(cash))],
     listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument))),
-    others.length > 0 && table("Other positions", others, {
-      "Also held": ({ instrument }) => h("a", { href: urlWith({ instrument }) }, name(instrument)),
+    others.length > 0 && memo(h("div.others"), [instruments, String(listed.map((held) => held.instrument))], () => table("Other positions", others, {
+      "Also held": ({ instrument }) => button(name(instrument), () => go({ instrument })),
       Quantity: (held) => format.exact(held.quantity),
       Unrealized: (held) => gain(held.unrealised_pnl),
-    }),
+    })),
     changed && caption("Limits changed by operators: ", changed),
   );
 }
@@ -76,8 +76,7 @@ export function pendingCard({ confirmations, questions, flagged }) {
   );
 }
 
-export function whyNotCard({ instruments, misses }, isListed) {
-  const all = Object.entries(instruments);
+export function whyNotCard({ instruments, misses }, isNamed) {
   const obstacle = ({ stage, sentence, event, setting }) =>
     h("li", badge(stage, BLOCKING.has(stage) && "bad"), " ", prose(sentence), " ",
       setting && [h("code.soft", setting), " "],
@@ -87,10 +86,10 @@ export function whyNotCard({ instruments, misses }, isListed) {
     [limit && h("code.soft", limit), limit_value && ` is ${limit_value}`, value && `, found ${value}`,
       limit ? ": needed " : "Needed ", prose(needed), ". "];
   const miss = ({ instrument, at, event, shortfalls }) =>
-    h("p", whyLink(event, time(at)), " ", all.length > 1 && [name(instrument), " "], shortfalls.map(lack));
+    h("p", whyLink(event, time(at)), " ", isNamed && [name(instrument), " "], shortfalls.map(lack));
   const nearest = misses.length > 0 && h("div.group", h("h3", "Nearest misses"), misses.slice(0, MAX_MISSES).map(miss));
-  return card("Why no new trade", all.filter(([id]) => isListed(id)).map(([instrument, obstacles]) =>
-    [all.length > 1 && h("h3", name(instrument)), h("ul.group", obstacles.map(obstacle))]), nearest);
+  return card("Why no new trade", Object.entries(instruments).map(([instrument, obstacles]) =>
+    [isNamed && h("h3", name(instrument)), h("ul.group", obstacles.map(obstacle))]), nearest);
 }
 
 export function votesCard({ instruments }) {

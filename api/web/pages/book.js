@@ -4,7 +4,7 @@ import { bookName, bookPath, get, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
-import { badge, button, card, caveats, empty, heading, name, select } from "../parts/basics.js";
+import { badge, button, card, caveats, empty, heading, name, part, select } from "../parts/basics.js";
 import { eventList } from "../parts/events.js";
 import { server } from "../parts/frame.js";
 import {
@@ -24,8 +24,8 @@ export async function bookPage(route) {
   const { book, group = "decisions" } = route;
   if (!book) return heading("Timeline", "No book is running.");
   const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
-  const { figures: results, preview } = isLive(book) ? {} : await read("figures");
-  if (preview && !await isReady(`log ${book}`, () => read("state"))) {
+  const { figures: results, preview } = isLive(book) ? {} : await recent(bookPath(book, "figures"), {}, Infinity);
+  if (preview && !await isReady(`log ${book}`, () => read("state"), 0)) {
     return [
       heading([name(bookName(book)), badge("run")], pending("Reading the log…")), caveats(results.caveats),
       resultTiles(results), tradingChart({ data: preview, period: [0, 0], instruments: [] }),
@@ -34,15 +34,18 @@ export async function bookPage(route) {
   const moment = await read("state", { seq: route.seq });
   const { state, health } = moment;
   const isPast = route.seq !== undefined && (health !== null || state.seq < moment.last_seq);
+  const isFew = state.instruments.length <= FEW_INSTRUMENTS;
+  const readWhyNot = () =>
+    read("why-not", { seq: state.seq, instrument: isFew ? null : route.instrument ?? state.instruments[0].instrument });
   const [whyNot, { entries }, { chart, trade, tables, instrument }] = await Promise.all([
-    read("why-not", { seq: state.seq }),
+    !route.trade && readWhyNot(),
     read("events", { until: state.seq, group, limit: LISTED }),
     tradingCards(route, moment, isPast),
   ]);
   const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.status)] : badge("run");
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
-  const isListed = (id) => state.instruments.length <= FEW_INSTRUMENTS || id === instrument;
+  const isListed = (id) => isFew || id === instrument;
   const isWatched = (held) => health && (Number(held.quantity) || state.orders.some(({ order }) => order.key === held.instrument));
   const listed = { ...state, instruments: state.instruments.filter((held) => isListed(held.instrument) || isWatched(held)) };
   const others = [...server.live, ...server.runs];
@@ -64,13 +67,13 @@ export async function bookPage(route) {
         h("div.beside.stack", { tabindex: 0 }, trade || [
           isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
           positionsCard(state, listed.instruments), results && figures(book, state, null),
-          whyNotCard(whyNot, isListed), votesCard(listed), pendingCard(state),
+          whyNotCard(whyNot || await readWhyNot(), state.instruments.length > 1), votesCard(listed), pendingCard(state),
         ]),
       ),
       tables(),
-      logCard(entries, group, moment),
+      h("div.part", logCard(entries, group, moment)),
     ),
-    results && resultCards(results),
+    results && part("results", [results], () => resultCards(results)),
   ];
 }
 

@@ -1,6 +1,6 @@
 // The small pieces that all pages are made of.
 
-import { h } from "../lib/dom.js";
+import { h, memo } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 
 /** Mark text from outside, so that a right-to-left name cannot reorder the figures next to it. */
@@ -37,6 +37,9 @@ export function card(title, ...content) {
   );
 }
 
+/** Build cards again only when one of their `inputs` has changed, and lay them out only near the viewport. */
+export const part = (key, inputs, build) => memo(h("div.part", { key }), inputs, build);
+
 export const tiles = (...content) => h("dl.tiles", content);
 
 export function tile(label, value, ...below) {
@@ -55,7 +58,7 @@ export function facts(values) {
 }
 
 /** Return a sentence with what it has in backticks as code. */
-export const prose = (text) => text.split(/`([^`]+)`/).map((part, n) => (n % 2 ? h("code", part) : part));
+export const prose = (text) => text.split(/`([^`]+)`/).map((piece, n) => (n % 2 ? h("code", piece) : piece));
 
 /** Show what could make the figures nearby misleading. Those that differ only in numbers or instruments are folded. */
 export function caveats(...sentences) {
@@ -81,11 +84,9 @@ export function table(label, rows, columns) {
 /** Build a labelled drop-down list. A choice is a value, or a pair of a value and its text. */
 export function select(label, choices, chosen, onchoose) {
   const pairs = choices.map((choice) => (Array.isArray(choice) ? choice : [choice, choice]));
-  return field(label,
-    h("select", { "aria-label": label, ".value": chosen ?? "", onchange: ({ target }) => onchoose(target.value) },
-      pairs.map(([value, text]) => h("option", { key: value, ".value": value }, text)),
-    ),
-  );
+  const list = h("select", { "aria-label": label, ".value": chosen ?? "", onchange: ({ target }) => onchoose(target.value) });
+  const options = () => pairs.map(([value, text]) => h("option", { key: value, ".value": value }, text));
+  return field(label, memo(list, [JSON.stringify(pairs)], options));
 }
 
 /** Build a chart's legend from triples of a symbol, a colour of the theme and a text. */

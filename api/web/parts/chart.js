@@ -7,6 +7,7 @@ import * as charts from "../vendor/lightweight-charts/charts.js";
 const DAY = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric", timeZone: "UTC" });
 const SETTLE_MS = 150;
 const MIN_POINTS = 5;
+const AXIS_PX = 76; // fits most labels: another width resizes every canvas, and lays out the page for each
 const KINDS = {
   candles: (_, theme) => [charts.CandlestickSeries, {
     upColor: theme("rise"), wickUpColor: theme("rise"), downColor: theme("fall"), wickDownColor: theme("fall"),
@@ -38,7 +39,7 @@ const KEYS = { ArrowLeft: [-0.25, -0.25], ArrowRight: [0.25, 0.25], "+": [0.25, 
  *   the `[name, text, colour]` that the pane's `read(time)` returns. `markers` are marks on its points.
  * - A box is `{ from, to, top, bottom, colour, alpha, label, isPath }`; a side that is left out is the pane's edge.
  * - A mark is `{ time, price, offset, shape, colour, letter }`. Without a price, `offset` counts from the bottom.
- * Boxes and marks with a `text` show it under the pointer, and `onpick(time, item)` receives clicks.
+ * Boxes and marks with a `text`, or a function for it, show it under the pointer. `onpick(time, item)` receives clicks.
  * `view` is `[from, to]`. Dragging and zooming call `onview` with another one; `step` is the length of a point.
  * What follows `cursor` is faded.
  */
@@ -146,16 +147,23 @@ class TimeChart extends HTMLElement {
     if (data !== this.#drawn.data || variant !== this.#drawn.variant) {
       this.#panes = plot(data);
       const all = this.#panes.flatMap((pane) => pane.series);
-      const form = JSON.stringify(this.#panes.map((pane) => [pane.isLog, pane.series.map((x) => x.kind + x.colour)]));
+      const form = JSON.stringify(this.#panes.map((pane) => [pane.height, pane.series.map((x) => x.kind + x.colour)]));
       if (form !== this.#drawn.form) this.#create();
       this.#series.flat().forEach((series, n) => series.setData(all[n].points));
-      this.#times = [...new Set(all.flatMap((each) => each.points.map(({ time }) => time)))].sort((a, b) => a - b);
+      this.#chart.panes().forEach((pane, n) => {
+        const [scale, mode] = [pane.priceScale("right"), charts.PriceScaleMode[this.#panes[n].isLog ? "Logarithmic" : "Normal"]];
+        if (scale.options().mode !== mode) scale.applyOptions({ mode });
+      });
+      const times = new Set();
+      for (const each of all) for (const { time } of each.points) times.add(time);
+      this.#times = [...times].sort((a, b) => a - b);
       this.#drawn = { data, variant, form, step };
     }
     if (this.#drawn.place === String([view, cursor])) return; // a click elsewhere on the page repaints nothing
     this.#drawn.place = String([view, cursor]);
     const [from, to] = view ? [indexAt(this.#times, view[0] - step) + 1, indexAt(this.#times, view[1] - 1)] : [0, Infinity];
-    this.#chart.applyOptions({ timeScale: { timeVisible: !(step >= 86400) } });
+    const timeVisible = !(step >= 86400);
+    if (timeVisible !== this.#chart.options().timeScale.timeVisible) this.#chart.applyOptions({ timeScale: { timeVisible } });
     this.#chart.timeScale().setVisibleLogicalRange({ from, to: Math.max(from, Math.min(to, this.#times.length - 1)) });
   }
 
@@ -177,7 +185,7 @@ class TimeChart extends HTMLElement {
       grid: { vertLines: { visible: false }, horzLines: { color: `${theme("line")}80` } },
       localization: { locale: "en-US", timeFormatter: (seconds) => format.time(seconds * format.NS_PER_S) },
       crosshair: { mode: charts.CrosshairMode.Normal },
-      rightPriceScale: { borderVisible: false, entireTextOnly: true },
+      rightPriceScale: { borderVisible: false, entireTextOnly: true, minimumWidth: AXIS_PX },
       timeScale: {
         minBarSpacing: 0.01, lockVisibleTimeRangeOnResize: true, allowBoldLabels: false, borderColor: theme("line"),
         shiftVisibleRangeOnNewBar: false,
@@ -187,10 +195,10 @@ class TimeChart extends HTMLElement {
     });
     this.#series = this.#panes.map((pane, index) => pane.series.map((each) => this.#add(each, index)));
     this.#chart.panes().forEach((pane, index) => {
-      const { height, isLog } = this.#panes[index];
+      const { height } = this.#panes[index];
       const scaleMargins = index || !moves ? { top: index ? 0.26 : 0.1, bottom: 0.08 } : { top: 0.14, bottom: 0.2 };
       pane.setStretchFactor(height);
-      pane.priceScale("right").applyOptions({ scaleMargins, mode: charts.PriceScaleMode[isLog ? "Logarithmic" : "Normal"] });
+      pane.priceScale("right").applyOptions({ scaleMargins });
       const draw = (target) =>
         target.useMediaCoordinateSpace(({ context, mediaSize }) => this.#paint(context, mediaSize, index));
       const views = [{ renderer: () => ({ draw }) }];
@@ -226,35 +234,41 @@ class TimeChart extends HTMLElement {
     context.font = `600 10px ${this.#chart.options().layout.fontFamily}`;
     context.lineWidth = 1.25;
     context.setLineDash([4, 3]);
+    let inked;
+    const ink = (colour) => colour === inked || (context.fillStyle = context.strokeStyle = this.#theme((inked = colour)));
     for (const item of boxes) {
       const { from = -Infinity, to, colour, alpha = 1, label, isPath } = item;
       const edge = isPath ? 0 : 0.5;
       const [left, right] = [x(from, -edge), x(to ?? Infinity, edge)].map(Math.round);
       if (right < 0 || left > width) continue;
       const [top, bottom] = item.top == null ? [0, height] : [y(item.top), y(item.bottom)];
-      Object.assign(context, { fillStyle: this.#theme(colour), strokeStyle: this.#theme(colour), globalAlpha: alpha });
+      ink(colour);
+      context.globalAlpha = alpha;
       if (isPath) context.stroke(new Path2D(`M${left} ${top + 0.5}L${right} ${bottom + 0.5}`));
       else context.fillRect(left, top, Math.max(1, right - left), bottom - top || 1.5);
       context.globalAlpha = 1;
       const start = Math.max(left, 0) + 2;
-      if (label && context.measureText(label).width < right - start) context.fillText(visible(label), start, top - 2);
+      if (label && right - start > label.length && context.measureText(label).width < right - start) context.fillText(visible(label), start, top - 2);
       if (item.text) targets.push({ item, left, right, top: top - 3, bottom: bottom + 3 });
     }
     const onPoints = series.flatMap((each) => (each.markers || []).map((marker) =>
       ({ ...marker, price: each.points.findLast(({ time, value }) => time <= marker.time && value != null)?.value })));
     const inView = [...marks, ...onPoints].filter(({ time }) => x(time) >= 0 && x(time) <= width);
-    Object.assign(context, { fillStyle: this.#theme("card"), textAlign: "center" });
+    const { a: across, d: down } = context.getTransform();
+    context.textAlign = "center";
     for (const alike of Map.groupBy(inView, ({ shape, offset }) => shape + offset).values()) {
       const [path, room] = [new Path2D(SHAPES[alike[0].shape]), width / alike.length / 3];
       for (const item of alike) {
         const size = Math.max(1.5, Math.min(room, item.letter ? 10 : item.price == null ? 4.5 : 6));
         const [left, top] = [x(item.time), (item.price == null ? height : y(item.price)) + (item.offset ?? 0)];
-        context.save();
+        ink(item.colour);
         context.transform(size, 0, 0, size, left, top);
-        context.fillStyle = this.#theme(item.colour);
         context.fill(path);
-        context.restore();
-        if (item.letter && size > 6) context.fillText(item.letter, left, top + 3.5);
+        context.setTransform(across, 0, 0, down, 0, 0);
+        if (item.letter && size > 6) {
+          ink("card");
+          context.fillText(item.letter, left, top + 3.5);
+        }
         if (item.text) targets.push({ item, left: left - size, right: left + size, top: top - 7, bottom: top + 7 });
       }
     }
@@ -287,7 +301,7 @@ class TimeChart extends HTMLElement {
       return h("div", { ".style": `height: ${this.#chart.panes()[n].getHeight() + 1}px` },
         h("p", pane.title && h("b", pane.title), [...(pane.read?.(this.#times[index]) ?? []), ...own].map(reading)),
         item && n === pointer.paneIndex &&
-          h("p.hint", { ".style": `--x: ${pointer.point.x}px; top: ${pointer.point.y + 14}px` }, item.text),
+          h("p.hint", { ".style": `--x: ${pointer.point.x}px; top: ${pointer.point.y + 14}px` }, item.text.call?.() ?? item.text),
       );
     }));
   }

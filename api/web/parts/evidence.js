@@ -2,7 +2,7 @@
 
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { caption, facts, name, quote, side, table } from "./basics.js";
+import { caption, facts, folded, name, quote, side, table } from "./basics.js";
 import { whyLink } from "./events.js";
 
 export function vote({ model, action, confidence, verdict, failure, weight, weights, ignored }) {
@@ -60,11 +60,11 @@ const EVIDENCE = {
         })
       : caption("No limit reduced the size."),
     event.checks &&
-      table("Checks passed", event.checks, {
+      folded(`${format.plural(event.checks.length, "check")} passed`, table("Checks passed", event.checks, {
         Check: (check) => h("code", check.limit),
         Limit: (check) => check.limit_value ?? "",
-        Measured: (check) => check.value ?? "",
-      }),
+        Measured: (check) => (Number.isFinite(+(check.value || NaN)) ? format.figure(+check.value) : check.value),
+      })),
     facts(levels(event)),
   ],
   TradeProposed: (event) => caption("Conviction ", format.fixed(event.conviction)),

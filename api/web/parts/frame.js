@@ -1,6 +1,6 @@
 // What surrounds every page: the navigation, the user, and the banner that says when figures cannot be trusted.
 
-import { get, isLive, post } from "../lib/api.js";
+import { forget, get, isLive, post } from "../lib/api.js";
 import { h, patch } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { current, url } from "../lib/route.js";
@@ -19,6 +19,7 @@ export async function checkServer() {
     const { revision: known, runs, studies } = server;
     const listing = get("/books", { known }, PATIENCE_MS);
     const [me, books] = await Promise.all([server.me ?? get("/me", {}, PATIENCE_MS), listing]);
+    if (books.revision !== known) forget(); // a run may have been replaced
     const wasLost = server.isLost;
     Object.assign(server, books, books.revision === known && { runs, studies }, { me, isLost: false });
     answeredAt = Date.now();

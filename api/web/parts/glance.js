@@ -54,7 +54,8 @@ export function figures(book, state, health) {
   const { max_drawdown_pct: limit, model_budget_today_usd: budget, breakers } = state;
   const isHeld = breakers.some((breaker) => breaker.action !== "alert");
   const named = ({ rule, action }) => format.words(rule) + (action && action !== "stop" ? ` (${action})` : "");
-  const oldest = Math.min(...state.instruments.map((each) => each.priced_at ?? 0));
+  const listed = state.instruments.filter((each) => each.priced_at && !each.is_delisted);
+  const oldest = listed.length && Math.min(...listed.map((each) => each.priced_at));
   const age = health ? health.data_age_ns : oldest ? state.at - oldest : null;
   const shownAge = age === null ? "No data" : format.duration(age / format.NS_PER_S);
   return tiles(

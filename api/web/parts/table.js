@@ -7,6 +7,9 @@ import { button, caption, empty, field } from "./basics.js";
 
 const collator = new Intl.Collator("en", { numeric: true });
 
+/** Return all that the URL says about a table. */
+export const tableState = (id) => ["sort", "find", "page"].map((name) => current()[`${id}-${name}`]);
+
 /**
  * Build a table. `columns` maps each heading to `{ value, show, left }`: `value(row)` is the number, text or null that
  * is sorted, searched and exported, and `show(value, row)` its cell. A column without `value` only shows something.
@@ -66,7 +69,7 @@ function matching(rows, columns, words) {
 /** Sort rows. Those without a value come last in both directions. */
 function sorted(rows, value, isDown) {
   if (!value) return rows;
-  const compare = (a, b) => (typeof a === "number" && typeof b === "number" ? a - b : collator.compare(a, b));
+  const compare = (a, b) => (a === b ? 0 : typeof a === "number" && typeof b === "number" ? a - b : collator.compare(a, b));
   return rows.map((row) => [value(row), row])
     .sort(([a], [b]) => (a == null || b == null ? (a == null) - (b == null) : compare(a, b) * (isDown ? -1 : 1)))
     .map(([, row]) => row);

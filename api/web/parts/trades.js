@@ -3,10 +3,10 @@
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, current, go } from "../lib/route.js";
-import { button, caption, card, empty, facts, folded, gain, name, prose, select, side, time } from "./basics.js";
+import { button, caption, card, empty, facts, folded, gain, name, part, prose, select, side, time } from "./basics.js";
 import { whyLink } from "./events.js";
 import { evidence, shownIn, vote } from "./evidence.js";
-import { dataTable } from "./table.js";
+import { dataTable, tableState } from "./table.js";
 
 const BARS_AROUND = 40;
 const MAX_FILLS = 10;
@@ -45,7 +45,17 @@ function show({ id, instrument, opened, closed }, { bar_s, end }) {
   go({ trade: id, instrument, from, to, span: null, seq: null, "trades-page": null });
 }
 
-export function tradesCard(trades, book) {
+/** Build the tables of trades and of instruments. `unrealised` maps instruments to their open results. */
+export function tradeTables(trades, book, unrealised) {
+  const { trade, only } = current();
+  return [
+    part("trades", [trades, book.end, trade, only, ...tableState("trades")], () => tradesCard(trades, book)),
+    part("instruments", [trades, book.cash, String(Object.values(unrealised)), ...tableState("instruments")],
+      () => instrumentsCard(trades, book, unrealised)),
+  ];
+}
+
+function tradesCard(trades, book) {
   if (!trades.length) return card("Trades", empty("No position has been opened."));
   const filter = FILTERS.has(current().only) ? current().only : "all";
   const onpick = (trade) => {
@@ -125,8 +135,8 @@ export function tradeCard(trade, trades, book, entries) {
   );
 }
 
-/** Build the table of what each instrument has earned. `unrealised` maps instruments to their open results. */
-export function instrumentsCard(trades, { instruments, cash }, unrealised) {
+/** Build the table of what each instrument has earned. */
+function instrumentsCard(trades, { instruments, cash }, unrealised) {
   if (instruments.length < 2 || !trades.length) return null;
   const rows = [...Map.groupBy(trades, ({ instrument }) => instrument)].map(([id, own]) => {
     const pnl = own.reduce((sum, { gross, fees, funding }) => sum + gross - fees - funding, Number(unrealised[id] ?? 0));

@@ -131,10 +131,10 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
   });
   const areas = boxes.map(({ kind, name, start_s: from, end_s: to, top, bottom }) => {
     const isOrder = BOXES[kind].layer === "stops";
-    const prices = isOrder ? `at ${format.price(top)}` : `${short(name)}, ${format.price(bottom)} to ${format.price(top)}`;
+    const prices = () => (isOrder ? `at ${format.price(top)}` : `${short(name)}, ${format.price(bottom)} to ${format.price(top)}`);
     return {
       ...BOXES[kind], from: name || time_s[rowAt(from)] >= from ? from : time_s[rowAt(from) + 1] ?? Infinity, to, top, bottom,
-      text: name && `${format.words(kind)} ${prices}`, ...(isOrder ? { event: name, label: `${kind} ${format.price(top)}` } : { label: initials(short(name)) }),
+      text: name && (() => `${format.words(kind)} ${prices()}`), ...(isOrder ? { event: name, label: `${kind} ${format.price(top)}` } : { label: initials(short(name)) }),
     };
   });
   const filledAt = new Map(markers.map(({ order, time_s }) => [order, time_s])); // a stop fills as its bar ends
@@ -175,7 +175,7 @@ function weightsPane({ weights: { time_s, held }, equity }) {
     const [stacks, to] = [[0, 0], time_s[i + 1] && time_s[i + 1] - 1];
     return held.flatMap(([name, { [i]: weight }], n) => {
       const edges = [stacks[+(weight < 0)], (stacks[+(weight < 0)] += weight)];
-      const text = `${name} ${format.share(weight)}`;
+      const text = () => `${name} ${format.share(weight)}`;
       return weight ? { from, to, top: Math.max(...edges), bottom: Math.min(...edges), colour: colour(n), alpha: 0.7, text } : [];
     });
   });

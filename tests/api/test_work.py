@@ -189,6 +189,15 @@ def test_settings_that_are_swapped_after_the_check_are_refused(
     assert desk.files() == before
 
 
+@pytest.mark.parametrize("draft", [{"rule": "risk_parity"}, {"settings": {"cash": 5_000}}])
+def test_a_job_accepts_the_book_that_it_fits_to_many_instruments(desk: Desk, draft: dict[str, Any]) -> None:
+    files = [desk.root / f"S{letter}.csv" for letter in "ABCDEFGHIJKLMNOPQRSTUVWXYZ"]
+    for file in files:
+        file.write_text("Date,Open,High,Low,Close,Volume\n" + "".join(f"2024-01-0{n},9,9,9,9,9\n" for n in "23458"))
+    assert quorum("import", *files, "--into", desk.root / "archives/many").code == 0
+    assert desk.ended(desk.start(base="archives/many", **draft)).error == ""
+
+
 def test_a_strangers_run_brings_no_endpoint_into_the_workspace(desk: Desk) -> None:
     run = desk.root / "runs/theirs"
     assert quorum("replay", desk.root / "b.yaml", "--out", run, "--no-report").code == 0

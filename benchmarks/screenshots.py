@@ -1,12 +1,15 @@
-"""Take the screenshots of docs/ui.md: `python -m benchmarks.screenshots`. Needs Chromium, and a JDK for Kafka."""
+"""Take the screenshots of docs/ui.md: `python -m benchmarks.screenshots`. Needs Chromium, a JDK and real data."""
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from playwright.sync_api import Page, expect
 
+from benchmarks.chart import QUORUM
+from benchmarks.realdata import BARS, REAL_DATA
 from benchmarks.ui import demo_run
 from deploy.kafka.broker import Broker
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
@@ -54,8 +57,35 @@ def _of_a_live_book(page: Page, kafka: Kafka) -> None:
     _shoot(page, "phone")
 
 
+def _of_real_data(page: Page, folder: Path) -> None:
+    def shoot(out: Path, files: list[Path], instrument: str, rule: str, options: str) -> None:
+        book, archive, run = (folder / f"{out.stem}{ending}" for ending in (".yaml", "-archive", ""))
+        for command in (
+            ("import", *files, "--instrument", instrument, "--into", archive),
+            ("new", book, "--archive", archive, "--rule", rule),
+            ("replay", book, "--set=breakers.max_drawdown_pct=null", *options.split(), "--out", run),
+        ):
+            subprocess.run([*QUORUM, *map(str, command)], check=True, stdout=subprocess.DEVNULL)  # noqa: S603
+        with serving(run) as server:
+            server.log_in(page)
+            visit(page, "book")
+            page.locator(".workbench").screenshot(path=out)
+
+    page.set_viewport_size({"width": DESKTOP["width"], "height": 1_250})
+    lean, tickers = REAL_DATA / "lean/equity/usa", "aapl bac eem ibm iwm qqq spy uso".split()
+    stocks = [file for ticker in tickers for file in sorted(lean.glob(f"[dfm]*/{ticker}.*"))]
+    options = "--from=2012-01-01 --set=breakers.max_daily_loss_pct=null"
+    shoot(FOLDER / "portfolio.png", stocks, "{symbol}/USD@us", "momentum_rotation", options)
+    options = "--from=2017-01-04 --to=2017-01-07 --set=breakers.actions.daily_loss=close --set=mark_every_min=5"
+    options += " --set=risk.order_pct=50 --set=risk.max_position_pct=50"
+    minutes = [BARS / "bitfinex_btcusd_1m_2017.parquet"]
+    shoot(FOLDER.parent / "crash.png", minutes, "BTC/USD@bitfinex", "buy_and_hold", options)
+
+
 def _main() -> None:
     with TemporaryDirectory() as folder, chromium() as browser:
+        with new_page(browser) as page:
+            _of_real_data(page, Path(folder))
         run = demo_run(Path(folder, "demo"), "--days", "31", "--fake-news")
         with serving(run) as server, new_page(browser) as page:
             server.log_in(page)

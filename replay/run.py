@@ -10,9 +10,9 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
+from functools import cached_property
 from importlib.metadata import version
 from itertools import chain
-from functools import cached_property
 from pathlib import Path
 from shutil import rmtree
 

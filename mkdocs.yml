@@ -91,6 +91,7 @@ nav:
       - voters.md
       - agents.md
       - simulated-exchange.md
+      - order-books.md
       - currencies.md
       - metrics.md
       - api.md

@@ -19,6 +19,8 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 
 Floats = npt.NDArray[np.float64]
 Ints = npt.NDArray[np.int64]
+Depths = npt.NDArray[np.object_]
+"""The `depth` of each row's quote, as the bytes of its floats; empty for other rows."""
 
 BAR, TRADE, QUOTE = 0, 1, 2
 """Kinds of rows."""
@@ -46,6 +48,13 @@ def row_id(instrument: str, kind: int, interval_ns: int, number: int) -> str:
 def index_of(instruments: tuple[str, ...]) -> dict[str, int]:
     """Return the index of each instrument. The result is shared, and must not be changed."""
     return {name: k for k, name in enumerate(instruments)}
+
+
+def joined_depth(parts: Sequence[tuple[Depths | None, int]]) -> Depths | None:
+    """Return the depth of consecutive parts, each given with its number of rows."""
+    if all(depth is None for depth, _ in parts):
+        return None
+    return np.concatenate([np.full(rows, b"", object) if depth is None else depth for depth, rows in parts])
 
 
 class Columns(NamedTuple):
@@ -78,11 +87,13 @@ class Frame:
     values: float64[n, 6], see WIDTH.
     ids: for each row, the id if its producer assigned one, else empty; `()` if all ids are derived.
     series: an archive's series by name, shared by its frames. Only `Graph.with_series` reads them, up to each bar.
-    columns: the arrays above, in the order that the kernels expect. The scan relies on all being C-contiguous.
+    depth: see `Depths`; None stands for no depth in any row.
+    columns: the numeric arrays above, in the order that the kernels expect. The scan relies on all being C-contiguous.
     """
 
     __slots__ = (
         "columns",
+        "depth",
         "ids",
         "instrument",
         "instruments",
@@ -105,6 +116,7 @@ class Frame:
         values: Floats,
         ids: tuple[str, ...] = (),
         series: Mapping[str, Published] | None = None,
+        depth: Depths | None = None,
     ) -> None:
         """Take valid columns in journal order. A column is copied only if it has another type or layout."""
         self.instruments = instruments
@@ -114,7 +126,7 @@ class Frame:
         self.occurred_at = occurred_at = np.ascontiguousarray(occurred_at, np.int64)
         self.observed_at = observed_at = np.ascontiguousarray(observed_at, np.int64)
         self.values = values = np.ascontiguousarray(values, np.float64)
-        self.ids, self.series = ids, series or {}
+        self.ids, self.series, self.depth = ids, series or {}, depth
         self.columns = Columns(kind, instrument, number, occurred_at, observed_at, values)
 
     def __len__(self) -> int:
@@ -129,13 +141,18 @@ class Frame:
         kind, instrument, number, occurred_at, observed_at, values = (np.concatenate(column) for column in columns)
         has_ids = any(part.ids for part in parts)
         ids = tuple(chain.from_iterable(part.ids or ("",) * len(part) for part in parts)) if has_ids else ()
-        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids, parts[-1].series)
+        series, depth = parts[-1].series, joined_depth([(part.depth, len(part)) for part in parts])
+        return cls(instruments, kind, instrument, number, occurred_at, observed_at, values, ids, series, depth)
 
     def cut(self, lo: int, hi: int) -> Frame:
         """Return rows [lo, hi) as a frame."""
         kind, instrument, number, occurred_at, observed_at = (column[lo:hi] for column in self.columns[:-1])
-        values, ids = self.values[lo:hi], self.ids[lo:hi]
-        return Frame(self.instruments, kind, instrument, number, occurred_at, observed_at, values, ids, self.series)
+        rest = self.values[lo:hi], self.ids[lo:hi], self.series, None if self.depth is None else self.depth[lo:hi]
+        return Frame(self.instruments, kind, instrument, number, occurred_at, observed_at, *rest)
+
+    def depth_of(self, row: int) -> tuple[float, ...]:
+        """Return the `depth` of the quote in row `row`."""
+        return () if self.depth is None else tuple(np.frombuffer(self.depth[row]).tolist())
 
     def id(self, row: int) -> str:
         """Return the id of the event in row `row`."""
@@ -188,6 +205,7 @@ class Frame:
             ask=values[1],
             bid_size=values[2],
             ask_size=values[3],
+            depth=self.depth_of(row),
         )
 
     @classmethod
@@ -198,7 +216,11 @@ class Frame:
         ints: list[int] = []
         floats: list[float] = []
         ids: list[str] = []
+        depth: Depths | None = None
         for event in events:
+            if type(event) is QuoteTicked and event.depth:
+                depth = np.full(len(events), b"", object) if depth is None else depth
+                depth[len(ids)] = np.array(event.depth, np.float64).tobytes()
             kind, values = _row(event)
             number, is_derived = _number(event, kind, values)
             ints += kind, index[event.key], number, event.occurred_at, event.observed_at
@@ -215,6 +237,7 @@ class Frame:
             columns[4],
             table,
             tuple(ids) if any(ids) else (),
+            depth=depth,
         )
 
 

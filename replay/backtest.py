@@ -10,9 +10,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
+from quorum.agents.frame import QUOTE, Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.loading import require_series
+from quorum.agents.series.quoted import QUOTED
 from quorum.collector import gc_paused
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -93,13 +94,19 @@ class Backtest(Engine):
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
         reader = self.desk.strategy.ahead or getattr(self._predictor, "features", None)
+        names = (*self.desk.voting.chart.series, *dict(reader.graph.series if reader else ()))
+        unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):
+            if unquoted and QUOTE in frame.kind:
+                unquoted = []
             if n == 0 and reader and reader.graph.series:
                 require_series(reader.graph, frame)
             for name in self.desk.voting.chart.series:
-                if name not in frame.series:
+                if name not in frame.series and name not in QUOTED:
                     raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
             yield frame
+        if unquoted:
+            raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
 
     def complete(self) -> None:
         """Replay all the data, with garbage collection paused."""

@@ -42,6 +42,10 @@ class Exchange(Protocol):
     """Times and prices that could affect a working order."""
 
     @property
+    def beyond_depth(self) -> int:
+        """Number of orders so far that were larger than the recorded depth."""
+
+    @property
     def doubt(self) -> float:
         """What all fills so far would have cost more at their pessimistic prices."""
 

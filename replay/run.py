@@ -207,6 +207,7 @@ def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[s
         "market_events": engine.rows,
         "journal_entries": engine.seq,
         "fill_doubt": round(engine.exchange.doubt, 8),
+        **({"beyond_depth": beyond} if (beyond := engine.exchange.beyond_depth) else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "doubles_dropped": source.dropped,

@@ -171,6 +171,10 @@ FEW = Meta(max_length=MAX_ITEMS)
 """Limits the length of a list or map."""
 BARS = Meta(max_length=MAX_BARS, extra={"items": MAX_BARS})
 """Limits the length of a history."""
+MAX_LEVELS = 100
+"""Maximum number of price levels on each side of a quote, including the best."""
+MAX_DEPTH_ITEMS = 4 * (MAX_LEVELS - 1)
+Depth = Annotated[tuple[SizeOrZero, ...], Meta(max_length=MAX_DEPTH_ITEMS, extra={"items": MAX_DEPTH_ITEMS})]
 MAX_PARTS = 5_000
 PARTS = Meta(max_length=MAX_PARTS, extra={"items": MAX_PARTS})
 """Limits the number of parts in a question."""

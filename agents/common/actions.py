@@ -101,4 +101,9 @@ def per_shares(frame: Frame, shares: Floats) -> Frame:
         rows = np.flatnonzero((frame.kind == kind) & (shares != 1.0))
         values[rows, prices] *= shares[rows, None]
         values[rows, sizes] /= shares[rows, None]
-    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series)
+    if (depth := frame.depth) is not None:
+        depth = depth.copy()
+        for row in np.flatnonzero(depth.astype(np.bool_) & (shares != 1.0)):
+            levels = np.frombuffer(depth[row]).reshape(-1, 4)
+            depth[row] = np.hstack((levels[:, :2] * shares[row], levels[:, 2:] / shares[row])).tobytes()
+    return Frame(frame.instruments, *frame.columns[:-1], values, frame.ids, frame.series, depth)

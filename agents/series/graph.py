@@ -23,6 +23,7 @@ from quorum.agents.series import bars, steps
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
 from quorum.agents.series.published import NOTHING_PUBLISHED, first_unread, publish, values_at
+from quorum.agents.series.quoted import QUOTED, quoted
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import MARKET, base_of
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
@@ -236,7 +237,17 @@ class Graph:
         if self.series:
             times = frame.observed_at[closed[:, bars.ROW].astype(np.int64)]
             closed = self.with_series(closed, times, frame.series, forming)
+            self._read_quotes(closed, frame, lo, hi, forming)
         return closed, waits
+
+    def _read_quotes(self, closed: Floats, frame: Frame, lo: int, hi: int, forming: Floats) -> None:
+        """Fill in the series of quotes. Rows stand for time, since a later quote may have the time of a bar's row."""
+        for column, (name, default) in enumerate(self.series, bars.WIDTH):
+            if name in QUOTED:
+                (rows, numbers), before = quoted(name, frame, lo, hi), nan if default is None else float(default)
+                at, k = np.vstack((closed[:, (bars.ROW, bars.INSTRUMENT)], (hi, 0))).T.astype(np.int64, order="C")
+                values = values_at(at, k, self.known(forming)[name], numbers._replace(observed_at=rows), 0, before)
+                closed[:, column] = values[:-1]  # the last one only applies the quotes after the last bar
 
     def overdue_bars(self, now: int, series: Mapping[str, Published], forming: Floats) -> Floats:
         """Return the bars of all timeframes that close when a step stops waiting, and update `forming`."""

@@ -16,6 +16,7 @@ from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition
 from quorum.agents.series.evaluate import described
 from quorum.agents.series.graph import ALL, OWN, Graph, portfolio_graph, rule_graph
+from quorum.agents.series.quoted import QUOTED
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import ArchiveError, BookError
@@ -55,7 +56,7 @@ def require_series(graph: Graph, frame: Frame) -> None:
                 needed[each.node] |= needed[n]
             elif each.instrument != ALL:
                 needed[each.node, each.instrument] = True
-        if node.kind != "column" or node.arguments[0] < WIDTH:
+        if node.kind != "column" or node.arguments[0] < WIDTH or node.name in QUOTED:
             continue
         lacks = f"the archive has no series {node.name!r} for"
         if (rows := frame.series.get(node.name)) is None:

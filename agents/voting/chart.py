@@ -10,8 +10,10 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from quorum.agents.common.periods import periods_of
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Frame, Published
 from quorum.agents.series import bars as b
+from quorum.agents.series.quoted import QUOTED, quoted
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import Candles, ChartState
 from quorum.agents.voting.slots import Source
@@ -62,10 +64,18 @@ class Chart:
         if self._frame is not None and self._lo < self._hi:
             forming, periods = candles[bar_s].forming, self._periods[bar_s]
             bars = b.from_events(self._frame.columns, self._lo, self._hi, forming, bar_s, periods)
+            for name in filter(QUOTED.__contains__, self.series):
+                self._keep_quoted(name, quoted(name, self._frame, self._lo, self._hi)[1])
             self._lo = self._hi
             for k in dict.fromkeys(bars[:, b.INSTRUMENT].tolist()):
                 self._add(int(k), bars[bars[:, b.INSTRUMENT] == k])
         return candles
+
+    def _keep_quoted(self, name: str, numbers: Published) -> None:
+        """Keep each instrument's latest number of a series of quotes."""
+        for k in np.unique(numbers.instrument).tolist():
+            if reading := reading_in({name: numbers}, name, k, self._view.instruments[k], NEVER):
+                self.publish(reading)
 
     def _add(self, k: int, bars: Floats) -> None:
         for length, candles in self._view.voting.chart.candles.items():
@@ -104,10 +114,14 @@ class Chart:
         """Keep a number that questions show, unless one about a later time is known."""
         if reading.name in self.series and (reading.key == MARKET or reading.key in self._view.index_of):
             known, place = self._view.voting.chart.readings, f"{reading.key}/{reading.name}"
-            known[place] = max(reading, known.get(place, reading), key=_newness)
+            if place in known:
+                known[place] = max(reading, known[place], key=_newness)
+            else:  # sorted, since quotes are read sooner or later, depending on where frames were cut
+                self._view.voting.chart.readings = dict(sorted((known | {place: reading}).items()))
 
     def reading(self, name: str, k: int, now: int) -> Reading | None:
         """Return an instrument's latest number of a series. Live, numbers are events; a replay has them in frames."""
+        self.read()
         known, key = self._view.voting.chart.readings, self._view.instruments[k]
         archived = None if self._frame is None else reading_in(self._frame.series, name, k, key, now)
         found = known.get(f"{key}/{name}"), known.get(f"{MARKET}/{name}"), archived

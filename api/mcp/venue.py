@@ -18,6 +18,7 @@ from quorum.api.trading.views import Account, Order, Ticker
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.decisions import Target
+from quorum.schemas.events.market import sides_of
 
 INSTRUCTIONS = (
     "Prices, positions and orders of Quorum's books. A book is one account. All figures come from its log, not from "
@@ -65,11 +66,21 @@ class Venue:
 
     async def get_account(self, book: BookId) -> Account:
         """Return a book's status, cash, equity, PnL, prices, positions, open orders, and whether its money is real."""
-        return msgspec.convert(await self._api.get(f"{self._path(book)}/account"), Account)
+        return await self._account(book)
+
+    async def _account(self, book: str, *, has_depth: bool = False) -> Account:
+        """Return a book's account. Depth is left out unless it is wanted, because it would fill a model's context."""
+        account = await self._api.get(f"{self._path(book)}/account")
+        for ticker in () if has_depth else account["tickers"]:
+            (ticker["quote"] or {}).pop("depth", None)
+        return msgspec.convert(account, Account)
 
     async def get_ticker(self, book: BookId, symbol: Symbol) -> Ticker:
         """Return the last price that the book has seen, its time, and whether it is too old to trade on."""
-        tickers = (await self.get_account(book)).tickers
+        return await self._ticker(book, symbol)
+
+    async def _ticker(self, book: str, symbol: str, *, has_depth: bool = False) -> Ticker:
+        tickers = (await self._account(book, has_depth=has_depth)).tickers
         found = [each for each in tickers if is_named(each.instrument, symbol)]
         if len(found) != 1:
             raise QuorumError(f"the symbol must be one of {', '.join(each.instrument for each in tickers)}")
@@ -93,11 +104,13 @@ class Venue:
         return {"instrument": ticker.instrument, "is_stale": ticker.is_stale, "candles": candles}
 
     async def get_orderbook(self, book: BookId, symbol: Symbol) -> object:
-        """Return the best bid and ask with their sizes. Quorum records no deeper levels."""
-        ticker = await self.get_ticker(book, symbol)
-        if ticker.quote is None:
+        """Return bids and asks as [price, size], best first: as many levels as the book's feed has."""
+        ticker = await self._ticker(book, symbol, has_depth=True)
+        if (quote := ticker.quote) is None:
             raise QuorumError(f"{book} has no current bid and ask of {ticker.instrument}; use get_ticker")
-        return {"instrument": ticker.instrument, "is_stale": ticker.is_stale, "depth": 1, "best": ticker.quote}
+        bids, asks = sides_of((quote.bid, quote.ask, quote.bid_size, quote.ask_size, *quote.depth))
+        levels = {"quoted_at": quote.quoted_at, "bids": [*map(list, bids.items())], "asks": [*map(list, asks.items())]}
+        return {"instrument": ticker.instrument, "is_stale": ticker.is_stale} | levels
 
     async def get_positions(self, book: BookId) -> object:
         """Return the open positions, negative if short, and the orders at the venue, such as their stops."""

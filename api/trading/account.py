@@ -97,7 +97,7 @@ def _quote(timeline: Timeline, instrument: str, priced_at: int) -> Quote | None:
         if priced_at - event.occurred_at > MAX_QUOTE_LAG_NS:
             break
         if isinstance(event, QuoteTicked):
-            return Quote(event.bid, event.ask, event.bid_size, event.ask_size, event.occurred_at)
+            return Quote(event.bid, event.ask, event.bid_size, event.ask_size, event.occurred_at, event.depth)
     return None
 
 

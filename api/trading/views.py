@@ -18,7 +18,7 @@ from quorum.schemas.events.execution import OrderRole, Side
 OrderStatus = Literal["pending", "rejected", "awaiting_confirmation", "working", "canceling", "filled", "ended"]
 
 
-class Quote(msgspec.Struct, frozen=True):
+class Quote(msgspec.Struct, frozen=True, omit_defaults=True):
     """The best bid and ask."""
 
     bid: float
@@ -26,6 +26,8 @@ class Quote(msgspec.Struct, frozen=True):
     bid_size: float
     ask_size: float
     quoted_at: int
+    depth: tuple[float, ...] = ()
+    """The same four numbers for each further level, if the feed has any."""
 
 
 class Ticker(msgspec.Struct, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from quorum.cli.data.check import describe_gaps, describe_spikes, mixed_lengths
 from quorum.cli.options import pairs
 from quorum.cli.printing import interruptible, print_table, say, tell
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.fields import MAX_LEVELS
 from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
@@ -85,6 +86,7 @@ def import_(
     delay_ms: Annotated[
         int, typer.Option(help="Delay from event to receipt, if the source doesn't record it.", min=0)
     ] = 0,
+    depth: Annotated[int, typer.Option(help="Levels of the order book to keep.", min=1, max=MAX_LEVELS)] = 1,
     keep_suspicious: Annotated[bool, typer.Option("--keep-suspicious", help="Keep trades that LEAN flags.")] = False,
     start: Annotated[str | None, typer.Option("--from", help="Start, UTC: 2017-03-01.")] = None,
     end: Annotated[str | None, typer.Option("--to", help="End, UTC, exclusive.")] = None,
@@ -117,6 +119,7 @@ def import_(
         interval_ns=parse_interval(interval) if interval else 0,
         clock_skew_ms=_skew(clock_skew),
         delay_ms=delay_ms,
+        depth=depth,
         keep_suspicious=keep_suspicious,
         max_lost_pct=max_lost_pct,
         start_ns=parse_time(start),

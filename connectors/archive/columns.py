@@ -10,9 +10,19 @@ from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
+import pyarrow as pa
 
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS, MAX_CLOCK_SKEW_NS
-from quorum.schemas.fields import ANY_FLOAT, FUNDING_RATE, POSITIVE_INT, PRICE, SIZE, SIZE_OR_ZERO, Range
+from quorum.schemas.fields import (
+    ANY_FLOAT,
+    FUNDING_RATE,
+    MAX_DEPTH_ITEMS,
+    POSITIVE_INT,
+    PRICE,
+    SIZE,
+    SIZE_OR_ZERO,
+    Range,
+)
 
 Columns = Mapping[str, npt.NDArray[Any]]
 Mask = npt.NDArray[np.bool_]
@@ -111,3 +121,18 @@ def faults(kind: str, columns: Columns, signed: Callable[[], Mask] | None = None
             broken &= ~signed() | check.broken({check.field: -column})
         if broken.any():
             yield check, broken
+
+
+def bad_depth(quotes: pa.Table) -> Mask:
+    """Return the rows whose column `depth` a `QuoteTicked` would refuse."""
+    depth = quotes["depth"].combine_chunks()
+    lengths = depth.value_lengths().fill_null(0).to_numpy()
+    broken: Mask = (lengths % 4 != 0) | (lengths > MAX_DEPTH_ITEMS)
+    levels = depth.filter(~broken).flatten().to_numpy(zero_copy_only=False).reshape(-1, 4)
+    rows = np.repeat(np.flatnonzero(~broken), lengths[~broken] // 4)
+    for side, (name, is_behind) in enumerate((("bid", np.less), ("ask", np.greater))):
+        price, size = levels[:, side], levels[:, side + 2]
+        before = np.where(np.diff(rows, prepend=-1), quotes[name].to_numpy()[rows], np.roll(price, 1))
+        is_level = (price >= PRICE.low) & (price <= PRICE.high) & (size > 0) & (size <= SIZE.high)
+        broken[rows[~np.where(size == 0, price == 0, is_level & (before != 0) & is_behind(price, before))]] = True
+    return broken

@@ -75,12 +75,26 @@ SCHEMAS: dict[str, pa.Schema] = {
 """Columns of each kind of file. `number` is the exchange's trade or update id, or a bar's opening time in ns; `side` is
 the aggressor's: 1 buy, -1 sell, 0 unknown; `event` is the canonical JSON of a whole event.
 """
+DEPTH = pa.field("depth", pa.list_(pa.float64()))
+"""A further column of quotes, null for one without depth. A file has it only if one of its quotes has depth."""
 
 TOPIC_FOLDERS: dict[str, str] = {kind: kind for kind in SCHEMAS} | {"trades": "ticks", "quotes": "ticks"}
 """Topic folder by kind of file."""
 MARKET_KINDS = ("bars", "trades", "quotes")
 TEXT_KINDS = ("tweets", "news")
 EVENT_KINDS = ("verdicts", "control")
+
+
+def with_depth(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
+    """Return a schema with `DEPTH` if it is that of quotes, unless `rows` lack that column."""
+    has_depth = schema.get_field_index("bid") >= 0 and (rows is None or DEPTH.name in rows.column_names)
+    return schema.append(DEPTH) if has_depth else schema
+
+
+def joined(tables: Sequence[pa.Table]) -> pa.Table:
+    """Concatenate the rows of files of one kind, with or without `DEPTH`."""
+    has_depth = any(table.schema.get_field_index(DEPTH.name) >= 0 for table in tables)
+    return pa.concat_tables(tables, promote_options="default" if has_depth else "none")
 
 
 def source_digest(source: str) -> str:
@@ -124,7 +138,7 @@ def by_value(table: pa.Table, name: str) -> Iterator[tuple[Any, pa.Table]]:
 
 
 def _conform(kind: str, table: pa.Table) -> pa.Table:
-    schema = SCHEMAS[kind]
+    schema = with_depth(SCHEMAS[kind], table)
     missing = [name for name in schema.names if name not in table.column_names]
     if missing:
         raise ArchiveError(f"{kind}: column {', '.join(missing)} is missing")
@@ -132,7 +146,7 @@ def _conform(kind: str, table: pa.Table) -> pa.Table:
         table = table.select(schema.names).cast(schema)
     except (pa.ArrowInvalid, pa.ArrowNotImplementedError) as error:
         raise ArchiveError(f"{kind}: a column is of the wrong type: {error}") from None
-    for name in schema.names:
+    for name in SCHEMAS[kind].names:
         if table[name].null_count:
             raise ArchiveError(f"{kind}: column {name} has {table[name].null_count:,} missing values")
     return table
@@ -185,6 +199,8 @@ def encoded(table: pa.Table) -> bytes:
     Differences and dictionary-encoded numbers stay uncompressed, which makes them twice as fast to read. A clean tick
     needs no decompression, and a small file avoids starting zstd, which takes 20 µs per column.
     """
+    if DEPTH.name in table.column_names and table[DEPTH.name].null_count == len(table):
+        table = table.drop_columns(DEPTH.name)
     integers = {field.name for field in table.schema if field.type == pa.int64() and field.name not in REPEATED}
     if "key" in table.column_names:
         key = table["key"].combine_chunks()
@@ -197,7 +213,7 @@ def encoded(table: pa.Table) -> bytes:
     pq.write_table(
         table,
         file,
-        compression={name: "none" if name in small else "zstd" for name in table.column_names},
+        compression={name: "none" if name in small else "zstd" for name in (*table.column_names, "depth.list.element")},
         row_group_size=ROW_GROUP_ROWS,
         use_dictionary=repeated,
         column_encoding=dict.fromkeys(sorted(integers), "DELTA_BINARY_PACKED"),

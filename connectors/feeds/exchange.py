@@ -1,5 +1,4 @@
-"""Market data of an exchange through ccxt: trades, best bid and ask, and closed bars, over WebSocket or by polling
-REST.
+"""Market data of an exchange through ccxt: trades, quotes with their depth, and closed bars, over WebSocket or REST.
 
 After a disconnect, missed trades and bars are fetched by REST before new ones are published. Missed quotes are lost and
 show only as staleness. Quotes wait for the missed bars, or the book would build bars of its own from them.
@@ -136,7 +135,8 @@ class Exchange:
         return {symbol: key for symbol, key in self._keys.items() if symbol not in missing}
 
     def _jobs(self, venue: Any, keys: dict[str, str], sink: Sink, since: Since) -> Iterator[Job]:  # noqa: ANN401
-        settings, quotes = self._settings, Quotes(keys, sink, self._traits, self._settings.quote_every_s)
+        settings = self._settings
+        quotes = Quotes(keys, sink, self._traits, settings.quote_every_s, settings.depth)
         backfill_ns, polls = int(settings.backfill_s * NS_PER_S), settings.transport == "rest"
         tap(venue, sink, quotes.process)
         for symbol, key in keys.items():
@@ -203,11 +203,12 @@ async def _poll_funding(venue: Any, symbol: str, key: str, sink: Sink, after_ns:
 class Quotes:
     """Best bids and offers of all symbols. If a venue does not number its quotes, only changed ones are published.
 
-    With `every_s`, each symbol's newest quote is published at that interval instead, changed or not.
+    With `every_s`, each symbol's newest quote is published at that interval instead, changed or not. Depth comes from
+    ccxt's order book. Where ccxt finds a gap in its changes, it raises, and the feed starts again from a snapshot.
     """
 
-    def __init__(self, keys: dict[str, str], sink: Sink, traits: Traits, every_s: float = 0.0) -> None:
-        self._keys, self._sink, self._traits, self._every_s = keys, sink, traits, every_s
+    def __init__(self, keys: dict[str, str], sink: Sink, traits: Traits, every_s: float = 0.0, depth: int = 1) -> None:
+        self._keys, self._sink, self._traits, self._every_s, self._depth = keys, sink, traits, every_s, depth
         self.bars: dict[str, Bars] = {}
         """The bars that a key's quotes wait for."""
         self._held: dict[str, Fields] = {}
@@ -231,8 +232,9 @@ class Quotes:
         self._unnumbered = max(now, self._unnumbered + 1)
         convert = partial(quote_of, ticker, key, now, self._traits, self._unnumbered)
         if event := converted(self._sink, f"{key}: a quote", ticker.get("info"), convert):
-            last, self._last[key] = self._last.get(key), (event.bid, event.ask, event.bid_size, event.ask_size)
-            if self._every_s or self._traits.quote_number or last != self._last[key]:
+            shown = event.bid, event.ask, event.bid_size, event.ask_size, *event.depth
+            last, self._last[key] = self._last.get(key), shown
+            if self._every_s or (self._traits.quote_number and self._depth == 1) or last != shown:
                 self._sink.put(event)
             else:
                 self._sink.skip("unchanged")
@@ -246,12 +248,12 @@ class Quotes:
 
     def _needs_book(self, venue: Any) -> bool:  # noqa: ANN401
         """Return whether to sample the order book: many tickers lack the sizes, without which no paper order fills."""
-        return bool(self._every_s) and venue.id not in TRAITS
+        return self._depth > 1 or (bool(self._every_s) and venue.id not in TRAITS)
 
     def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401
         """Subscribe through whichever channel the venue has, or raise FeedError. `tap` publishes the quotes."""
         symbols = list(self._keys)
-        by_ticker = not (self._needs_book(venue) and venue.has.get("watchOrderBook"))
+        by_ticker = self._depth == 1 and not (self._needs_book(venue) and venue.has.get("watchOrderBook"))
         if by_ticker and venue.has.get("watchBidsAsks"):
             return [_watch_forever(venue.watch_bids_asks, symbols)]
         if by_ticker and venue.has.get("watchTicker"):
@@ -280,8 +282,12 @@ class Quotes:
     def _process_top(self, symbol: str, book: Fields) -> None:
         if book["bids"] and book["asks"]:
             (bid, bid_size), (ask, ask_size) = book["bids"][0][:2], book["asks"][0][:2]
+            if self._depth > 1 and bid > ask:  # a level whose removal was lost would stay forever
+                raise FeedError(f"the order book of {symbol} is crossed")
             top = {"symbol": symbol, "bid": bid, "bidVolume": bid_size, "ask": ask, "askVolume": ask_size}
-            self.process(top | {"timestamp": book.get("timestamp")})
+            # Copies, because ccxt changes its levels in place while a quote is held.
+            levels = {side: [level[:2] for level in book[side][: self._depth]] for side in ("bids", "asks")}
+            self.process(top | levels | {"timestamp": book.get("timestamp")})
 
 
 async def _watch_forever(watch: Any, *args: Any) -> None:  # noqa: ANN401

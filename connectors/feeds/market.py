@@ -9,7 +9,7 @@ from typing import Any
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.venue import Traits
 from quorum.schemas.base import NS_PER_MS, NS_PER_S, E, market_id
-from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked, depth_of
 from quorum.schemas.fields import INT64_MAX
 
 Fields = dict[str, Any]
@@ -43,7 +43,7 @@ def trade_of(trade: Fields, key: str, now: int) -> TradeTicked:
 
 
 def quote_of(ticker: Fields, key: str, now: int, traits: Traits, unnumbered: int) -> QuoteTicked:
-    """Return the event of a ccxt ticker.
+    """Return the event of a ccxt ticker, which may have the `bids` and `asks` of an order book.
 
     `unnumbered` is used as its number if the venue gives none. If it gives no time either, `now` is used.
     """
@@ -52,7 +52,8 @@ def quote_of(ticker: Fields, key: str, now: int, traits: Traits, unnumbered: int
     number = number_of(info.get(traits.quote_number) or ticker.get("nonce") or unnumbered)
     envelope = _envelope(key, "quote", number, int(time_ms) * NS_PER_MS if time_ms else now, now)
     sizes: Fields = {f"{side}_size": float(ticker.get(f"{side}Volume") or 0) for side in ("bid", "ask")}
-    return QuoteTicked(**envelope, bid=_float(ticker, "bid"), ask=_float(ticker, "ask"), **sizes)
+    depth = depth_of(ticker.get("bids", ()), ticker.get("asks", ()))
+    return QuoteTicked(**envelope, bid=_float(ticker, "bid"), ask=_float(ticker, "ask"), **sizes, depth=depth)
 
 
 def bar_of(candle: Sequence[Any], key: str, interval_ns: int, now: int) -> BarClosed:

@@ -19,7 +19,7 @@ from quorum.connectors.feeds.protocol import Feed
 from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
-from quorum.schemas.fields import MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
+from quorum.schemas.fields import MAX_LEVELS, MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 BackfillSeconds = Annotated[float, Meta(ge=0, le=1e9)]
@@ -48,6 +48,8 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """Length of the bars. If the exchange has no such candles, the feed joins shorter ones."""
     quote_every_s: Annotated[float, Meta(ge=0, le=86_400)] = 0.0
     """Seconds between two quotes of a symbol; the newest is published. 0 publishes every change."""
+    depth: Annotated[int, Meta(ge=1, le=MAX_LEVELS)] = 1
+    """Most levels of each side of the order book that a quote carries."""
     transport: Literal["websocket", "rest"] = "websocket"
     poll_s: Seconds = 5.0
     """Seconds between two REST polls."""
@@ -61,6 +63,11 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """ccxt's `options`."""
     api_key_env: str = ""
     secret_env: str = ""
+
+    def __post_init__(self) -> None:
+        """Refuse depth that nothing would carry."""
+        if self.depth > 1 and "quotes" not in self.tell:
+            raise ValueError("depth comes with quotes; add them to `tell`")
 
     @property
     def key_by_symbol(self) -> dict[str, str]:

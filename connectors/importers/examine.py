@@ -8,12 +8,13 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.columns import CHECKS, Mask, faults
-from quorum.connectors.archive.folders import MARKET_KINDS, SCHEMAS
+from quorum.connectors.archive.columns import CHECKS, Mask, bad_depth, faults
+from quorum.connectors.archive.folders import DEPTH, MARKET_KINDS, SCHEMAS, with_depth
 from quorum.connectors.importers.batch import Batch, set_column
 from quorum.connectors.importers.measures import kept_below_zero, measure
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import CONFLICT, DUPLICATE, utc
+from quorum.schemas.events.market import BAD_DEPTH
 
 _NOT_EMPTY = {"tweets": ("id", "key", "text"), "news": ("id", "key", "title")}
 
@@ -40,7 +41,7 @@ def examine(batch: Batch) -> pa.Table:
     batch.report.rows_kept = batch.table.num_rows
     if batch.table.num_rows:
         measure(batch)
-    return batch.table.select(names)
+    return batch.table.select(with_depth(SCHEMAS[batch.kind], batch.table).names)
 
 
 def _keep_requested_time(batch: Batch) -> None:
@@ -76,6 +77,8 @@ def _faults(batch: Batch) -> Iterator[tuple[str, str, Mask]]:
     signed = kept_below_zero(batch)
     for check, broken in faults(batch.kind, columns, lambda: signed):
         yield check.field, check.reason, broken
+    if DEPTH.name in batch.table.column_names:
+        yield DEPTH.name, BAD_DEPTH, bad_depth(batch.table)
 
 
 def _drop_duplicates(batch: Batch) -> None:

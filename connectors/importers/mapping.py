@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
+from itertools import count, takewhile
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -24,6 +25,8 @@ CLOCK = "time_of_day"
 """Column that completes a `ts` which has only the date."""
 OTHER = "other "
 """What the name of each further column of a table of series begins with."""
+LEVEL = "level "
+"""Followed by a place in `QuoteTicked.depth`, the name of the column with that number."""
 REQUIRED = {
     "bars": OHLC,
     "quotes": ("bid", "ask"),
@@ -38,6 +41,11 @@ REQUIRED = {
 _STAND_INS = ("adjusted", "bid", "ask")
 _VOLUME_OF = re.compile("volume_(?!ma)")
 _WORDS = {name: field for field, names in SYNONYMS["bars"].items() for name in names if name[2:]}
+_LEVELS = (
+    "bid_px_{0:02} ask_px_{0:02} bid_sz_{0:02} ask_sz_{0:02}",
+    "bids[{0}].price asks[{0}].price bids[{0}].amount asks[{0}].amount",
+)
+"""Columns of a level of the order book at Databento and at Tardis."""
 Picked = dict[str, pa.ChunkedArray]
 """Columns of a source under the names of `SYNONYMS`, and `ROW`. Their values are still those of the source."""
 
@@ -51,6 +59,8 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
             raise ArchiveError(f"--map {field}={name}: the file has no such column; it has {_list(table)}")
     is_unnamed = all(name.isdigit() for name in table.column_names[:-1])
     told = (named_by_values(table) if is_unnamed else {}) | mapping
+    if levels := _levels(table):
+        told = dict(zip(("bid", "ask", "bid_size", "ask_size"), levels[0], strict=True)) | told
     bars = _named("bars", table, told)
     are_bars = bars.keys() >= set(OHLC)
     table = table if _is_complete("bars", bars) else _stacked(table)
@@ -68,11 +78,15 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
         raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
     names = set(map(plain, table.column_names))
     if kind == "trades" and not mapping and (names & {"update_id", "is_snapshot"} or {"order_id", "action"} <= names):
-        raise ArchiveError("contains order book changes (one price per row), which are not ticks")
+        raise ArchiveError(
+            "contains order book changes (one price per row), which are not ticks;"
+            " import snapshots of the book, or the raw recording, with --depth"
+        )
     _find_times(table, named, batch)
     if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
         batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
     picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
+    picked |= _depth(table, levels, batch) if kind == "quotes" and levels[1:] else {}
     if kind == "series":
         return picked | {OTHER + name: table[name] for name in table.column_names if name not in (ROW, *named.values())}
     if "symbol" in picked and "series" in names:  # in India, a company's bonds have the symbol of its shares
@@ -80,6 +94,20 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
         suffix = pc.replace_substring_regex(series, r"^\s*(?:EQ|B[EZ]|S[MT])\s*$|^\s*", "")
         picked["symbol"] = pc.utf8_rtrim(pc.binary_join_element_wise(strings(picked["symbol"]), suffix, "-"), "-")
     return picked
+
+
+def _levels(table: pa.Table) -> list[list[str]]:
+    """Return the columns of each level of an order book, best first."""
+    has = set(table.column_names).issuperset
+    return max(([*takewhile(has, (form.format(n).split() for n in count()))] for form in _LEVELS), key=len)
+
+
+def _depth(table: pa.Table, levels: list[list[str]], batch: Batch) -> Picked:
+    """Return the columns of the wanted levels behind the best."""
+    batch.used.add("depth")
+    batch.note(f"levels of the order book: {min(batch.settings.depth, len(levels))} of {len(levels)} (--depth)")
+    further = (name for level in levels[1 : batch.settings.depth] for name in level)
+    return {f"{LEVEL}{n}": table[name] for n, name in enumerate(further)}
 
 
 def _named(kind: str, table: pa.Table, told: dict[str, str]) -> dict[str, str]:

@@ -11,7 +11,7 @@ import pyarrow.compute as pc
 from quorum.connectors.importers.actions import ACTIONS, note_adjustment
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.clocks import Subject, bar_times, event_times, with_times
-from quorum.connectors.importers.mapping import Picked
+from quorum.connectors.importers.mapping import LEVEL, Picked
 from quorum.connectors.importers.names import OHLC
 from quorum.connectors.importers.numbers import numbers
 from quorum.connectors.importers.raw import ROW
@@ -48,6 +48,8 @@ def market_batch(picked: Picked, batch: Batch) -> Batch:
             note_adjustment(columns, batch, is_own="close" in picked)
     else:
         columns |= event_times(picked, batch, subject)
+    if "depth" in picked:
+        columns["depth"] = picked["depth"]
     if kind == "trades":
         columns["side"] = _side(picked, batch)
     if kind == "funding":
@@ -101,14 +103,22 @@ def _oldest_first(picked: Picked) -> tuple[Picked, pa.ChunkedArray]:
 
 def _values(picked: Picked, batch: Batch) -> Picked:
     """Return the prices and sizes as floats."""
-    columns = numbers({name: column for name, column in picked.items() if name in _VALUES}, batch)
+    levels = [name for name in picked if name.startswith(LEVEL)]
+    columns = numbers({name: column for name, column in picked.items() if name in _VALUES or name in levels}, batch)
+    for price, size in (levels[n : n + 3 : 2] for n in range(len(levels)) if n % 4 in (0, 1)):
+        is_empty = pc.or_kleene(is_blank(picked[size]), pc.equal(columns[size], 0.0))
+        columns |= {name: pc.if_else(is_empty, 0.0, columns[name]) for name in (price, size)}
     prices = columns.keys() & set(_PRICES)
     if batch.vendor.scale > 1 and all(_are_whole(picked[name], columns[name]) for name in prices):
+        prices |= {*levels[::4], *levels[1::4]}
         columns |= {name: pc.divide(columns[name], float(batch.vendor.scale)) for name in prices}
         batch.note(f"prices are divided by {batch.vendor.scale:,}, by which {batch.vendor.name} multiplies them")
     if batch.vendor.lot > 1 and "volume" in columns and "volume" not in batch.settings.mapping:
         columns["volume"] = pc.round(pc.multiply(columns["volume"], batch.vendor.lot))
         batch.note(f"the volume is multiplied by {batch.vendor.lot}, because {batch.vendor.name} counts lots")
+    if levels:
+        flat = np.column_stack([columns.pop(name).to_numpy() for name in levels]).ravel()
+        columns["depth"] = pa.ListArray.from_arrays(np.arange(0, len(flat) + 1, len(levels)), flat)
     for name in _SIZES.get(batch.kind, ()):
         if name not in columns:
             columns[name] = pa.repeat(0.0, len(picked[ROW]))

@@ -14,7 +14,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.folders import SCHEMAS
+from quorum.connectors.archive.folders import DEPTH, SCHEMAS, with_depth
 from quorum.connectors.lake.kept import packed
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode, encode
@@ -55,7 +55,11 @@ def of_trades(table: pa.Table) -> Rebuilt:
 
 def of_quotes(table: pa.Table) -> Rebuilt:
     """Return the records of rows of quotes."""
-    return _of_ticks(table, b"QuoteTicked", b"/quote/", _decimals(table, "bid", "ask", "bid_size", "ask_size"))
+    fields = _decimals(table, "bid", "ask", "bid_size", "ask_size")
+    if DEPTH.name in table.column_names:
+        texts = (b',"depth":' + encode(each) if each else b"" for each in table[DEPTH.name].to_pylist())
+        fields.append(pa.array(texts, pa.binary()))
+    return _of_ticks(table, b"QuoteTicked", b"/quote/", fields)
 
 
 def _of_ticks(table: pa.Table, kind: bytes, mark: bytes, fields: list[Part]) -> Rebuilt:
@@ -163,6 +167,8 @@ def _market_columns(kind: str, mark: Callable[[Any], str], events: Sequence[Any]
     """Return the columns of trades, quotes or bars. `mark` returns the middle part of an event's id."""
     numbers, exact = _numbered(events, map(mark, events))
     columns = _fields(events, " ".join(name for name in SCHEMAS[kind].names if name != "number"))
+    if kind == "quotes":
+        columns[DEPTH.name] = [event.depth or None for event in events]
     if "side" in columns:
         columns["side"] = [SIDES[side] for side in columns["side"]]
     return EventColumns(columns | {"number": numbers}, exact)
@@ -210,7 +216,7 @@ _MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] =
     "bars": (lambda bar: _bar_mark(bar.interval_ns), _of_bars),
 }
 _FORMS = {
-    kind: Form(kind, SCHEMAS[kind], partial(_market_columns, kind, mark), to_records)
+    kind: Form(kind, with_depth(SCHEMAS[kind]), partial(_market_columns, kind, mark), to_records)
     for kind, (mark, to_records) in _MARKET.items()
 } | {
     kind: Form(kind, SCHEMAS[kind], partial(_flat_columns, kind), partial(_of_flat, kind, event))

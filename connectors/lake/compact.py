@@ -14,7 +14,7 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import encoded
+from quorum.connectors.archive.folders import encoded, joined
 from quorum.connectors.lake.layout import chain_folder
 from quorum.connectors.lake.links import Compaction, File, Manifest, Merge, digest_of, file_of, read_link
 from quorum.connectors.store.protocol import Store
@@ -181,7 +181,7 @@ class _Merges:
 
 def _joined(tables: Sequence[pa.Table]) -> pa.Table:
     """Concatenate files of one kind, with the same sort order as each of them."""
-    table = pa.concat_tables(tables).unify_dictionaries().combine_chunks()
+    table = joined(tables).unify_dictionaries().combine_chunks()
     names = set(table.column_names)
     order = next((order for order in _ORDERS if names.issuperset(order)), ("timestamp_ms", "offset"))
     return table.sort_by([(name, "ascending") for name in order])

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import EVENTS
+from quorum.connectors.archive.folders import EVENTS, joined
 from quorum.connectors.lake import journal
 from quorum.connectors.lake.chains import segment_of
 from quorum.connectors.lake.columns import envelope, form_of, kind_of, of_whole_events
@@ -123,8 +123,7 @@ def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, 
         by_kind.setdefault(kind_of_file(name), []).append(_table(store, name, data))
     try:
         tables = {
-            kind: _between(pa.concat_tables(parts), manifests[0].first, manifests[-1].next)
-            for kind, parts in by_kind.items()
+            kind: _between(joined(parts), manifests[0].first, manifests[-1].next) for kind, parts in by_kind.items()
         }
         if manifests[0].topic == journal.TOPIC:
             return journal.records(tables)

@@ -17,7 +17,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.columns import Mask, faults
-from quorum.connectors.archive.folders import SCHEMAS
+from quorum.connectors.archive.folders import SCHEMAS, with_depth
 from quorum.connectors.lake.kept import packed
 from quorum.connectors.lake.layout import RECORD_COLUMNS
 from quorum.jit import Kernel
@@ -87,7 +87,7 @@ def regular_ticks(records: pa.Table) -> tuple[dict[str, pa.Table], pa.Table]:
 
 
 def _table(kind: str, records: pa.Table, columns: dict[str, Any], has_own_headers: Mask, rows: Ints) -> pa.Table:
-    nothing, schema = pa.nulls(len(rows), pa.binary()), pa.schema([*SCHEMAS[kind], *RECORD_COLUMNS])
+    nothing, schema = pa.nulls(len(rows)), pa.schema([*with_depth(SCHEMAS[kind]), *RECORD_COLUMNS])
     found = {name: column[rows] for name, column in columns.items()}
     found |= {name: records[name].take(rows) for name in RECORD_COLUMNS.names[:-3]}
     found["key"] = records["record_key"].take(rows).cast(pa.string()).dictionary_encode()

@@ -23,6 +23,7 @@ _TYPES = {
     pa.int32(): "int",
     pa.int64(): "bigint",
     pa.float64(): "double",
+    pa.list_(pa.float64()): "array<double>",
     pa.bool_(): "boolean",
 }
 _PROJECTIONS = {

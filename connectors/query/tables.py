@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import pyarrow as pa
 
-from quorum.connectors.archive.folders import EVENTS, SCHEMAS, TOPIC_FOLDERS
+from quorum.connectors.archive.folders import EVENTS, SCHEMAS, TOPIC_FOLDERS, with_depth
 from quorum.connectors.lake import journal
 from quorum.connectors.lake.layout import RECORD_COLUMNS
 from quorum.connectors.processed.indicators import SCHEMA as INDICATORS
@@ -41,7 +41,7 @@ class Table(NamedTuple):
 def _raw(topic: str) -> list[Table]:
     kinds = [kind for kind, folder in TOPIC_FOLDERS.items() if folder == topic] or [topic]
     return [
-        Table(kind, f"raw/{topic}/", kind, pa.schema([*SCHEMAS.get(kind, EVENTS), *RECORD_COLUMNS]), HOURLY)
+        Table(kind, f"raw/{topic}/", kind, pa.schema([*with_depth(SCHEMAS.get(kind, EVENTS)), *RECORD_COLUMNS]), HOURLY)
         for kind in kinds
     ]
 

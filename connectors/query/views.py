@@ -109,7 +109,7 @@ def _native(event: type[Event], kind: str) -> str:
     seq = f"coalesce(({json_field}seq')::BIGINT, 0) AS seq"
     envelope = [f"coalesce({json_field}id', {derived_id}) AS id", "key", "occurred_at", "observed_at", book, seq, cause]
     sides = "CASE side WHEN 1 THEN 'buy' WHEN -1 THEN 'sell' ELSE 'unknown' END AS side"
-    columns = [sides if name == "side" else f'"{name}"' for name in names]
+    columns = [{"side": sides, "depth": "coalesce(depth, []) AS depth"}.get(name, f'"{name}"') for name in names]
     return f"SELECT {', '.join([*envelope, *columns, PLACE])} FROM {FILES}{kind}"
 
 

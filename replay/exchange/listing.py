@@ -20,6 +20,7 @@ from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Deal
+from quorum.replay.exchange.depth import UNKNOWN, offered, outlasts, queue, reaching, take
 from quorum.replay.exchange.matching import (
     Hit,
     Prices,
@@ -134,6 +135,7 @@ class Listing:
             return [self.end(order, at, at, DELISTED) for order in [*held.orders.values()]]
         self._clearing.tape.read().last_price[self.index] *= action.factor
         if action.action == "split":
+            held.taken = {}
             held.lots = {
                 id: Lot(new_level(price, action) or ZERO, new_lots(quantity, action))
                 for id, (price, quantity) in held.lots.items()
@@ -149,16 +151,17 @@ class Listing:
         new, filled = restated(old, subtract(old.quantity, order.open), split)
         order.request, order.open = new, plain(subtract(new.quantity, filled))
         order.level *= split.factor
+        order.ahead, order.walked_to = None if order.ahead is None else UNKNOWN, None
         self._set_level(order, split.observed_at)
 
     # The path of a row
 
     def pass_row(self, moment: Moment) -> list[Event]:
-        """Return what a row does to the orders and to the position. Each order trades once at most."""
+        """Return what a row does to the orders and to the position. Each order trades once at most, or once a level."""
         events: list[Event] = []
         opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
-        waiting, arriving, ended = self._meeting(moment, opening, events)
-        waiting = self._open(waiting, moment, opening, events)
+        met, arriving, ended = self._meeting(moment, opening, events)
+        waiting = self._open(met, moment, opening, events)
         if moment.kind == BAR and (waiting or arriving or self._is_contract):
             waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
             for leg in self._worse_way(waiting, moment):
@@ -167,8 +170,10 @@ class Listing:
             self._follow(arriving, moment, closing, events)
             if self._is_contract:
                 events += self._clearing.liquidate(self.index, moment, closing, is_last=True)
-        for order in waiting + arriving:
-            if not order.is_dormant:
+        for order in met if moment.sides else waiting + arriving:
+            if moment.sides and order.request.order_type == "limit" and not order.is_dormant:
+                queue(order, moment)
+            elif not order.is_dormant:
                 order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
             if order.awaits_row and order.cancel_reason is None and is_offer(order):
                 self.await_row(order)
@@ -250,7 +255,7 @@ class Listing:
             if self._is_contract:
                 reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
                 events += self._clearing.liquidate(self.index, moment, Leg(leg.phase, leg.start, reached))
-            if not self._comes_to_rest(order, hit):
+            if not self._comes_to_rest(order, hit, moment):
                 waiting.remove(order)
                 self._reach(order, hit, moment, events)
             if leg.phase == "inside":
@@ -269,12 +274,15 @@ class Listing:
         held = self.held.quantity
         return request.is_stop_entry and (held < ZERO if request.side == "buy" else held > ZERO)
 
-    def _comes_to_rest(self, order: Working, hit: Hit) -> bool:
-        """Turn a stop entry with a limit into a limit order. Return whether the price is beyond that limit."""
+    def _comes_to_rest(self, order: Working, hit: Hit, moment: Moment) -> bool:
+        """Turn a stop entry with a limit into a limit order. Return whether it has to be matched anew."""
         request, limit = order.request, order.request.limit_price
         if limit is None or not request.is_stop_entry or self._is_opposed(request):
             return False
         order.request, order.level = replace(request, order_type="limit", trigger_price=None), float(limit)
+        if moment.sides:
+            order.may_take, order.active_at = True, moment.occurred_at
+            return True
         price = self._costs.reached(hit)
         order.may_take = order.is_taking = price <= limit if request.side == "buy" else price >= limit
         return not order.may_take
@@ -301,12 +309,51 @@ class Listing:
             return
         if not (is_limit or order.triggered):
             order.triggered = True
+            if moment.sides:  # depth that is older than the trigger shows prices that are gone
+                order.active_at = at
             self.await_row(order)
         if moment.is_coarse and not is_limit:
             return  # a trade can trigger an order, but if there are quotes, only a quote fills it
+        if not moment.sides:
+            self._trade(order, hit, moment, (at, observed_at), None, events)
+        elif moment.kind == QUOTE:
+            self._walk(order, hit, moment, (at, observed_at), events)
+        elif (size := subtract(reaching(order, moment), traded := self._traded.get(request.side, ZERO))) > ZERO:
+            self._traded[request.side] = add(traded, self._trade(order, hit, moment, (at, observed_at), size, events))
+
+    def _walk(self, order: Working, hit: Hit, quote: Moment, times: tuple[int, int], events: list[Event]) -> None:
+        """Fill an order level by level, at the hit's price or worse. Less than a lot is added to the next level."""
+        worse, total, filled = max if order.request.side == "buy" else min, ZERO, ZERO
+        is_first = order.walked_to is None and hit.liquidity == "taker"
+        for level, size in offered(self.held, order, quote):
+            price, total = worse(level, hit.price, order.walked_to or level), add(total, size)
+            if size:
+                there = replace(hit, price=price)
+                filled = add(filled, self._trade(order, there, quote, times, subtract(total, filled), events))
+            order.walked_to = None if order.is_dormant else price
+            if order.is_dormant or order.request.id not in self.held.orders:
+                break
+        else:
+            self.held.beyond_depth += is_first and (order.triggered or outlasts(order, quote))
+        take(self.held, order, quote, filled)
+
+    def _trade(
+        self,
+        order: Working,
+        hit: Hit,
+        moment: Moment,
+        times: tuple[int, int],
+        size: Decimal | None,
+        events: list[Event],
+    ) -> Decimal:
+        """Fill an order at one price, from `size` or else from the book's share of the row. Return the quantity."""
+        request, (at, observed_at) = order.request, times
         price = self._costs.price(order, hit, at)
         allowed, reason = self._allowed(order, hit, moment, price)
-        quantity = self._take_volume(allowed, request.side, moment) if allowed and self._costs.share else allowed
+        if size is not None:
+            quantity = allowed if allowed <= size else plain(floor_to_step(size, self._instrument.lot_size))
+        else:
+            quantity = self._take_volume(allowed, request.side, moment) if allowed and self._costs.share else allowed
         if quantity:
             notional = multiply(multiply(price, quantity), self._instrument.multiplier)
             deal = Deal(request.side, quantity, notional, hit.liquidity, moment.kind == QUOTE)
@@ -318,6 +365,7 @@ class Listing:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:
             events.append(self.end(order, at, observed_at, reason))
+        return quantity
 
     def _take_volume(self, wanted: Decimal, side: Side, moment: Moment) -> Decimal:
         """Return the part of a quantity that the book's share of a row still has room for, and count it as traded."""
@@ -361,6 +409,8 @@ class Listing:
                     return ZERO, PASSED
             if request.max_notional is None:
                 return order.open, ""
+            if moment.sides and moment.kind == QUOTE:  # a sale at lower levels is still worth the best bid
+                price = max(price, exact(moment.values[0]))
             most = floor_to_step(
                 divide(request.max_notional, multiply(price, instrument.multiplier)), instrument.lot_size
             )

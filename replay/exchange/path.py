@@ -11,9 +11,11 @@ from typing import Literal
 import msgspec
 
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.frame import BAR, Frame
-from quorum.replay.exchange.state import Seen
+from quorum.agents.frame import BAR, QUOTE, Frame
+from quorum.replay.exchange.state import DEPTH, Seen
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.events.execution import Side
+from quorum.schemas.events.market import sides_of
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
@@ -34,6 +36,12 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     """Whether its instrument has had a more detailed kind of row."""
     may_gap: bool
     """Whether the market may have jumped to its first price: it is a bar, or the first tick of a session."""
+    sides: tuple[dict[float, float], ...] = ()
+    """Empty until its instrument has had depth. From then on the bids and the asks, of which only a quote has any."""
+
+    def offers(self, taker: Side) -> dict[float, float]:
+        """Return the sizes that a side can take, by price, best first."""
+        return self.sides[taker == "buy"]
 
 
 class Leg(msgspec.Struct, frozen=True, gc=False):
@@ -70,7 +78,11 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
             starts_at = previous_at
     may_gap = kind == BAR or (calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at)
-    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < seen.source.item(index), may_gap)
+    source = seen.source.item(index)
+    if source == DEPTH or (frame.depth is not None and frame.depth[row]):
+        sides = sides_of((*values[:4], *frame.depth_of(row)) if kind == QUOTE else ())
+        return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < QUOTE, may_gap, sides)
+    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < source, may_gap)
 
 
 def next_bar(seen: Seen, index: int, calendar: Calendar | None) -> tuple[int, int]:

@@ -14,12 +14,13 @@ from math import fsum
 import numpy as np
 
 from quorum.agents.common.snapshot import NEVER, pack, unpack
-from quorum.agents.frame import BAR, Frame
+from quorum.agents.frame import BAR, QUOTE, Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
 from quorum.replay.exchange.carry import Carry
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
+from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.listing import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.path import moment_of
@@ -76,9 +77,10 @@ class SimulatedExchange:
     def working(self) -> int:
         """Number of orders that are working or on their way to the venue, and of positions on margin.
 
-        A host may hold rows back while it is 0, so waiting for the row that begins the nights counts as one more.
+        A host may hold rows back while it is 0, so waiting for the row that begins the nights counts as one more,
+        and so does depth that the book has taken from.
         """
-        orders = sum(len(self._state.held[k].orders) for k in self._with_orders)
+        orders = sum(len(self._state.held[k].orders) or 1 for k in self._with_orders)
         return orders + len(self._clearing.watched) + self._carry.awaits_row
 
     @property
@@ -93,6 +95,11 @@ class SimulatedExchange:
     def doubt(self) -> float:
         """What all fills so far would have cost more at their pessimistic prices, in the book's currency."""
         return fsum(held.doubt for held in self._state.held)
+
+    @property
+    def beyond_depth(self) -> int:
+        """Number of orders so far that were larger than the recorded depth."""
+        return sum(held.beyond_depth for held in self._state.held)
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""
@@ -110,16 +117,18 @@ class SimulatedExchange:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
         index, orders, wake_at = listing.index, listing.held.orders, 0 if self._carry.awaits_row else NEVER
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
+        if taken := listing.held.taken:  # any quote may release it
+            wake_at = 0
         for order in orders.values():
             if order.ends_at < due and not order.awaits_row:
                 due = order.ends_at
             if order.is_dormant:
                 continue
-            if not (order.triggered or order.may_take or order.awaits_row):
+            if not (order.triggered or order.may_take or order.awaits_row or order.ahead is not None):
                 bounds = tightened(bounds, order)
             elif order.active_at < wake_at:
                 wake_at = order.active_at
-        (self._with_orders.add if orders else self._with_orders.discard)(index)
+        (self._with_orders.add if orders or taken else self._with_orders.discard)(index)
         self.watch.wake_at[index] = wake_at
         if bounds != listing.bounds:
             listing.bounds = self.watch.bounds[index] = bounds
@@ -225,6 +234,8 @@ class SimulatedExchange:
         self._tape.add(frame, row, row + 1)
         if moment is None:
             return []
+        if listing.held.taken and moment.kind == QUOTE:
+            release(listing.held, moment)
         before = listing.held.quantity
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
         if self._clearing.contracts:

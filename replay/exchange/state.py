@@ -18,7 +18,10 @@ from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
 from quorum.agents.frame import BAR, QUOTE, Columns, Frame
 from quorum.schemas.errors import BookError
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import OrderRequested, Side
+
+DEPTH = QUOTE + 1
+"""The most detailed kind of row: a quote with depth."""
 
 
 class Working(msgspec.Struct, eq=False, gc=False):
@@ -55,6 +58,19 @@ class Working(msgspec.Struct, eq=False, gc=False):
     """What its fills would have paid without the minimum fee, if there are both."""
     informed_at: int = NEVER
     """Time of the latest price or news that may have led to it."""
+    ahead: Decimal | None = None
+    """Size that others have before it in the queue; None unless it has come to rest on depth."""
+    queued_at: int = 0
+    """Time of the newest quote that `ahead` reflects."""
+    walked_to: float | None = None
+    """The worst level that it has reached. A venue would have filled its rest beyond that."""
+
+
+class Taken(NamedTuple):
+    """What the book has taken from a level, and when a quote last showed that level."""
+
+    quantity: Decimal
+    seen_at: int
 
 
 class Lot(NamedTuple):
@@ -92,6 +108,10 @@ class Held(Position, kw_only=True):
     """The rates since the last price, before which the next bar may show a fill."""
     doubt: float = 0.0
     """What its fills would have cost more at their pessimistic prices, in the book's currency."""
+    taken: dict[tuple[Side, float], Taken] = msgspec.field(default_factory=dict)
+    """What recorded depth still shows although the book has taken it, by the book's side and the price."""
+    beyond_depth: int = 0
+    """Number of orders that were larger than all recorded levels."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""
@@ -112,7 +132,7 @@ class Held(Position, kw_only=True):
             closed = subtract(closed, lots.pop(name).quantity)
             for guard in self.orders.values():
                 if guard.request.protects == name:
-                    guard.is_dormant, guard.triggered, guard.awaits_row = True, False, False
+                    guard.is_dormant, guard.triggered, guard.awaits_row, guard.walked_to = True, False, False, None
         if opened:
             first_price, quantity = lots.get(entry) or (price, ZERO)
             lots[entry] = Lot(first_price, add(quantity, opened))
@@ -122,7 +142,7 @@ class Seen(NamedTuple):
     """What the rows so far have shown of each instrument."""
 
     source: np.ndarray
-    """int64: the most detailed kind of row seen. Quotes are more detailed than trades, and trades more than bars."""
+    """int64: the most detailed kind of row seen, in the order bars, trades, quotes, DEPTH."""
     last_price: np.ndarray
     """float64: 0 if there is none yet."""
     last_at: np.ndarray
@@ -189,6 +209,9 @@ class Tape:
         """Return what all rows so far have shown."""
         if self._lo < self._hi and self._frame is not None:
             self._see.call(self._frame.columns, self._lo, self._hi, self._seen, self._latest)
+            if self._frame.depth is not None:
+                rows = self._lo + np.flatnonzero(self._frame.depth[self._lo : self._hi])
+                self._seen.source[self._frame.instrument[rows]] = DEPTH
             self._lo = self._hi
         return self._seen
 

@@ -91,11 +91,11 @@ def _of_execution(book: Book) -> Iterator[str]:
     """Yield what the simulation of the book's execution style assumes."""
     if book.execution.rests:
         yield (
-            "Limit entries were last in the queue: they filled only when the price went through them, never at a touch."
+            "Limit entries were last in the queue: without depth, they filled only when the price went through them."
             " On bars, an order fills only if it rests through a bar's close, and the spread is unknown."
         )
     if book.execution.style == "twap":
-        yield "Simulated orders do not move the market, so this run shows the delay of a TWAP, but not what it saves."
+        yield "Without depth, orders do not move the market, so a run shows the delay of a TWAP, but not what it saves."
     if book.execution.route:
         yield "Routing compared last prices and fees, not spreads, and assumed enough cash at every venue."
 
@@ -167,6 +167,15 @@ def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str
         yield (
             f"The averages start at {formats.moment(start)} UTC, without the archive's earlier bars: the first"
             f"{count} bars only warm them up."
+        )
+
+
+def of_depth(beyond: int) -> Iterator[str]:
+    """Yield a warning if some orders used up all levels of the order book."""
+    if beyond:
+        yield (
+            f"Orders that were larger than the recorded depth: {beyond:,}. Their rest waited for later quotes, and may"
+            " have paid too little; import more levels with --depth, or trade less."
         )
 
 

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Frame, Ints, Published
+from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
 from quorum.priority import give_way
 from quorum.reports.candles import Candles, Shares, candle_of
 from quorum.schemas.base import Event
@@ -27,6 +27,8 @@ class Prices:
         self._ints, self._floats = np.empty((NUMBER + 1, 0), np.int64), np.empty((PRICE + 1, 0))
         self._count = 0
         self._newest_bar = -1
+        self._depth: dict[int, Depths] = {}
+        """The depth of the newest quote that has any, by its journal position. Earlier depth is not kept."""
         self.shortest_bar_ns = 0
         """0 if the instrument has no bars that are as short as the book's."""
 
@@ -61,6 +63,8 @@ class Prices:
         ticked = np.where(kind == QUOTE, 0.5 * (values[0] + values[1]), values[0])
         self._floats[PRICE, lo:hi] = np.where(kind == BAR, values[CLOSE], ticked)
         self._count = hi
+        if frame.depth is not None and len(deep := np.flatnonzero(frame.depth[rows])):
+            self._depth = {seqs.item(deep[-1]): frame.depth[rows[deep[-1:]]]}
         if BAR in kind and (shortest := int(values[INTERVAL_NS, kind == BAR].min())) <= bar_ns:
             self.shortest_bar_ns = min(self.shortest_bar_ns or shortest, shortest)
             own = np.flatnonzero(values[INTERVAL_NS] == bar_ns)
@@ -95,6 +99,7 @@ class Prices:
         seq, observed_at, occurred_at, kind, number = self._ints[:, row : row + 1]
         values = self._floats[:PRICE, row : row + 1].T
         frame = Frame((self.instrument,), kind, np.zeros(1, np.int64), number, occurred_at, observed_at, values)
+        frame.depth = self._depth.get(seq.item())
         return frame.event(0, book, seq.item())
 
     def after(self, seq: int) -> tuple[Ints, Floats]:

@@ -91,7 +91,8 @@ class Market(NamedTuple):
         rows = rows[places[frame.instrument[rows]] >= 0]
         kind, instrument, number, occurred_at, observed_at = (column[rows] for column in frame.columns[:-1])
         ids = tuple(frame.ids[row] for row in rows.tolist()) if frame.ids else ()
-        chosen = Frame(instruments, kind, places[instrument], number, occurred_at, observed_at, frame.values[rows], ids)
+        rest = frame.values[rows], ids, None, None if frame.depth is None else frame.depth[rows]
+        chosen = Frame(instruments, kind, places[instrument], number, occurred_at, observed_at, *rest)
         return Market(chosen, self.ranks[rows])
 
 
@@ -119,7 +120,7 @@ def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
     theirs, ours = earlier[is_pair], later[is_pair] - count
     times, places = live.observed_at.copy(), np.full(len(live), count)
     times[ours], places[ours] = reference.observed_at[theirs], theirs
-    moved = Frame(live.instruments, *live.columns._replace(observed_at=times), live.ids)
+    moved = Frame(live.instruments, *live.columns._replace(observed_at=times), live.ids, depth=live.depth)
     different = int((live.values[ours] != reference.values[theirs]).any(axis=1).sum())
     market = ranked(moved).select(np.lexsort((places, times)), live.instruments)
     return market, Compared(len(ours), different, count - len(ours), len(live) - len(ours))

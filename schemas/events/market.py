@@ -2,15 +2,39 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import zip_longest
 from typing import Literal
 
 import msgspec
 
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.currencies import may_be_negative
-from quorum.schemas.fields import PRICE, FundingRate, MarketPrice, Name, PositiveInt, Size, SizeOrZero
+from quorum.schemas.fields import PRICE, Depth, FundingRate, MarketPrice, Name, PositiveInt, Size, SizeOrZero
 
 FUNDING = "funding"
+BAD_DEPTH = "is not bid, ask, bid size and ask size of each further level, with falling bids and rising asks"
+
+
+def depth_of(bids: Sequence[Sequence[float]], asks: Sequence[Sequence[float]]) -> tuple[float, ...]:
+    """Return `QuoteTicked.depth` for the price and size of all levels of each side, best first."""
+    levels = zip_longest(bids[1:], asks[1:], fillvalue=(0.0, 0.0))
+    return tuple([float(each) for bid, ask in levels for each in (bid[0], ask[0], bid[1], ask[1])])
+
+
+def sides_of(numbers: Sequence[float]) -> tuple[dict[float, float], dict[float, float]]:
+    """Return the bids and the asks, as sizes by price, of a quote's four numbers followed by its depth."""
+    bids, asks = (dict(zip(numbers[side::4], numbers[side + 2 :: 4], strict=True)) for side in (0, 1))
+    bids.pop(0.0, None)
+    asks.pop(0.0, None)
+    return bids, asks
+
+
+def _is_side(best: float, prices: Sequence[float], sizes: Sequence[float], direction: int) -> bool:
+    return all(
+        before and PRICE.low <= price <= PRICE.high and direction * (price - before) > 0.0 if size else not price
+        for before, price, size in zip((best, *prices), prices, sizes, strict=False)
+    )
 
 
 def _below_zero(event: Event, field: str, price: float) -> tuple[str, str] | None:
@@ -36,17 +60,26 @@ class TradeTicked(Event, frozen=True, kw_only=True):
 
 
 class QuoteTicked(Event, frozen=True, kw_only=True):
-    """The best bid or ask changed."""
+    """The best bid and ask and, with `depth`, the order book behind them."""
 
     bid: MarketPrice
     ask: MarketPrice
     bid_size: SizeOrZero
     ask_size: SizeOrZero
+    depth: Depth = ()
+    """Bid, ask, bid size and ask size of the second level, then of the third, and so on. A side that has run out of
+    levels has zeros. It is a snapshot, never a change, so a lost quote spoils no later one."""
 
     def contradiction(self) -> tuple[str, str] | None:
-        """Refuse a crossed quote."""
+        """Refuse a crossed quote, and levels that are out of order."""
         if self.bid > self.ask:
             return "bid", f"crossed quote: bid {self.bid} is above ask {self.ask}"
+        if (depth := self.depth) and (
+            len(depth) % 4
+            or not _is_side(self.bid, depth[::4], depth[2::4], -1)
+            or not _is_side(self.ask, depth[1::4], depth[3::4], 1)
+        ):
+            return "depth", BAD_DEPTH
         return _below_zero(self, "bid", self.bid)
 
 

@@ -163,7 +163,7 @@ class Actions:
         places = np.where(np.isin(rows.instrument, [k for k, _ in changing]), -1, rows.instrument)
         for k, (_, place, since, until) in changing:
             places[(rows.instrument == k) & (since < at) & (at <= until)] = place
-        return Rows(rows.kind, places, *rows.columns[2:]).at(np.flatnonzero(places >= 0))
+        return rows.of(places).at(np.flatnonzero(places >= 0))
 
     @cached_property
     def events(self) -> list[ActionTaken]:

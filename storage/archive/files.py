@@ -22,7 +22,7 @@ import pyarrow.csv as pa_csv
 import pyarrow.json as pa_json
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS
+from quorum.connectors.archive.folders import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, with_depth
 from quorum.connectors.files.parquet import decode_dictionaries, repeated_texts
 from quorum.connectors.files.unpacking import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
@@ -105,7 +105,7 @@ class SourceFile:
         with self.opened() as opened:
             ranges = [(0, self.size)]
             if self.form == "parquet" and self.size > SMALL_BYTES:
-                found = spans(footer(opened, self.size), COLUMNS[self.kind].names, row_filter)
+                found = spans(footer(opened, self.size), with_depth(COLUMNS[self.kind]).names, row_filter)
                 ranges = [] if not found else found[0] if self.size > WHOLE_BYTES else ranges
             opened.fetch(ranges)
 
@@ -215,7 +215,7 @@ def _parquet(
     except KeyError:
         raise ArchiveError(f"{file.place}: column key is missing") from None
     with source:
-        names = COLUMNS[file.kind].names + ([OFFSET] if file.refused else [])
+        names = with_depth(COLUMNS[file.kind]).names + ([OFFSET] if file.refused else [])
         for row, whole in read(source, names, row_filter, rows, opened):
             table = whole
             if file.refused:
@@ -255,7 +255,7 @@ def _text(file: SourceFile, content: Content) -> Iterator[pa.Table]:
             )
             yield from as_tables(pa_csv.open_csv(source, convert_options=types))
         else:
-            fields = pa_json.ParseOptions(explicit_schema=schema, unexpected_field_behavior="ignore")
+            fields = pa_json.ParseOptions(explicit_schema=with_depth(schema), unexpected_field_behavior="ignore")
             yield from as_tables(pa_json.open_json(source, parse_options=fields))
 
 
@@ -278,7 +278,7 @@ def _plain(kind: pa.DataType) -> pa.DataType:
 
 def _conforming(file: SourceFile, table: pa.Table, row: int) -> pa.Table:
     """Check column names, types and missing values against the schema, and fill in optional columns."""
-    schema = COLUMNS[file.kind]
+    schema = with_depth(COLUMNS[file.kind], table)
     if table.schema.equals(schema) and not any(column.null_count for column in table.columns):
         return table
     columns = [_column(file, table, field, row) for field in schema]
@@ -297,7 +297,7 @@ def _column(file: SourceFile, table: pa.Table, field: pa.Field, row: int) -> pa.
             f"{file.place}: column {name} has type {column.type} instead of {kind};"
             " convert the file with `quorum import`"
         )
-    if column.null_count:
+    if column.null_count and name != DEPTH.name:
         if name in OPTIONAL:
             return column.fill_null(OPTIONAL[name])
         at = row + int(np.argmax(column.is_null().to_numpy())) + 1

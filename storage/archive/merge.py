@@ -139,6 +139,8 @@ class Deduplicator:
         earlier, later = earlier[same], later[same]
         differ = (both.values[earlier] != both.values[later]).any(axis=1)
         differ |= both.occurred_at[earlier] != both.occurred_at[later]
+        if both.depth is not None:
+            differ |= both.depth[earlier] != both.depth[later]
         if self._of_lake:
             self.contradicting += int(differ.sum())
         elif differ.any():

@@ -14,10 +14,12 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
-from quorum.connectors.archive.columns import Mask, faults
+from quorum.connectors.archive.columns import Mask, bad_depth, faults
+from quorum.connectors.archive.folders import DEPTH, joined
 from quorum.connectors.store.cache import SMALL_BYTES
 from quorum.schemas.currencies import may_be_negative
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.market import BAD_DEPTH
 from quorum.storage.archive.files import WHOLE_BYTES, SourceFile, can_skip, metadata, parts
 from quorum.storage.archive.rowgroups import FOOTER_BYTES, Part, RowFilter, in_batches
 from quorum.storage.archive.rows import Rows, constant, series_code
@@ -112,8 +114,8 @@ class RowReader:
 def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str]) -> Rows:
     """Join pieces of one kind, and validate their values, their order and the time spans of their folders."""
     kind = pieces[0].file.kind
-    table = pa.concat_tables([piece.table for piece in pieces])
-    columns: Columns = {name: _to_numpy(table[name]) for name in table.column_names}
+    table = joined([piece.table for piece in pieces])
+    columns: Columns = {name: _to_numpy(table[name]) for name in table.column_names if name != DEPTH.name}
 
     def signed() -> Mask:
         allowed = np.array([may_be_negative(name) for name in instruments])
@@ -121,6 +123,11 @@ def _checked(pieces: Sequence[_Piece], last_at: int, instruments: Sequence[str])
 
     for rule, broken in faults(kind, columns, signed):
         raise _bad_row(pieces, int(np.argmax(broken)), rule.field, columns[rule.field], rule.reason)
+    if DEPTH.name in table.column_names:
+        if (broken := bad_depth(table)).any():
+            raise _bad_row(pieces, int(np.argmax(broken)), "the depth behind bid", columns["bid"], BAD_DEPTH)
+        depths = table[DEPTH.name].to_numpy()
+        columns[DEPTH.name] = np.array([b"" if each is None else each.tobytes() for each in depths], object)
     times = columns["observed_at"]
     starts = np.cumsum([0, *(len(piece) for piece in pieces)])
     first, last = times[starts[:-1]], times[starts[1:] - 1]
@@ -163,8 +170,8 @@ def _rows(kind: str, pieces: Sequence[_Piece], columns: Columns) -> Rows:
             run = series_code(code, one, interval_ns)
     else:
         instrument = np.concatenate([np.broadcast_to(each.instrument, len(each)) for each in pieces])
-    occurred_at, observed_at = columns["occurred_at"], columns["observed_at"]
-    return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run)
+    occurred_at, observed_at, depth = columns["occurred_at"], columns["observed_at"], columns.get(DEPTH.name)
+    return Rows(constant(code, len(number)), instrument, number, occurred_at, observed_at, values, run, depth)
 
 
 def _interleave(values: Floats, columns: Sequence[Numbers]) -> None:

@@ -113,7 +113,7 @@ def spans(metadata: pq.FileMetaData, names: Sequence[str], row_filter: RowFilter
     for group in groups(metadata, row_filter):
         row_group = metadata.row_group(group.place)
         columns = [row_group.column(place) for place in range(row_group.num_columns)]
-        found.append([_range(column) for column in columns if column.path_in_schema in names])
+        found.append([_range(column) for column in columns if column.path_in_schema.partition(".")[0] in names])
     return found
 
 

@@ -6,13 +6,13 @@ Sources read rows, the merge sorts them, and a frame is a slice of them.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, TypeVar
 
 import numpy as np
 
-from quorum.agents.frame import BAR, Floats, Ints
+from quorum.agents.frame import BAR, Depths, Floats, Ints, joined_depth
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.fields import MAX_INSTRUMENTS
 
@@ -33,6 +33,7 @@ class Rows:
     """Series of all rows, if they belong to one and their numbers strictly increase: such rows are in the total order
     and have no duplicates. -1 if unknown.
     """
+    depth: Depths | None = None
 
     def __len__(self) -> int:
         """Return the number of rows."""
@@ -43,12 +44,17 @@ class Rows:
         """The arrays, in the order of the fields."""
         return self.kind, self.instrument, self.number, self.occurred_at, self.observed_at, self.values
 
+    def of(self, instrument: Ints) -> Rows:
+        """Return the same rows with other indices of instruments."""
+        return replace(self, instrument=instrument, run=-1)
+
     def at(self, which: slice | Ints) -> Rows:
         """Return the selected rows: a view for an ascending slice, or a copy for an index array."""
         if isinstance(which, slice):
             fields: list[Any] = [*(column[which] for column in self.columns), self.run]
         else:
-            fields = [column.take(which, axis=0) for column in self.columns]
+            fields = [*(column.take(which, axis=0) for column in self.columns), -1]
+        fields.append(None if self.depth is None else self.depth[which])
         return Rows(*fields)
 
 
@@ -57,6 +63,7 @@ def concat(parts: Sequence[Rows]) -> Rows:
     if len(parts) == 1:
         return parts[0]
     arrays: list[Any] = [np.concatenate(column) for column in zip(*(rows.columns for rows in parts), strict=True)]
+    arrays += -1, joined_depth([(rows.depth, len(rows)) for rows in parts])
     return Rows(*arrays)
 
 

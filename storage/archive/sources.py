@@ -158,13 +158,13 @@ class Archive:
                     jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
                 rows = dedup.distinct(merged)
                 if self._places is not None:
-                    rows = Rows(rows.kind, self._places[rows.instrument], *rows.columns[2:])
+                    rows = rows.of(self._places[rows.instrument])
                 self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed
                 for lo in range(passed, len(rows), batch_rows):
-                    columns = Columns(*rows.at(slice(lo, lo + batch_rows)).columns)
-                    yield Frame(self.instruments, *columns, series=self._series)
+                    part = rows.at(slice(lo, lo + batch_rows))
+                    yield Frame(self.instruments, *Columns(*part.columns), series=self._series, depth=part.depth)
 
     @cached_property
     def _series(self) -> dict[str, Published]:

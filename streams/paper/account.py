@@ -44,7 +44,7 @@ from quorum.schemas.events.execution import (
     ends_order,
 )
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled
+from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, QuoteTicked
 from quorum.schemas.events.operations import AccountSaved, JournalProcessed, StateSaved
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -304,7 +304,8 @@ class PaperBook:
         """
         with_orders, instruments = self.exchange.asked, self._instruments
         relevant = [row for row in rows if row.key in with_orders]
-        last = {(row.key, type(row)): row for row in rows if row.key not in with_orders and row.key in instruments}
+        others = (row for row in rows if row.key not in with_orders and row.key in instruments)
+        last = {(row.key, type(row), type(row) is QuoteTicked and not row.depth): row for row in others}
         return sorted([*relevant, *last.values()], key=attrgetter("seq")) if last else relevant
 
     def _emit_due(self, now: int) -> None:

@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from msgspec import structs
 
 from quorum.agents.desk import Desk
+from quorum.agents.series.quoted import QUOTED
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.pace import WallPacer
 from quorum.replay.past import Past
@@ -49,7 +50,8 @@ def rehearse(
     if book.retrieves:
         raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
     desk = Desk(book, REPLAY)
-    if desk.voting.chart.series or (desk.strategy.ahead and desk.strategy.ahead.graph.series):
+    read = dict(desk.strategy.ahead.graph.series if desk.strategy.ahead else ())
+    if {*read, *desk.voting.chart.series}.difference(QUOTED):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):
         raise BookError("a rehearsal cannot warm up on the prices before --from, as a replay does; omit --from")

@@ -26,7 +26,7 @@ from quorum.schemas.events.parts import CandlesPart, ValuePart
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, QuestionAsked
 from quorum.storage.history import History, bars_in
 from tests.agents.answers import filled, verdict
-from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, trade
+from tests.agents.builders import BTC, ETH, at, bar, clock, make_book, make_input, quote, trade
 from tests.agents.scene import Scene, all_of, only
 
 P = TypeVar("P")
@@ -146,6 +146,12 @@ def test_a_revision_counts_only_if_it_is_of_the_latest_number() -> None:
     numbers = published(2, 2, 30.0), published(3, 2, 31.0), published(4, 1, 9.0)
     scene = after(prompted('P/E {{series("pe")}}\n{{texts}}'), *numbers, bar(15, 100.0))
     assert render(ask(scene, 15)).user.startswith("P/E 31 (published 12 min ago)")
+
+
+def test_a_question_shows_the_last_quote() -> None:
+    book = prompted('Spread {{series("quote.spread_bps")}}\n{{texts}}')
+    scene = after(book, quote(12, 98.0, 102.0, 1), quote(13, 99.0, 101.0, 2), bar(15, 100.0))
+    assert render(ask(scene, 15)).user.startswith("Spread 200 (published 2 min ago)")
 
 
 def test_built_in_voters_pay_for_none_of_it() -> None:

@@ -62,7 +62,7 @@ Step = tuple[int, Event | None]
 
 
 def script(start: int) -> Iterator[Step]:
-    """Yield a market that rises and then falls through the stop, with texts, commands, a repeat and a gap."""
+    """Yield a market that rises and then falls through the stop, with depth, texts, commands, a repeat and a gap."""
     numbers = count()
 
     def step(at: int, kind: type[Event], key: str, **fields: Any) -> Step:
@@ -92,7 +92,9 @@ def script(start: int) -> Iterator[Step]:
             yield settings(at + 2 * NS_PER_MS, mark_every_min=1)
         if second in commands:
             yield step(at + 2 * NS_PER_MS, commands[second][0], BOOK.name, operator="ann", **commands[second][1])
-        yield step(at + 20 * NS_PER_MS, QuoteTicked, BTC, bid=price - 0.1, ask=price + 0.1, bid_size=1e6, ask_size=1e6)
+        size, depth = (0.5, (price - 0.5, price + 0.5, 1e6, 1e6)) if second > 15 else (1e6, ())
+        sizes = {"bid_size": size, "ask_size": size, "depth": depth}
+        yield step(at + 20 * NS_PER_MS, QuoteTicked, BTC, bid=price - 0.1, ask=price + 0.1, **sizes)
 
 
 def play_embedded(event_log: EmbeddedLog, start: int) -> list[Step]:

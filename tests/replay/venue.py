@@ -45,6 +45,7 @@ class Row(NamedTuple):
     values: tuple[float, ...]
     instrument: int = 0
     late_s: float = 0.0
+    depth: tuple[float, ...] = ()
 
     @property
     def observed_at(self) -> int:
@@ -79,6 +80,7 @@ def frame_of(rows: Sequence[Row], instruments: tuple[str, ...] = (COIN,)) -> Fra
         occurred_at,
         np.array([row.observed_at for row in rows], np.int64),
         np.array([row.values for row in rows], np.float64).reshape(len(rows), 6),
+        depth=np.array([np.array(x.depth).tobytes() for x in rows], object) if any(x.depth for x in rows) else None,
     )
 
 

@@ -77,7 +77,9 @@ def _consistent_bar(bar: Event) -> Event:
 def _consistent_quote(quote: Event) -> Event:
     assert isinstance(quote, QuoteTicked)
     bid, ask = sorted((quote.bid, quote.ask))
-    return msgspec.structs.replace(quote, bid=bid, ask=ask)
+    return msgspec.structs.replace(
+        quote, bid=bid, ask=ask, depth=(bid / 2, 0.0, 1.5, 0.0) if quote.depth and bid > 1 else ()
+    )
 
 
 def _closable_adjustment(adjustment: Event) -> Event:

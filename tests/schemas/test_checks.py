@@ -68,7 +68,7 @@ def test_rejects_fields_that_contradict_each_other(
 @pytest.mark.parametrize(
     ("kind", "changes"),
     [
-        (QuoteTicked, {"bid": 2.0, "ask": 2.0}),
+        (QuoteTicked, {"bid": 2.0, "ask": 2.0, "depth": ()}),
         (BarClosed, {"open": 5.0, "high": 5.0, "low": 5.0, "close": 5.0, "volume": 0.0}),
         (BarClosed, {"interval_ns": NS_PER_S}),
         (NewsPublished, {"text": ""}),

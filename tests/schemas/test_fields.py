@@ -180,8 +180,8 @@ def test_rejects_bytes_too_long_for_a_record(path: str) -> None:
 @pytest.mark.parametrize("path", fields_of(tuple))
 def test_a_list_has_a_maximum_length_and_items_of_its_own_type(path: str) -> None:
     name, field = path.split(".")
-    item = getattr(part_of(RECORDS[name]), field)[0]
-    limit = {"HistoryGiven.bars": 5_000, "QuestionAsked.prompt": 5_000}.get(path, 100)
+    item = getattr(part_of(RECORDS[name]), field)[-1 if field == "depth" else 0]  # only empty levels may repeat
+    limit = {"QuoteTicked.depth": 396, "HistoryGiven.bars": 5_000, "QuestionAsked.prompt": 5_000}.get(path, 100)
     assert_accepted(path, (item,) * limit)
     assert_refused_as_read(path, (item,) * (limit + 1))
     assert_refused(path, [item])

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from functools import cache
 
+import numpy as np
 import pytest
 
 from benchmarks.hostile import check_seed
+from quorum.agents.frame import QUOTE, TRADE
 from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested
@@ -14,6 +16,7 @@ from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
+from tests.tiers import sized
 
 SEEDS = range(100)
 
@@ -85,3 +88,16 @@ def test_a_seed_reproduces_its_run() -> None:
 @pytest.mark.slow
 def test_a_bar_that_arrives_after_minutes_of_newer_trades_values_no_position() -> None:
     assert check_seed(126, edits=False, calendar=True, styles=True, exits=True, actions=True, money=True)[1] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(sized(8, nightly=60)))
+def test_no_walk_through_a_thin_order_book_breaks_a_risk_invariant(seed: int) -> None:
+    scenario = styled_scenario_of(seed)
+    frame = scenario.frame
+    frame.depth = np.full(len(frame), b"", object)
+    for row in np.flatnonzero(frame.kind != TRADE):
+        price, size = frame.values[row, 0], 1_000 / frame.values[row, 0]
+        frame.kind[row], frame.values[row] = QUOTE, (price, price * 1.0001, size, size, 0, 0)
+        frame.depth[row] = np.array([(price / x, price * x, 3 * size, 3 * size) for x in (1.001, 1.02, 1.3)]).tobytes()
+    assert violations(scenario.book, run(scenario).events) == []

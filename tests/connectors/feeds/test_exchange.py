@@ -98,6 +98,32 @@ def test_rest_quotes_have_the_venue_timestamp() -> None:
     asyncio.run(scenario())
 
 
+class BinanceDepth(Binance):
+    def get(self, path: str, query: dict[str, str]) -> Any:
+        levels = {"bids": [["9", "1"], ["8", "2"], ["7", "3"]], "asks": [["10", "1"]]}
+        return {"lastUpdateId": 1} | levels if path.endswith("/depth") else super().get(path, query)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", [{"U": 4, "u": 4}, {"U": 3, "u": 3, "b": [["11", "1"]]}], ids=["gap", "crossed"])
+def test_depth_follows_the_changes_and_starts_again_after_a_fault(fault: dict[str, Any]) -> None:
+    async def scenario() -> None:
+        change = {"e": "depthUpdate", "E": 1_723_161_256_361, "s": "BTCUSDT", "b": [["8", "0"]], "a": []}
+        server = BinanceDepth([change | {"U": 2, "u": 2}, change | fault], "spot", tell=("quotes",), depth=2)
+        async with server.serving():
+            listener = Listener(server.feed())
+            async with listener.running() as task:
+                await listener.until(lambda: len(listener.events) >= 1, task, "the snapshot")
+                await server.publish(0, 1)
+                await listener.until(lambda: len(listener.events) >= 2, task, "the change")
+                await server.publish(1, 2)
+                await listener.until(lambda: len(listener.events) >= 3, task, "a new snapshot")
+        assert [x.depth[::2] for x in listener.events if isinstance(x, QuoteTicked)] == [(8, 2), (7, 3), (8, 2)]
+        assert len(listener.failures) == 1
+
+    asyncio.run(scenario())
+
+
 def kraken_quotes() -> KrakenQuotes:
     pairs = json.loads(data("api/nautilus/kraken/http_asset_pairs.json").read_text("utf-8"))
     message = json.loads(data("api/nautilus/kraken/ws_ticker_snapshot.json").read_text("utf-8"))

@@ -35,6 +35,7 @@ def tick(number: int) -> Event:
     name: dict[str, Any] = {"key": "BTC/USDT@binance", "occurred_at": at, "observed_at": at}
     if number % 3:
         return TradeTicked(id=f"BTC/USDT@binance/trade/{number}", price=60_000.5 + number, size=0.5, side="buy", **name)
+    name["depth"] = (0.5, 2.5, 5.0, 6.0) if number % 4 == 2 else ()  # so that some files have that column
     return QuoteTicked(id=f"BTC/USDT@binance/quote/{number}", bid=1.0, ask=2.0, bid_size=3.0, ask_size=4.0, **name)
 
 

@@ -64,7 +64,8 @@ def _trades(draw: st.DrawFn) -> Event:
 def _quotes(draw: st.DrawFn) -> Event:
     bid, ask = sorted([draw(_prices), draw(_prices)])
     sizes: dict[str, Any] = {name: _either(draw, 0.0, -0.0, _sizes) for name in ("bid_size", "ask_size")}
-    return QuoteTicked(**draw(_envelope("quote")), bid=bid, ask=ask, **sizes)
+    depth = (bid / 2, 0.0, 1e-7, 0.0) if bid > 1 and draw(st.booleans()) else ()
+    return QuoteTicked(**draw(_envelope("quote")), bid=bid, ask=ask, depth=depth, **sizes)
 
 
 @st.composite

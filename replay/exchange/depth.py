@@ -1,0 +1,87 @@
+"""What recorded depth offers to the book's orders: the levels less what it has taken, and a place in the queue.
+
+The recording knows nothing of these orders. Whatever it leaves open is decided against them: the market does not
+replace what they took, and the orders that others cancel were behind them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from decimal import Decimal
+
+from quorum.agents.common.money import ZERO, add, exact, subtract
+from quorum.agents.common.order import SIGN
+from quorum.agents.frame import QUOTE
+from quorum.replay.exchange.path import Moment
+from quorum.replay.exchange.state import Held, Taken, Working
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.events.execution import Side
+
+UNKNOWN = Decimal("Infinity")
+"""The size at a price beyond the last level."""
+OUT_OF_SIGHT_NS = NS_PER_MIN
+"""How long what was taken is remembered beyond the last level. A price near it leaves and returns all the time."""
+
+
+def _size_at(quote: Moment, taker: Side, price: float) -> Decimal:
+    """Return the size that a quote offers to a side at a price."""
+    levels = quote.offers(taker)
+    return UNKNOWN if SIGN[taker] * (price - next(reversed(levels))) > 0.0 else exact(levels.get(price, 0.0))
+
+
+def offered(held: Held, order: Working, quote: Moment) -> Iterator[tuple[float, Decimal]]:
+    """Yield the price and the size that is left of each level within an order's limit, best first."""
+    side = order.request.side
+    for price, size in quote.offers(side).items():
+        if not order.triggered and SIGN[side] * (price - order.level) > 0.0:
+            return
+        taken = held.taken.get((side, price))
+        yield price, max(subtract(exact(size), taken.quantity), ZERO) if taken else exact(size)
+
+
+def outlasts(order: Working, quote: Moment) -> bool:
+    """Return whether an order's limit lies beyond the last level that it can take."""
+    return _size_at(quote, order.request.side, order.level) == UNKNOWN
+
+
+def take(held: Held, order: Working, quote: Moment, quantity: Decimal) -> None:
+    """Remove what an order has filled from the best levels."""
+    for price, size in offered(held, order, quote):
+        if part := min(size, quantity):
+            before, seen_at = held.taken.get((order.request.side, price), (ZERO, 0))
+            held.taken[order.request.side, price] = Taken(add(before, part), max(seen_at, quote.occurred_at))
+            quantity = subtract(quantity, part)
+
+
+def release(held: Held, quote: Moment) -> None:
+    """Forget what the book has taken, as far as it has left the recording too."""
+    for level, (quantity, seen_at) in [*held.taken.items()]:
+        size, age = _size_at(quote, *level), quote.occurred_at - seen_at
+        if age >= 0 and ZERO < size < UNKNOWN:
+            held.taken[level] = Taken(min(quantity, size), quote.occurred_at)
+        elif age >= (OUT_OF_SIGHT_NS if size else 0):
+            del held.taken[level]
+
+
+def reaching(order: Working, trade: Moment) -> Decimal:
+    """Return the size of a trade less the queue ahead of a resting order. It is negative while some of that is left."""
+    (price, size, aggressor), side = trade.values[:3], SIGN[order.request.side]
+    ahead = UNKNOWN if order.ahead is None else order.ahead
+    if side * (order.level - price) > 0.0 and aggressor != side:
+        return exact(size)
+    is_new = trade.occurred_at > order.queued_at  # else a quote has already shortened the queue by it
+    return subtract(exact(size) if price == order.level and aggressor == -side and is_new else ZERO, ahead)
+
+
+def queue(order: Working, moment: Moment) -> None:
+    """Let a limit order join the queue or move up in it, after a row has filled what it could."""
+    side = order.request.side
+    if moment.kind == QUOTE and order.may_take and not outlasts(order, moment):
+        order.may_take, order.is_taking, order.ahead, order.walked_to = False, False, UNKNOWN, None
+    if order.ahead is None:
+        return
+    if moment.kind != QUOTE:
+        order.ahead = max(ZERO, reaching(order, moment).copy_negate())
+    elif moment.occurred_at >= order.queued_at:
+        size = _size_at(moment, "sell" if side == "buy" else "buy", order.level)
+        order.ahead, order.queued_at = min(order.ahead, size), moment.occurred_at

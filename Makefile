@@ -133,6 +133,7 @@ lock: .venv/.ready ## Regenerate the lock files from pyproject.toml (UPGRADE=1 t
 	    --output-file requirements/train.lock
 	@$(COMPILE) --group sbom --output-file requirements/sbom.lock
 	@$(COMPILE) --group sdks --output-file requirements/sdks.lock
+	@$(COMPILE) --group depth --output-file requirements/depth.lock
 	@$(COMPILE) --group docs --output-file requirements/docs.lock
 	@$(COMPILE) --group infra --output-file requirements/infra.lock
 	@$(COMPILE) --group ports --no-binary sdnotify --emit-build-options --output-file requirements/ports.lock
@@ -174,7 +175,7 @@ docs: .venv-docs/.ready ## Build the documentation's site in build/site; a broke
 .PHONY: clean
 clean: ## Remove what the other targets have built
 	rm -rf .kafka .venv .venv-crosscheck .venv-local .venv-python .venv-sbom .venv-seaweedfs .venv-3.* build dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .hypothesis
-	rm -rf .venv-llama-server .venv-ollama .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
+	rm -rf .venv-llama-server .venv-ollama .venv-depth .venv-docs .venv-infra .venv-peers .venv-ports .venv-sdks .venv-tools .venv-train
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +
 
 # The stamp is written last, so an interrupted setup starts again. `python` is a prerequisite because a
@@ -200,10 +201,10 @@ clean: ## Remove what the other targets have built
 .venv-sbom/.ready: requirements/sbom.lock requirements/setup.sh .venv-sbom/bin/python
 	@sh requirements/setup.sh .venv-sbom requirements/sbom.lock && touch $@
 
-.venv-docs/.ready .venv-infra/.ready .venv-peers/.ready .venv-ports/.ready .venv-sdks/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
+.venv-depth/.ready .venv-docs/.ready .venv-infra/.ready .venv-peers/.ready .venv-ports/.ready .venv-sdks/.ready: .venv-%/.ready: requirements/%.lock requirements/setup.sh .venv-%/bin/python
 	@sh requirements/setup.sh .venv-$* $< tools && touch $@
 
-.venv-docs/bin/python .venv-infra/bin/python .venv-ports/bin/python .venv-sdks/bin/python: ;
+.venv-depth/bin/python .venv-docs/bin/python .venv-infra/bin/python .venv-ports/bin/python .venv-sdks/bin/python: ;
 
 .venv-tools/.ready: deploy/tools.txt
 	@micromamba create --quiet --yes --prefix $(CURDIR)/.venv-tools --channel conda-forge --file $< >/dev/null && touch $@

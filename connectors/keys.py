@@ -18,13 +18,15 @@ BINDINGS = "QUORUM_KEYS"
 """Environment variable with the bindings: `HOST[:PORT]=VARIABLE`, separated by commas. The default port is 443."""
 AWS = "AWS"
 """Name used in a binding for the credentials that AWS's own credential chain finds."""
-DEFAULT_VARIABLES = {
-    "api.openai.com": "OPENAI_API_KEY",
-    "api.anthropic.com": "ANTHROPIC_API_KEY",
-    "api.x.com": "X_BEARER_TOKEN",
-    "newsapi.org": "NEWSAPI_KEY",
+ALPACA_KEYS = ("APCA_API_KEY_ID", "APCA_API_SECRET_KEY")
+DEFAULT_VARIABLES: dict[str, tuple[str, ...]] = {
+    "data.alpaca.markets": ALPACA_KEYS,
+    "api.openai.com": ("OPENAI_API_KEY",),
+    "api.anthropic.com": ("ANTHROPIC_API_KEY",),
+    "api.x.com": ("X_BEARER_TOKEN",),
+    "newsapi.org": ("NEWSAPI_KEY",),
 }
-"""Default variable for the key of each service's own host."""
+"""Default variables for the key of each service's own host."""
 _PORTS = {"https": 443, "wss": 443, "http": 80, "ws": 80}
 _HOST = r"[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]"
 _ADDRESS = re.compile(rf"(https?|wss?)://({_HOST})(?::([0-9]{{1,5}}))?([/?][!-~]*)?")
@@ -97,7 +99,7 @@ def bound_to(origin: Origin, environment: Mapping[str, str] = os.environ) -> tup
     bindings = environment.get(BINDINGS, "")
     bound = [_binding(each.strip()) for each in bindings.split(",") if each.strip()]
     found = [variable for host, port, variable in bound if (host, port) == (origin.host, origin.port)]
-    return tuple(dict.fromkeys([*found, default] if default else found))
+    return tuple(dict.fromkeys([*found, *default] if default else found))
 
 
 def secret_in(variable: str, environment: Mapping[str, str] = os.environ) -> str:

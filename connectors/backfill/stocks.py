@@ -16,11 +16,11 @@ from urllib.parse import quote
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.connectors.importers.actions import distributions, simplest
 from quorum.connectors.importers.report import printable
+from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.errors import ArchiveError
 
 DOWNLOADS = "_downloads"
 """Folder of the archive with the downloaded files. Readers skip it."""
-ALPACA_KEYS = ("APCA_API_KEY_ID", "APCA_API_SECRET_KEY")
 _IN_CENTS = {"GBp": "GBP", "ZAc": "ZAR", "ILA": "ILS"}
 
 

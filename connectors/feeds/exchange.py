@@ -35,7 +35,7 @@ from quorum.connectors.feeds.venue import (
     together,
     why_no_rates,
 )
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, market_id
+from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, market_id
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import FeedError, UnreachableError
 from quorum.schemas.events.market import BarClosed, FundingSettled, TradeTicked
@@ -44,6 +44,8 @@ FUNDING_POLL_S = 30.0
 """Half the default of `stale_s`, so that a feed of nothing but rates does not count as silent."""
 SAMPLE_CHECKS = 10
 """Number of times in `quote_every_s` that held quotes are looked at."""
+HOURS_PER_OPEN_HOUR, LONGEST_CLOSE_NS = 6, 5 * NS_PER_DAY
+"""How much further back the history of a stock begins. It trades for 32.5 of a week's 168 hours."""
 Job = Coroutine[Any, Any, None]
 _PREPARED: dict[bytes, dict[str, Any]] = {}
 """Markets that `prepare` has loaded, by the feed's settings, until such a feed runs."""
@@ -81,8 +83,10 @@ class Exchange:
         symbols = {key: symbol for symbol, key in self._keys.items()}
         own = {symbols[each.id]: each for each in instruments if each.id in symbols}
         continues = "bars" in settings.tell and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s
-        until = last_close(now, bar_ns) - (bar_ns if continues else 0)
-        span = max(0, until - count * bar_ns) // NS_PER_MS, until // NS_PER_MS
+        until, length = last_close(now, bar_ns), (count + continues) * bar_ns
+        if settings.has_stocks:
+            length, venue.options["adjustment"] = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS, "split"
+        span = max(0, until - length) // NS_PER_MS, until // NS_PER_MS
         bars: list[BarClosed] = []
         try:
             _PREPARED[msgspec.json.encode(settings)] = markets = await venue.load_markets()
@@ -91,14 +95,14 @@ class Exchange:
             if count and own and not timeframe_within(venue, next(iter(own)), bar_s)[0]:
                 return [], [*warnings, f"no candles of {venue.id} add up to {bar_s} s, so the book warms up live"]
             for symbol, each in own.items() if count else ():
-                bars += (
-                    bar_of(row, each.id, bar_ns, now) for row in await candles_between(venue, symbol, bar_s, *span)
-                )
+                rows = await candles_between(venue, symbol, bar_s, *span)
+                bars += (bar_of(row, each.id, bar_ns, now) for row in (rows[:-1] if continues else rows)[-count:])
         except FeedError:
             raise
         except Exception as error:  # noqa: BLE001 - as in `run`
             reason = as_feed_error(f"{settings.exchange} cannot be reached", error)
-            raise UnreachableError(f"{reason}; check the network, and that it serves your country") from None
+            key = f"{settings.api_key_env}, " if settings.api_key_env else ""
+            raise UnreachableError(f"{reason}; check {key}the network, and that it serves your country") from None
         finally:
             await venue.close()
         return bars, warnings
@@ -107,7 +111,8 @@ class Exchange:
         for symbol, key in self._keys.items():
             if symbol not in markets:
                 near = "".join(get_close_matches(symbol.upper(), markets, 1))
-                advice = f"did you mean {near}?" if near else "write it as ccxt does, such as BTC/USDT"
+                usual = "check the ticker" if self._settings.has_stocks else "write it as ccxt does, such as BTC/USDT"
+                advice = f"did you mean {near}?" if near else usual
                 raise FeedError(f"{key}: {self._settings.exchange} has no symbol {symbol}; {advice}")
 
     async def run(self, sink: Sink, since: Since) -> None:
@@ -248,7 +253,9 @@ class Quotes:
 
     def _needs_book(self, venue: Any) -> bool:  # noqa: ANN401
         """Return whether to sample the order book: many tickers lack the sizes, without which no paper order fills."""
-        return self._depth > 1 or (bool(self._every_s) and venue.id not in TRAITS)
+        return self._depth > 1 or (
+            bool(self._every_s) and venue.id not in TRAITS and venue.has.get("fetchOrderBook") is not False
+        )
 
     def watch(self, venue: Any) -> list[Job]:  # noqa: ANN401
         """Subscribe through whichever channel the venue has, or raise FeedError. `tap` publishes the quotes."""

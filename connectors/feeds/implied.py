@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, WebhookFeed
+from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book, Instrument
@@ -52,7 +53,7 @@ def implied_feeds(book: Book, given: Mapping[str, Kind], url: str = "") -> dict[
         feed: Kind | None = None
         if account and account.kind == "ib":
             feed = _ib_feed(book, account, instruments, url, sum(type(each) is IbFeed for each in feeds.values()))
-        elif not account or (account.kind != "metatrader" and account.exchange != "alpaca"):  # ccxt has only its coins
+        elif not account or account.kind != "metatrader":
             feed = exchange_feed(book, (account and account.exchange) or venue, instruments, url)
         if feed:
             name = venue if kind == "spot" else f"{venue}-{kind}"
@@ -92,7 +93,11 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
         instruments[0].kind,
     )
     feed = ExchangeFeed(exchange=exchange, symbols=tuple(keys), keys=keys, transport="rest")
+    if exchange == "alpaca":
+        feed = _of_stocks(feed, instruments, bar_s)
     venue = make_venue(feed)
+    if feed.has_stocks and not url:
+        feed = replace(feed, api_key_env=ALPACA_KEYS[0], secret_env=ALPACA_KEYS[1])
     part, part_s = timeframe_within(venue, feed.symbols[0], bar_s)
     funding: Any = ("funding",) if kind == "perpetual" and venue.has.get("fetchFundingRateHistory") else ()
     streams = venue.has.get("watchOrderBook") and (part or venue.has.get("watchTrades")) and not url
@@ -108,8 +113,18 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
         backfill_s=min(BACKFILL_BARS * bar_s, MAX_BACKFILL_S) if part else feed.backfill_s,
         urls=dict.fromkeys(re.findall(r"https?://[^/']+", str(venue.urls["api"])), url.rstrip("/")) if url else {},
         # ccxt would load the thousands of markets of all three of Binance's APIs
-        options={"fetchMarkets": {"types": ["spot"]}} if (exchange, kind) == ("binance", "spot") else {},
+        options={"fetchMarkets": {"types": ["spot"]}} if (exchange, kind) == ("binance", "spot") else feed.options,
     )
+
+
+def _of_stocks(feed: ExchangeFeed, instruments: Sequence[Instrument], bar_s: int) -> ExchangeFeed:
+    """Choose Alpaca's stocks. Raises FeedError for what may be a coin: BTC is also the ticker of a fund."""
+    for each in instruments:
+        if "/" in each.id and not each.calendar:
+            raise FeedError(f"{each.id}: set `calendar: XNYS` if it is a stock; Alpaca's coins need a feeds.yaml")
+    if bar_s % 60:
+        raise FeedError(f"features.bar_s: Alpaca has no bars of {bar_s} s; use whole minutes")
+    return replace(feed, tell=("bars",), options={"stocks": "iex"})
 
 
 def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], url: str, others: int) -> IbFeed | None:

@@ -70,6 +70,11 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
             raise ValueError("depth comes with quotes; add them to `tell`")
 
     @property
+    def has_stocks(self) -> bool:
+        """Whether the symbols are Alpaca's stocks, which `options: {stocks: iex}` chooses instead of its coins."""
+        return self.exchange == "alpaca" and "stocks" in self.options
+
+    @property
     def key_by_symbol(self) -> dict[str, str]:
         """The event key of every symbol."""
         return {symbol: self.keys.get(symbol, f"{symbol}@{self.exchange}") for symbol in self.symbols}

@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from pkgutil import resolve_name
 from typing import Any, Literal, TypeVar
 
 import msgspec
@@ -90,7 +91,12 @@ def make_venue(
     options = {"tradesLimit": TRADE_BUFFER_SIZE, **settings.options}
     config: dict[str, Any] = {"newUpdates": True, "options": options}
     module = ccxt.pro if settings.exchange in ccxt.pro.exchanges else ccxt.async_support
-    venue = getattr(module, settings.exchange)(config)
+    if settings.has_stocks:
+        if needs_websocket or not {"bars", "quotes"}.issuperset(settings.tell):
+            raise FeedError("exchange alpaca: stocks need `transport: rest`, and have only bars and quotes")
+        venue = resolve_name(f"{__package__}.alpaca:AlpacaStocks")(config, settings.symbols)
+    else:
+        venue = getattr(module, settings.exchange)(config)
     if settings.sandbox:
         try:
             venue.set_sandbox_mode(True)

@@ -25,6 +25,7 @@ RECV_WINDOW_MS = 10_000
 class _Binance(CcxtVenue):
     BURST_S = 15.0  # limits are per minute
     LOOKUP_S = 1
+    OPEN = (*CcxtVenue.OPEN, "PENDING_NEW")
     TESTNET = "enable_demo_trading"
     IN_FLIGHT_S = 20  # `recvWindow` plus the 10 s that Binance waits for its matching engine
     REFUSALS: ClassVar[Mapping[str, str]] = {

@@ -25,6 +25,7 @@ class CoinbaseVenue(CcxtVenue):
     """A spot portfolio: `exchange: coinbase`."""
 
     OPTIONS: ClassVar[Mapping[str, object]] = {"fetchBalance": "v3PrivateGetBrokerageAccounts"}  # v2 reads one page
+    OPEN = (*CcxtVenue.OPEN, "PENDING", "QUEUED", "CANCEL_QUEUED", "EDIT_QUEUED")
     BURST_S = 0.5
     HAS_STOPS = True
     LOOKUP_S = 1

@@ -87,6 +87,7 @@ class HyperliquidVenue(TableVenue):
         "canceled": ["canceled", "Canceled", "scheduledCancel"],
         "expired": ["iocCancelRejected", "marketOrderNoLiquidityRejected"],
         "rejected": ["rejected", "Rejected"],
+        "placed": ["waitingForTrigger"],
         "maker": [False],
     }
     ERRORS: ClassVar = {

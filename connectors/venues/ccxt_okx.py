@@ -34,6 +34,7 @@ class OkxVenue(TableVenue):
         "place": Call("privatePostTradeOrder", _PLAIN, "data"),
         "place spot": Call("privatePostTradeOrder", _PLAIN | {"tgtCcy": "base_ccy", "banAmend": True}, "data"),
         "place stop": Call("privatePostTradeOrderAlgo", _STOP, "data"),
+        "place stop spot": Call("privatePostTradeOrderAlgo", _STOP | {"tgtCcy": "$unit"}, "data"),
         "cancel": Call("privatePostTradeCancelOrder", _MARKET | {"ordId": "$number"}),
         "cancel stop": Call("privatePostTradeCancelAlgos", [_MARKET | {"algoId": "$number"}]),
         "find": Call("privateGetTradeOrder", _MARKET | {"clOrdId": "$id"}, "data"),
@@ -110,6 +111,7 @@ class OkxVenue(TableVenue):
         values = super()._values(instrument, order)
         if order and order.limit_price and order.time_in_force != "gtc":
             values["type"] = order.time_in_force
+        values["unit"] = "base_ccy" if order and order.side == "buy" else None  # or the size is an amount of money
         modes = (each.margin_mode for each in self.instruments if each.id == instrument and not self._is_spot)
         return values | {"mode": next(modes, "cash")}
 
@@ -122,11 +124,15 @@ class OkxVenue(TableVenue):
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         if "accFillSz" in row:
+            if (
+                row.get("tgtCcy") == "quote_ccy" and row["ordType"] == "market"
+            ):  # placed by hand, for an amount of money
+                row = row | {"sz": row["accFillSz"]}
             return super()._report(instrument, row)
         if row["state"] not in ("effective", "partially_effective"):
             return super()._report(instrument, row | {"ordId": row["algoId"], "accFillSz": 0})
         (number,) = row.get("ordIdList") or [row["ordId"]]
         with suppress(ccxt.OrderNotFound):
             for made in self._rows("order", instrument, number=number) if number else ():
-                return replace(super()._report(instrument, made), id=row["algoClOrdId"])
-        raise VenueError(f"{instrument}: stop {row['algoClOrdId']} has triggered, but has no order yet")
+                return replace(super()._report(instrument, made), id=row.get("algoClOrdId", ""))
+        raise VenueError(f"{instrument}: stop {row['algoId']} has triggered, but has no order yet")

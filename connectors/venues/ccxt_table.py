@@ -54,7 +54,8 @@ class TableVenue(CcxtVenue):
     WORDS: ClassVar[Mapping[str, object]] = {}
     """The exchange's word in requests, where it is not ours. None: it has no such order."""
     MEANINGS: ClassVar[Mapping[str, Sequence[object]]]
-    """The exchange's words for each side, status, type of trade and kind of liquidity in answers."""
+    """The exchange's words for each side, status, type of trade and kind of liquidity in answers. Those for `placed`
+    acknowledge an order without its number."""
     ERRORS: ClassVar[Mapping[str, type[Exception]]] = {}
     """ccxt's class of error by a pattern of the answer, where ccxt's own choice is wrong or too coarse."""
     SPAN_MS: ClassVar[int] = 2 * HISTORY_MS
@@ -125,7 +126,8 @@ class TableVenue(CcxtVenue):
         if order.order_type == "take_profit" or self.WORDS.get(order.time_in_force, "") is None:
             raise ccxt.NotSupported(f"no {order.time_in_force} {order.order_type} orders are sent here")
         (row,) = self._rows("place", order.instrument, order)
-        return [self._acknowledged(order, str(self._field(row, "placed", "number")))]
+        number = "" if row in self.MEANINGS.get("placed", ()) else self._field(row, "placed", "number")
+        return [self._acknowledged(order, str(number))]
 
     def _acknowledged(self, order: Placement, number: str) -> OrderReport:
         known: Row = {"id": order.id, "instrument": order.instrument, "side": order.side, "quantity": order.quantity}

@@ -59,6 +59,8 @@ class CcxtVenue(Venue):
     """ccxt's `options`."""
     REFUSALS: ClassVar[Mapping[str, str]] = {}
     """Kind of refusal by a part of the exchange's message, where ccxt's class of error is too coarse."""
+    OPEN: ClassVar[tuple[str, ...]] = ("open", "canceling")
+    """Statuses of an order that can still trade. ccxt passes on those that it does not know."""
     HAS_DERIVATIVES: ClassVar[bool] = False
     """They need a named adapter, because ccxt unifies neither margin modes nor the sign of funding."""
     HAS_STOPS: ClassVar[bool] = False
@@ -330,7 +332,9 @@ class CcxtVenue(Venue):
             self._symbol(name), kind, placement.side, f"{placement.quantity:f}", price, self._params(placement)
         )
         known = {"clientOrderId": placement.id, "side": placement.side, "amount": placement.quantity}
-        return [self._report(name, row | known | ({"status": "open"} if row["filled"] is None else {}))]
+        return [
+            self._report(name, row | known | ({"status": "open"} if None in (row["filled"], row["status"]) else {}))
+        ]
 
     def _cancel(self, placement: Placement, venue_order: str) -> None:
         if number := venue_order or ((found := self._find(placement)) and found.venue_order):
@@ -352,12 +356,13 @@ class CcxtVenue(Venue):
         return None
 
     def _open_orders(self, instrument: str) -> list[OrderReport]:
-        return [self._report(instrument, row) for row in self.exchange.fetch_open_orders(self._symbol(instrument))]
+        rows = self.exchange.fetch_open_orders(self._symbol(instrument))  # some exchanges list them without a status
+        return [self._report(instrument, row | {"status": row["status"] or "open"}) for row in rows]
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         if not row["id"]:
             raise ccxt.BadResponse("an order has no id")
-        quantity, status = exact(row["amount"] or 0), _STATUSES.get(row["status"], "open")
+        quantity, status = exact(row["amount"] or 0), "open" if row["status"] in self.OPEN else _STATUSES[row["status"]]
         filled = exact(row["filled"] if status == "filled" else row["filled"] or 0)
         return OrderReport(
             id=row["clientOrderId"] or "",

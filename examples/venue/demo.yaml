@@ -3,7 +3,7 @@
 # For another venue, replace "bybit" here and in the names of the keys, which `quorum venue simulate` prints, and:
 #   okx          also set QUORUM_VENUE_OKX_TESTNET_PASSWORD; the test venue takes any
 #   hyperliquid  replace USDT with USDC
-#   alpaca       use `currency: USD` and the instrument {id: SPY@alpaca, lot_size: 1, tick_size: "0.01"}; no feed reads its prices
+#   alpaca       use `currency: USD` and the instrument {id: SPY@alpaca, lot_size: 1, tick_size: "0.01"}
 
 name: testnet
 currency: USDT

@@ -15,7 +15,7 @@ from quorum.connectors.feeds.implied import implied_feeds, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import FeedError, UnreachableError
+from quorum.schemas.errors import FeedError, SecretError, UnreachableError
 from quorum.schemas.events.control import BookChangeRequested, BookMoved
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import JournalProcessed
@@ -122,7 +122,7 @@ class BookFeeds(Part):
             histories = venue_histories(book, feeds, time.time_ns(), self._operator)
         except UnreachableError:
             raise
-        except FeedError as error:  # asking again would not help, and the other instruments need their prices
+        except (FeedError, SecretError) as error:  # asking again would not help, and other instruments need prices
             log.error("the book warms up on live bars", extra={"book": book.name, "error": str(error)})  # noqa: TRY400
             return
         yield from WarmUp(self._log, lambda: histories).turns()

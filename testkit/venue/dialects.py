@@ -502,6 +502,8 @@ class Alpaca(OneMarket):
             "GET /v2/clock": ("public", lambda _: dict(timestamp=_iso(self.engine.now()))),
             "GET /v2/assets/*": ("public", self.asset),
             f"GET /v2/stocks/{self.m.base}/trades/latest": ("public", lambda _: dict(trade=dict(p=self.quote.bid))),
+            "GET /v2/stocks/quotes/latest": ("public", self.quotes),
+            "GET /v2/stocks/bars": ("public", self.bars),
             "GET /v2/account": ("account", self.account),
             "GET /v2/positions": ("account", self.positions),
             "POST /v2/orders": ("place", self.place),
@@ -511,6 +513,15 @@ class Alpaca(OneMarket):
             "GET /v2/orders:by_client_order_id": ("orders", lambda p: self.row(self.engine.find(p["client_order_id"]))),
             "GET /v2/account/activities/FILL": ("trades", self.fills),
         }
+
+    def quotes(self, _: Row) -> Row:
+        prices: Row = dict(t=_iso(self.engine.now()), bp=float(self.quote.bid), ap=float(self.quote.ask))
+        return dict(quotes={self.m.base: prices | dict.fromkeys(("bs", "as"), int(SIZE))})
+
+    def bars(self, p: Row) -> Row:
+        found: Any = self.candles(p["timeframe"].lower().rstrip("inouray"), str(_ms(p["start"])), p["limit"])
+        rows = [dict(zip("ohlcv", map(float, c[1:6]), strict=True), t=_iso(int(c[0]) * NS_PER_MS)) for c in found]
+        return dict(bars={self.m.base: rows[::-1]} if rows else {}, next_page_token=None)
 
     def asset(self, p: Row) -> Row:
         if self.m.base != p["*"]:

@@ -6,6 +6,7 @@ documentation, so they show shapes, not sessions.
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import json
 import re
@@ -14,13 +15,14 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from decimal import Decimal
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import ccxt
 import pytest
 import yaml
 from msgspec import Raw
 
+from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
@@ -90,11 +92,11 @@ MARKS = {
 ROWS = [
     ("bybit", ["ccxt:bybit"], {"execType": 2}),  # of a classic account, and of a stream
     ("bybit", ["bybit:order/(open-order|order-list|execution)", "nautilus:bybit/test_data/http_get_(order|exec)"], {}),
-    ("okx", ["ccxt:okx"], {"InvalidOperation": 1, "VenueError": 1, "algoClOrdId": 1}),  # a typo; 2 triggered stops
+    ("okx", ["ccxt:okx"], {"InvalidOperation": 1, "VenueError": 2}),  # a typo; 2 triggered stops
     (
         "okx",
         ["okx:Trading/Get", "nautilus:okx/test_data/http_(get_orders|transaction)"],
-        {"not ours": 3, "VenueError": 1},
+        {"VenueError": 1},
     ),
     ("hyperliquid", ["ccxt:hyperliquid"], {}),
     (
@@ -116,8 +118,8 @@ def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, so
     rows = {str(row): row for where in sources for row in documents(where) if isinstance(row, dict)}
     for row in rows.values():
         is_order, is_trade = (row.keys() >= set(marks) for marks in MARKS[name])
-        if row.get("builderFee") or (row.get("tgtCcy"), row.get("ordType")) == ("quote_ccy", "market"):
-            reasons["not ours"] += 1  # we send no such orders, and read their fee or size unlike ccxt
+        if row.get("builderFee"):
+            reasons["not ours"] += 1  # we send no such orders, and read their fee unlike ccxt
             continue
         try:
             if is_order or "statusTimestamp" in row:
@@ -212,6 +214,24 @@ def test_an_answer_is_read(opened: Open, name: str, where: str, symbol: str, cal
     assert shown.format(ask()) == expected
 
 
+def test_alpacas_recorded_bars_and_quotes_are_read() -> None:
+    stocks, found = (
+        AlpacaStocks({"options": {"stocks": "iex"}}, ["AAPL/USD"]),
+        list(documents("py:data/test_historical_stock")),
+    )
+    bars = next(each for each in found if "bars" in each)
+    quotes = next(each for each in found if "quotes" in each and "ap" in each["quotes"].get("AAPL", ()))
+    stocks.enableRateLimit, stocks.fetch = False, AsyncMock(side_effect=[bars, quotes, quotes])
+    first, _ = asyncio.run(stocks.fetch_ohlcv("AAPL/USD", "1d", 0, 2))
+    assert first == [stocks.parse8601("2022-02-01T00:00:00Z"), 174, 174.84, 172.31, 174.61, 85998033]
+    assert not asyncio.run(stocks.fetch_bids_asks(None)), "it is years old"
+    stocks.milliseconds = lambda: stocks.parse8601("2022-03-18T14:02:45Z")
+    quote = asyncio.run(stocks.fetch_bids_asks(None))["AAPL/USD"]
+    assert [quote[name] for name in ("bid", "ask", "bidVolume", "askVolume")] == [161.1, 161.11, 2, 13]
+    for call in stocks.fetch.call_args_list:
+        assert call.args[0].partition("&")[0] in text_of("py:data/test_historical_stock")
+
+
 # Requests
 
 ORDERS: list[Row] = [
@@ -244,7 +264,7 @@ def sent(rig: Any, order: Any) -> Any:
 def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
     """ccxt's own tests hold these to its recorded requests."""
     rig, different = opened(name), set()
-    for terms in ORDERS[: -1 if "spot" in name else None]:
+    for terms in ORDERS:
         order = rig.order(**terms)
         ours, params, price = sent(rig, order), CcxtVenue._params(rig.venue, order), order.limit_price
         if name == "hyperliquid":
@@ -338,7 +358,7 @@ def test_no_timeout_or_internal_error_counts_as_a_refusal(opened: Open) -> None:
             "hyperliquid",
             200,
             '{"status":"ok","response":{"data":{"statuses":["waitingForTrigger"]}}}',
-            "unknown",
+            "placed",
         ),
     ],
 )

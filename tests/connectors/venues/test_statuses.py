@@ -1,0 +1,35 @@
+"""Order statuses that ccxt passes on without knowing them."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import msgspec
+import pytest
+
+from quorum.schemas.errors import UnreadableError
+from quorum.testkit.venue.server import Request, Response
+from tests.connectors.venues.rigs import RIGS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "status"),
+    [("binance", "PENDING_NEW"), ("binanceusdm", "NEW"), ("kraken", "pending"), ("coinbase", "CANCEL_QUEUED")],
+)
+def test_only_a_known_status_is_open(name: str, status: str) -> None:
+    def changed(request: Request) -> Response:
+        text = msgspec.json.encode(answer(request).body).decode()
+        return Response(200, msgspec.Raw(re.sub(r'"status":"\w+"', f'"status":"{status}"', text)))
+
+    rig: Any
+    with RIGS[name]() as rig:
+        rig.place(order := rig.order(limit=4000))
+        answer, rig.dialect.answer = rig.dialect.answer, changed
+        assert rig.found(order).status == "open"
+        status = "FROZEN"
+        with pytest.raises(UnreadableError, match=status):
+            rig.venue.find(order)
+        with pytest.raises(UnreadableError, match=status):
+            rig.venue.open_orders(rig.instrument)

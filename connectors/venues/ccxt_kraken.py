@@ -79,7 +79,8 @@ class KrakenVenue(CcxtVenue):
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         report = super()._report(instrument, row)
-        return replace(report, id=report.id.replace("-", ""), reason=row["info"].get("reason") or "")
+        id = "" if report.id == str(row["info"].get("userref")) else report.id  # ccxt falls back on it, usually 0
+        return replace(report, id=id.replace("-", ""), reason=row["info"].get("reason") or "")
 
     def _trades(self, instrument: str, since_ms: int) -> list[Row]:
         """Read the trades of all pairs, newest first. A trade that arrives meanwhile repeats a row and hides none."""

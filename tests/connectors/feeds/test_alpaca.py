@@ -43,10 +43,11 @@ def test_a_book_that_starts_on_sunday_gets_each_bar_of_the_week_once(
     tape.clear()
     tape.extend(Print(n, FRIDAY - (2 - n) * NS_PER_DAY, Decimal(500 + n), Decimal(1)) for n in range(3))
     monkeypatch.setattr(AlpacaStocks, "throttle", AsyncMock())
+    monkeypatch.setattr(AlpacaStocks, "milliseconds", lambda _: simulation.engine.now() // 10**6)
 
     async def listen() -> None:
         async with listener.running() as task:
-            await listener.until(lambda: bool(listener.events), task, "Friday's bar")
+            await listener.until(lambda: len(listener.events) > 1, task, "Friday's bar and a quote")
 
     with serve(simulation.answer) as url:
         feeds = implied_feeds(book, {}, url)
@@ -56,6 +57,7 @@ def test_a_book_that_starts_on_sunday_gets_each_bar_of_the_week_once(
         listener.sink.since.update(history_ends([history]))
         asyncio.run(listen())
     assert [bar.close for bar in (*history.bars, listener.events[0])] == [500, 501, 502]
+    assert (listener.events[1].bid, listener.events[1].bid_size) == (500, 1000)
 
 
 @pytest.mark.parametrize(

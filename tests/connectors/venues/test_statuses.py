@@ -1,4 +1,4 @@
-"""Order statuses that ccxt passes on without knowing them."""
+"""Statuses and ids of orders that ccxt passes on without knowing them."""
 
 from __future__ import annotations
 
@@ -33,3 +33,13 @@ def test_only_a_known_status_is_open(name: str, status: str) -> None:
             rig.venue.find(order)
         with pytest.raises(UnreadableError, match=status):
             rig.venue.open_orders(rig.instrument)
+
+
+@pytest.mark.slow
+def test_krakens_user_reference_is_no_client_id() -> None:
+    rig: Any
+    with RIGS["kraken"]() as rig:
+        rig.place(rig.order(limit=4000))
+        (row,) = rig.venue.exchange.fetch_open_orders()
+        row = rig.venue.exchange.parse_order(row["info"] | {"cl_ord_id": None, "userref": 0})
+        assert rig.venue._report(rig.instrument, row).id == ""

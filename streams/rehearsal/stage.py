@@ -27,7 +27,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import JournalProcessed, RecordRefused
-from quorum.schemas.events.verdicts import QuestionAsked
+from quorum.schemas.events.verdicts import QuestionAsked, Response
 from quorum.schemas.fields import LATEST_NS
 from quorum.schemas.topics import FILLS, PROGRESS, REQUESTS, TOPIC_OF
 from quorum.storage.archive.records import RANKS
@@ -121,7 +121,7 @@ class RehearsalSequencer(Part):
         self._answers: list[tuple[int, int, int, Event]] = []
         self._asked: set[str] = set()
         self._questions: dict[str, int] = {}
-        self._verdicts: list[Event] = []
+        self._verdicts: list[Response] = []
         """Verdicts received since the last step."""
         self._answered = self._fills = 0
         self._desk = self._executor = JournalProcessed(id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN)
@@ -310,7 +310,7 @@ class RehearsalSequencer(Part):
     def _queue_answer(self, event: Event) -> None:
         """Queue a fill by its time and arrival. Keep a verdict until the next step, when its question has been read."""
         if TOPIC_OF[type(event)] == "verdicts":
-            self._verdicts.append(event)
+            self._verdicts.append(cast("Response", event))
         else:
             self._fills += 1
             heappush(self._answers, (event.observed_at, _rank(event), self._fills, event))

@@ -261,7 +261,7 @@ def test_imported_levels_fill_a_replay_and_reach_its_audit_and_mcp(tmp_path: Pat
     assert (result := quorum("import", "ticks", tmp_path / "x.csv", *options)).code == 0, result
     summary = summary_of(write_book(tmp_path, [COIN], features={"bar_s": 60}, risk={"order_quantity": 3}))
     journal = map(json.loads, (tmp_path / "run/log/journal.jsonl").read_text().splitlines())
-    assert [(Decimal(x["price"]), x["quantity"]) for x in journal if "leaves_quantity" in x] == [(100, "1"), (101, "1")]
+    assert [(float(x["price"]), x["quantity"]) for x in journal if "leaves_quantity" in x] == [(100, "1"), (101, "1")]
     assert "Orders that were larger than the recorded depth: " in str(summary)
     assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
     with serving(tmp_path / "run") as server, connected(in_process("venue", Login(server.url, server.token()))) as mcp:

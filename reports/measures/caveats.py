@@ -146,8 +146,8 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
             " counts against it until its exit has filled, and of simultaneous entries the earlier in `instruments` is"
             " served first."
         )
-    for reason, count in watch.not_amended.items():
-        yield f"Increases and wider stops that risk refused ({reason}): {count:,}."
+    for reason, count in watch.denied.items() if watch.has_traded else ():
+        yield f"Entries and wider stops that risk refused ({setting_of(reason) or reason}): {count:,}."
     if (model := model_of(book)) and model.files:
         yield (
             f"This result means something only if each prediction of {', '.join(map(str, model.files))} was learned"

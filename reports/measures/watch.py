@@ -150,8 +150,8 @@ class TradingWatch:
         """Start without positions, refusals or halts."""
         self.refused: Counter[tuple[str, str]] = Counter()
         """Entries refused since the last approved one, by reason and limit (empty if none is named)."""
-        self.not_amended = Counter[str]()
-        """Changes to open positions that were refused, by limit or else by reason."""
+        self.denied = Counter[str]()
+        """Entries that a limit refused, and refused changes to open positions, by limit or else by reason."""
         self.expired = self.expired_in_part = 0
         """Numbers of entries that expired, and of those among them that had begun to fill."""
         self.missed = self.crowded_out = 0
@@ -261,9 +261,10 @@ class TradingWatch:
             self.capped += any(clamp.limit == "max_position_pct" for clamp in event.clamps)
 
     def on_trade_rejected(self, event: TradeRejected) -> None:
-        if event.adds:
-            self.not_amended[event.limit or event.reason] += 1
-        if proposed_again(event.reason) is When.NOT_REFUSED:
+        when = proposed_again(event.reason)
+        if event.adds or (event.limit and when not in (When.EXIT, When.OTHER_BARS, When.NOT_REFUSED)):
+            self.denied[event.limit or event.reason] += 1
+        if when is When.NOT_REFUSED:
             return
         if not self.refused:
             self._refused_from = event.observed_at

@@ -254,3 +254,10 @@ def test_a_coin_that_halves_and_is_shorted_on_news_gets_no_caveat(tmp_path: Path
     assert summary_of(with_text(tmp_path, COIN, EVERY_DAY, "2024-03-07T22:00Z", "terrible awful"))["caveats"] == []
     import_bars(tmp_path, COIN, EVERY_DAY, [100] * 5 + [50] * 5)
     assert summary_of(write_book(tmp_path, [COIN], "SHORT", 'day=close.every("1d")'))["caveats"] == []
+
+
+def test_entries_that_a_passing_breaker_refused_are_counted(tmp_path: Path) -> None:
+    import_bars(tmp_path, "A/USD@us", dates("2024-04-01", 12), range(100, 88, -1))
+    breakers = {"max_losing_streak": 2, "cooldown_min": 2880}
+    summary = summary_of(write_book(tmp_path, ["A/USD@us"], "FLAT if last else LONG", breakers=breakers))
+    assert "refused (breakers.max_losing_streak)" in str(summary["caveats"])

@@ -168,7 +168,8 @@ def _bar_at(bars: Floats, i: int, k: int) -> tuple[Any, ...]:
 
 
 def _dates_at(bars: Floats, i: int) -> tuple[Any, ...]:
-    return int(bars[i, -6]), int(bars[i, -5]), bars[i, -4], bars[i, -3], bars[i, -2] > 0.0, bars[i, -1] > 0.0
+    month, day, to_next = int(bars[i, -7]), int(bars[i, -6]), int(bars[i, -1])
+    return month, day, bars[i, -5], bars[i, -4], bars[i, -3] > 0.0, bars[i, -2] > 0.0, to_next
 
 
 class _Writer:

@@ -71,4 +71,5 @@ def _fields(days: tuple[Ints, ...], at: Ints, length_s: Ints) -> Floats:
     ends = np.minimum(ends, closes[last])
     minutes = (ends - opens[first]) / 60.0, (closes[last] - ends) / 60.0
     are_last = weeks[last + 1] != weeks[first], months[last + 1] != months[first]
-    return np.stack([numbers[first], (dates[first] - months[first]) // DAY_S + 1, *minutes, *are_last], axis=1)
+    day, to_next = (dates[first] - months[first]) // DAY_S + 1, (dates[last + 1] - dates[last]) // DAY_S
+    return np.stack([numbers[first], day, *minutes, *are_last, to_next], axis=1)

@@ -49,6 +49,8 @@ class Bar(NamedTuple):
     is_last_of_week: bool = False
     """Whether the bar lies in, or includes, the last trading day of a week."""
     is_last_of_month: bool = False
+    days_to_next_session: int = 0
+    """Calendar days from the bar's last trading day to the next one: 3 before an ordinary weekend."""
 
 
 class Want(NamedTuple):

@@ -35,16 +35,16 @@ CALENDARS = NEW_YORK, SYDNEY, None
 @pytest.mark.parametrize(
     ("k", "opened", "length", "expected"),
     [
-        (0, "2024-03-27T13:30", "5m", (3, 27, 5, 385, False, False)),
-        (0, "2024-03-27T13:00", "5m", (3, 27, -25, 415, False, False)),
-        (0, "2024-03-28T19:30", "1h", (3, 28, 390, 0, True, True)),  # before Good Friday
-        (0, "2024-11-29T17:58", "1m", (11, 29, 209, 1, True, True)),
-        (0, "2024-03-28", "1d", (3, 28, 390, 0, True, True)),
-        (0, "2024-04-29", "1w", (4, 29, 4 * 1440 + 390, 0, True, True)),
-        (0, "2024-02-01", "1mo", (2, 1, 28 * 1440 + 390, 0, True, True)),
-        (1, "2024-01-31T23:00", "1m", (2, 1, 1, 359, False, False)),
-        (2, "2024-03-29", "1d", (3, 29, 1440, 0, False, False)),
-        (2, "2024-03-31T22:00", "1h", (3, 31, 1380, 60, True, True)),
+        (0, "2024-03-27T13:30", "5m", (3, 27, 5, 385, False, False, 1)),
+        (0, "2024-03-27T13:00", "5m", (3, 27, -25, 415, False, False, 1)),
+        (0, "2024-03-28T19:30", "1h", (3, 28, 390, 0, True, True, 4)),  # before Good Friday
+        (0, "2024-11-29T17:58", "1m", (11, 29, 209, 1, True, True, 3)),
+        (0, "2024-03-28", "1d", (3, 28, 390, 0, True, True, 4)),
+        (0, "2024-04-29", "1w", (4, 29, 4 * 1440 + 390, 0, True, True, 3)),
+        (0, "2024-02-01", "1mo", (2, 1, 28 * 1440 + 390, 0, True, True, 1)),
+        (1, "2024-01-31T23:00", "1m", (2, 1, 1, 359, False, False, 1)),
+        (2, "2024-03-29", "1d", (3, 29, 1440, 0, False, False, 1)),
+        (2, "2024-03-31T22:00", "1h", (3, 31, 1380, 60, True, True, 1)),
     ],
 )
 def test_the_fields_follow_the_calendar(k: int, opened: str, length: str, expected: tuple[float, ...]) -> None:
@@ -61,7 +61,7 @@ def test_they_are_computed_only_for_a_file_that_names_one(field: str) -> None:
 
 @indicator
 def mixed(bar: Bar, last: float) -> float:
-    flags = 0.5 * bar.is_last_of_week + 0.25 * bar.is_last_of_month
+    flags = 0.5 * bar.is_last_of_week + 0.25 * bar.is_last_of_month + bar.days_to_next_session / 32
     return bar.month + 16.0 * bar.day + 1e3 * bar.minutes_since_open + 1e7 * bar.minutes_to_close + flags
 
 
@@ -73,4 +73,4 @@ def test_compiled_code_sees_the_same() -> None:
     assert not compiled.compile()
     for evaluate in (compiled, Interpreter(graph)):
         found = evaluate(bars, graph.initial()).table[:, SHOWN]
-        np.testing.assert_array_equal(found, graph.dates(bars) @ (1, 16, 1e3, 1e7, 0.5, 0.25))
+        np.testing.assert_array_equal(found, graph.dates(bars) @ (1, 16, 1e3, 1e7, 0.5, 0.25, 1 / 32))

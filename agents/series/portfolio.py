@@ -41,6 +41,8 @@ class Day(NamedTuple):
     held: Mapping[str, float]
     """The weight of each open position, by symbol."""
     equity: float
+    last: Mapping[str, float]
+    """The weights that the function has last returned, without zeros, whatever risk has made of them."""
 
 
 class Returned(NamedTuple):

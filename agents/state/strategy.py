@@ -284,6 +284,8 @@ class WeightsState(Timed, kw_only=True):
     """Number of them that have come. The others are awaited up to `patient_until`."""
     patient_until: int = 0
     has_failed: bool = False
+    wanted: dict[str, float] = {}
+    """The last weights, as they were returned."""
     weights: dict[str, float] = {}
     """As risk has scaled them."""
     vote: ConsensusReached | None = None
@@ -310,7 +312,7 @@ class WeightsState(Timed, kw_only=True):
     def forget(self) -> None:
         """Drop the weights, and all that is left to do."""
         self.weights, self.unchecked, self.unreduced, self.reducing, self.goals = {}, {}, {}, {}, {}
-        self.is_waiting, self.vote = False, None
+        self.wanted, self.is_waiting, self.vote = {}, False, None
 
 
 class StrategyState(Timed, kw_only=True):

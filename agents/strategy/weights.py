@@ -156,8 +156,9 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
     held = {k: float(view.value(k)) / (abs(equity) or 1.0) for k in allocation.order if k in view.portfolio.held}
     date, symbols = np.array(days, "datetime64[D]").item(), allocation.symbols
     shown = tuple(symbols[k] for k in members), {symbols[k]: weight for k, weight in held.items()}
+    last = dict(sorted((symbols[strategy.index_of[key]], weight) for key, weight in state.wanted.items()))
     try:
-        day = Day(date.year, date.month, date.day, weekday_of(days), *shown, equity)
+        day = Day(date.year, date.month, date.day, weekday_of(days), *shown, equity, last)
         weights = allocation.weights(day, members, values)
     except Exception as error:  # noqa: BLE001 - whatever a user's function raises
         state.forget()
@@ -170,7 +171,8 @@ def _want(strategy: Strategy, cause: Event, weights: dict[str, float], held: dic
     state = strategy.state.weights
     state.bars_to_wait = 0 if state.is_waiting else EXIT_BARS  # else new weights with each bar would wait for ever
     state.forget()
-    state.weights, state.vote = weights, cause if isinstance(cause, ConsensusReached) else None
+    state.wanted = state.weights = weights
+    state.vote = cause if isinstance(cause, ConsensusReached) else None
     before = {key: round(weight, 6) for key, weight in held.items()}
     return [strategy.emit(WeightsWanted, cause, weights=weights, held=before)]
 

@@ -42,7 +42,7 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
     @property
     def sees_symbols(self) -> bool:
         """Whether its portfolio reads instruments by symbol. It may then not return weights by their places."""
-        return re.search(r"\bacross\(|\.(symbols|held)\b", self.source) is not None
+        return re.search(r"\bacross\(|\.(symbols|held|last)\b", self.source) is not None
 
     @classmethod
     def of(cls, file: str, source: str) -> Code:

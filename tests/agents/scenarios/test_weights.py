@@ -278,3 +278,11 @@ def test_a_failed_portfolio_keeps_its_indicators_until_it_is_resumed() -> None:
 def test_what_cannot_work_is_refused_at_the_start(arguments: dict[str, Any], error: str) -> None:
     with pytest.raises(BookError, match=error):
         scene_of(**arguments)
+
+
+def test_it_sees_its_last_weights_whatever_prices_and_risk_have_made_of_them() -> None:
+    body = 'return None if prices["BTC"] == 90 else {"BTC": day.last.get("BTC", 0) + 0.25}'
+    scene = scene_of(body, "prices=across(close)", 'every="bar"', risk={"max_net_exposure_pct": 10})
+    for minute, price in enumerate((100, 90, 80, 70), 1):
+        fill_all(scene, step(scene, minute, price))
+    assert [each.weights[BTC] for each in all_of(WeightsWanted, scene.emitted)] == [0.25, 0.5, 0.75]

@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from fractions import Fraction
 from functools import cache
+from itertools import compress
 from math import log
 from typing import NamedTuple, cast, get_args
 
@@ -227,11 +228,21 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     shown = {name: np.where(np.isfinite(column), column, 0.0) for name, column in read.items()}
     paid, capital_gain, ratios = (shown.get(name, np.zeros(len(at)))[1:] for name in ACTIONS[1:])
     paid, has_adjusted = distributions(paid, capital_gain), "adjusted_close" in shown
+    starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
     if has_adjusted:
         falls, noise = _adjustments(close, shown["adjusted_close"])
         is_split, moves = np.abs(np.log(falls)) > log(LEAST_SPLIT), np.abs(falls - 1) > noise
         if "dividend" in shown:
-            paid = np.where(moves | (paid < 2 * noise * close[:-1]), paid, 0)
+            implied, slack = close[:-1] * (1 - 1 / falls), 2 * noise * close[:-1]
+            restated = paid / np.where(ratios > 0, ratios, 1)  # on the day of a split, Yahoo may state it per old share
+            paid = np.where(np.abs(restated - implied) <= slack, restated, paid)
+            differs = (paid > 0) & ~is_split & (np.abs(paid - implied) > slack + paid / 4)
+            if (moves & ~is_split).any() and (times := [*compress(starts, differs)]):
+                noted[key]["doubtful"] = times
+                batch.note(
+                    f"{key}: the adjusted close contradicts {len(times)} of the dividends; check {utc(times[0])[:10]}"
+                )
+            paid = np.where(moves | (paid < slack), paid, 0)
         elif np.count_nonzero(moves & ~is_split & (falls < 1)) > 1 + np.count_nonzero(moves) // 10:
             noted[key]["dividends"], batch.report.prices = at[1:][moves].tolist(), ""
             batch.note(f"{key}: the adjusted close is no multiple of the close, so it tells no dividends or splits")
@@ -244,7 +255,6 @@ def _beside(key: str, bars: pa.Table, batch: Batch) -> Iterator[Told]:
     else:
         is_long = (at - bars["number"].to_numpy())[1:] > 2 * NS_PER_DAY  # such a bar may open before its split
         falls = close[:-1] / (np.where(is_long, close[1:], bars["open"].to_numpy()[1:]) + paid)
-    starts = np.maximum(at[:-1], bars["number"].to_numpy()[1:]).tolist()
     splits = np.flatnonzero((ratios > 0) & (ratios != 1)).tolist() if batch.vendor.name != "Yahoo" else []
     # Many sources list a split, and have divided the earlier prices by it. A small one follows the others.
     clear = {i: shows_split(falls[i], ratios[i]) for i in splits if has_adjusted or is_clear(ratios[i])}

@@ -14,7 +14,7 @@ DUPLICATE = "exact duplicate of an earlier row"
 CONFLICT = "same id as an earlier row but other values; the first is kept"
 SUSPICIOUS = "flagged as suspicious by the source (--keep-suspicious keeps them)"
 BLANK = "prices are blank, as when nobody traded"
-Unmodeled = Literal["dividends", "splits", "negative prices", "unchecked"]
+Unmodeled = Literal["dividends", "splits", "negative prices", "unchecked", "doubtful"]
 
 
 class Dropped(msgspec.Struct):

@@ -138,6 +138,10 @@ _CONSEQUENCES = {
         " adjusted, remove the split and state dividends per share of those prices"
     ),
     "disputed": "the imported files disagree on corporate actions; that of the prices counted, or else the first",
+    "doubtful": (
+        "the imported file's adjusted close contradicts its dividend, which was paid as stated unless that close shows"
+        " none; correct the file"
+    ),
     "unapplied": "a corporate action could not be applied; alerts.jsonl says why",
     "assumed": (
         "the prices end, so it was taken as delisted, at its last price; if holders got less, import the delisting with"
@@ -259,7 +263,7 @@ def _of_prices(market: _Market) -> Iterator[tuple[str, str]]:
             yield kind, _days(times)
     if below := market.at[market.prices < 0].tolist():
         yield "below", _days(below)
-    for kind in ("included", "restated", "unchecked", "disputed", "assumed", "unapplied"):
+    for kind in ("included", "restated", "unchecked", "disputed", "doubtful", "assumed", "unapplied"):
         if times := market.holdings.unapplied_at if kind == "unapplied" else market.noted.get(kind, []):
             yield kind, _days([at + 1 for at in times])
     is_listed = all(each.action != "delisting" for each in market.actions)

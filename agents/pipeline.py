@@ -104,7 +104,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first({
         expiry.on_order_filled),
     "PositionAdjusted": (faults.on_position_adjusted, Portfolio.on_position_adjusted, gap.on_position_adjusted,
         stops.on_position_adjusted),
-    "ActionTaken": (faults.on_action_taken, market_actions.on_action_taken),
+    "ActionTaken": (faults.on_action_taken, strategy_actions.on_action_taken, market_actions.on_action_taken),
     "ActionApplied": (market_actions.on_action_applied, voting_actions.on_action_applied, rounds.on_action_applied,
         strategy_actions.on_action_applied, risk_actions.on_action_applied, Portfolio.on_action_applied,
         decisions.on_action_applied, order_actions.on_action_applied),

@@ -89,8 +89,9 @@ class Past:
         is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
         if ahead := desk.strategy.ahead:
             graph, evaluate = ahead.graph, Compiled(without_rule(ahead.graph))
+            actions = self._whole.corporate_actions() if self._whole else ()
             try:
-                values, forming = advance(graph, evaluate, self.frames(graph))
+                values, forming = advance(graph, evaluate, self.frames(graph), actions)
             except ValueError as error:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
             if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past

@@ -21,6 +21,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import MAX_RECORD_BYTES, encode
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven, PastBar
 from quorum.schemas.fields import MAX_BARS, MAX_ITEMS
 from quorum.strategies.runtime import live
@@ -60,7 +61,12 @@ class History:
             self.wanted = max(self.wanted, self.needed * SETTLED)
 
     def events(
-        self, found: Sequence[Bars], frames: Callable[[], Iterable[Frame]], now: int, operator: str
+        self,
+        found: Sequence[Bars],
+        frames: Callable[[], Iterable[Frame]],
+        now: int,
+        operator: str,
+        actions: Sequence[ActionTaken] = (),
     ) -> list[HistoryGiven]:
         """Return one event per instrument that has bars. `found` are the bars in `frames`.
 
@@ -85,7 +91,7 @@ class History:
             if bars
         ]
         if self.graph and events:
-            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames())
+            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames(), actions)
             last = events[-1]
             room = (MAX_RECORD_BYTES - 50_000 - len(series) * 4 // 3) // max(len(encode(bar)) + 1 for bar in last.bars)
             digest = sha256(series).hexdigest()[:8]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from decimal import Decimal
 
 import numpy as np
@@ -78,6 +78,16 @@ def book_action(position: Position, action: ActionApplied) -> Decimal:
 def splits_among(events: Iterable[object]) -> list[tuple[str, int, float]]:
     """Return the `Splits` among any events."""
     return [(e.key, e.occurred_at, e.per_share) for e in events if type(e) is ActionTaken and e.action == "split"]
+
+
+def dividends_among(actions: Sequence[ActionTaken]) -> Iterator[tuple[str, int, float]]:
+    """Yield instrument, time and amount of each dividend, the latest first, per share from after all the splits."""
+    shares: dict[str, float] = {}
+    for each in reversed(actions):
+        if each.action == "split":
+            shares[each.key] = shares.get(each.key, 1.0) * each.per_share
+        elif each.action == "dividend":
+            yield each.key, each.observed_at, each.per_share / shares.get(each.key, 1.0)
 
 
 def without_splits(frame: Frame, splits: Splits, *, in_latest_shares: bool = False) -> Frame:

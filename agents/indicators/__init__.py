@@ -35,10 +35,12 @@ from quorum.agents.indicators.statistics import beta, correlation, market_mean, 
 from quorum.agents.indicators.trend import adx, aroon, ichimoku, minus_di, plus_di, sar, supertrend
 from quorum.agents.indicators.volatility import atr, bollinger, donchian, keltner, true_range
 from quorum.agents.series.define import across, close, position, series, window
+from quorum.agents.series.dividends import adjusted_close
 from quorum.agents.series.score import confluence
 
 __all__ = [
     "across",
+    "adjusted_close",
     "adx",
     "amd",
     "aroon",

@@ -22,6 +22,7 @@ from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.agents.series import bars, steps
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
+from quorum.agents.series.dividends import Reinvested, reinvested
 from quorum.agents.series.published import NOTHING_PUBLISHED, first_unread, publish, values_at
 from quorum.agents.series.quoted import QUOTED, quoted
 from quorum.agents.series.score import score_and_shares
@@ -187,6 +188,19 @@ class Graph:
     def position(self) -> int | None:
         """The node that holds the book's position, if the rule reads it."""
         return next((n for n, node in enumerate(self.nodes) if node.function is valued.function), None)
+
+    @cached_property
+    def dividends(self) -> int | None:
+        """The node that reinvests dividends, if `adjusted_close` is read."""
+        return next((n for n, node in enumerate(self.nodes) if node.function is reinvested.function), None)
+
+    def pay(self, k: int, dividend: float, values: Floats, forming: Floats) -> None:
+        """Reinvest a dividend at the last price less the dividend, as Yahoo and LEAN do, if that is above 0."""
+        price = forming[0, k, bars.CLOSE]
+        if (n := self.dividends) is not None and dividend < price:
+            own = values[k, self.offsets[n] : self.offsets[n + 1]]
+            last, volume = Reinvested(*own), (forming[:2, k, bars.VOLUME] * forming[:2, k, bars.IS_OPEN]).max()
+            own[:] = Reinvested(last.shares, last.due * price / (price - dividend), price, volume)
 
     def awaited(self, node: Node) -> list[Input]:
         """Return the inputs that must have a value before a node is computed."""
@@ -381,6 +395,8 @@ class _Builder:
         graph = Graph(tuple(self._nodes), tuple(self._keys), tuple(self._timeframes), len(self._instruments), shown)
         if root.kind != "rule" and graph.position is not None:
             raise TypeError("only a @rule can read `position`")
+        if root.kind == "table" and graph.dividends is not None:
+            raise TypeError("only a @rule or a @portfolio can read `adjusted_close`")
         size, most = graph.offsets[-1] * graph.instruments, min(MAX_STATE, MAX_OF_ONE * graph.instruments)
         if size > most:
             raise ValueError(

@@ -8,17 +8,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import pairwise
 
 import msgspec
 import numpy as np
 
+from quorum.agents.common.actions import dividends_among
 from quorum.agents.common.periods import current_start, start_of
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Floats, Frame, Ints
+from quorum.agents.frame import Floats, Frame, Ints, index_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
 from quorum.agents.series.graph import Graph, Input, Node
 from quorum.agents.series.published import ABOUT
+from quorum.schemas.events.actions import ActionTaken
 
 _ALL = slice(None)
 SETTLED = 4
@@ -107,22 +110,35 @@ def without_rule(graph: Graph) -> Graph:
     return replace(graph, nodes=(*graph.nodes[:-1], graph.nodes[-1]._replace(kind="table")))
 
 
-def advance(graph: Graph, evaluate: Evaluate, frames: Iterable[Frame]) -> tuple[Floats, Floats]:
+def advance(
+    graph: Graph, evaluate: Evaluate, frames: Iterable[Frame], actions: Sequence[ActionTaken]
+) -> tuple[Floats, Floats]:
     """Return a graph's values and forming bars after this market data. Raises ValueError if an indicator fails."""
     values, forming = graph.initial(), graph.nothing_forming()
-    frame = None
+    frame, unpaid = None, [*dividends_among(() if graph.dividends is None else actions)]
+
+    def pay_before(time: int, instruments: tuple[str, ...]) -> None:
+        while unpaid and unpaid[-1][1] < time:
+            key, _, dividend = unpaid.pop()
+            graph.pay(index_of(instruments)[key], dividend, values, forming)
+
     for frame in frames:
-        bars = graph.closed_bars(frame, 0, len(frame), forming)
-        if len(bars) and (failure := evaluate(bars, values).failure):
-            raise ValueError(failure)
+        cuts = frame.observed_at.searchsorted([at for _, at, _ in unpaid], "right").tolist()
+        for lo, hi in pairwise(sorted({0, *cuts, len(frame)})):
+            pay_before(frame.observed_at.item(lo), frame.instruments)
+            bars = graph.closed_bars(frame, lo, hi, forming)
+            if len(bars) and (failure := evaluate(bars, values).failure):
+                raise ValueError(failure)
+    if frame:
+        pay_before(NEVER, frame.instruments)
     if frame and graph.series:  # numbers may have been published after the last bar
         graph.with_series(np.zeros((1, b.WIDTH)), np.array([NEVER]), frame.series, forming)
     return values, forming
 
 
-def learned(graph: Graph, instruments: Sequence[str], frames: Iterable[Frame]) -> bytes:
+def learned(graph: Graph, instruments: Sequence[str], frames: Iterable[Frame], actions: Sequence[ActionTaken]) -> bytes:
     """Return the state of a rule's indicators after this market data. Raises ValueError if one of them fails."""
-    values, forming = advance(graph, Interpreter(without_rule(graph)), frames)
+    values, forming = advance(graph, Interpreter(without_rule(graph)), frames, actions)
     state = _Learned(graph.keys, tuple(instruments), values.ravel().tolist(), forming.ravel().tolist())
     return msgspec.msgpack.encode(state)
 
@@ -143,6 +159,9 @@ def adopt(graph: Graph, instruments: Sequence[str], series: bytes, state: tuple[
         if n not in (graph.memory, graph.position):
             columns = slice(graph.offsets[n], graph.offsets[n + 1])
             values[gains, columns] = past[gains, columns]
+    if graph.dividends is not None:  # a dividend may come before the first live price
+        unpriced = gains & (forming[0, :, b.CLOSE] == 0.0)
+        forming[0, unpriced, b.CLOSE] = past_forming[0, unpriced, b.CLOSE]
     done_until = np.minimum(past_forming[0, gains, b.DONE_UNTIL], now_s)  # a feed may repeat the newest bars
     forming[0, gains, b.DONE_UNTIL] = np.maximum(forming[0, gains, b.DONE_UNTIL], done_until)
     for known, earlier in zip(graph.known(forming).values(), graph.known(past_forming).values(), strict=True):

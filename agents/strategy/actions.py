@@ -1,4 +1,4 @@
-"""Lets the rule, the last vote and a managed position follow a split.
+"""Lets the rule, the last vote and a managed position follow a split, and `adjusted_close` a dividend.
 
 Nobody knows which numbers in a user's indicator are prices. So a rule goes on seeing the price of the share that the
 book began with, and the levels that it returns are converted back.
@@ -11,7 +11,21 @@ from quorum.agents.series.bars import HAS_ENDED
 from quorum.agents.state.strategy import Ladder, Managed
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
-from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.actions import ActionApplied, ActionTaken
+
+
+def on_action_taken(strategy: Strategy, event: ActionTaken) -> tuple[Event, ...]:
+    """Reinvest a dividend. After a warm-up, only the rule has a last price, so the market's factor would not do."""
+    ahead, key = strategy.ahead, event.key
+    if (
+        ahead
+        and ahead.graph.dividends is not None
+        and event.action == "dividend"
+        and strategy.view.is_new_action(event)
+    ):
+        dividend = event.per_share * strategy.state.rule.shares.get(key, 1.0)
+        ahead.graph.pay(strategy.index_of[key], dividend, *ahead.rewind())
+    return ()
 
 
 def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, ...]:

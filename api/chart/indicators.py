@@ -89,7 +89,7 @@ class Indicators:
         for name, each in drawn.items():
             try:
                 graph = table_graph(each.fields, self._names, bar_s, every_s)
-            except (TypeError, ValueError):  # it reads the position, or is no single number
+            except (TypeError, ValueError):  # it reads the position or dividends, or is no single number
                 graph = None
             if graph and not graph.reads_texts and dict(graph.series).keys() <= timeline.market.series.keys():
                 self._drawn[name] = each
@@ -214,7 +214,7 @@ def _parts(value: object, name: str) -> Iterator[tuple[str, Drawn]]:
             fields = {key: Series(value.definition, (one, detail)) for key, one in each.fields.items()}
             if not (each.is_zone and kind == "of"):
                 yield f"{label}, {detail if kind == 'of' else span(detail * NS_PER_S)}", each._replace(fields=fields)
-    elif kind in COMBINING:
+    elif kind in COMBINING and _label(value) != "adjusted_close":
         yield from [(name, Drawn({"": value}))] if name and kind != "crosses" else ()
         for part in value.arguments:
             yield from _parts(part, "")
@@ -233,6 +233,8 @@ def _label(value: object) -> str:
     """Write a series as a strategy file would, without the inputs that are its defaults."""
     if not isinstance(value, Series):
         return f"{value:g}" if isinstance(value, float) else str(value)
+    if repr(value) == repr(ta.adjusted_close):  # `with_settings` has copied it
+        return "adjusted_close"
     if isinstance(value.definition, str):
         return ".".join(map(_label, value.arguments))
     usual = [_label(each) for each in value.definition.defaults.values() if isinstance(each, Series)]

@@ -40,20 +40,14 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     length = history.wanted * interval_ns
     while True:
         since = max(1, last - length)
-        found = bars_in(
-            open_archive(archive, book, since, now, named_at=now).unsplit_frames(in_latest_shares=True),
-            book,
-            book.features.bar_s,
-        )
+        source = open_archive(archive, book, since, now, named_at=now)
+        found = bars_in(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
         if length >= last - first or all(len(bars) >= history.wanted for bars in found):
             break
         length *= 2
     try:
         return history.events(
-            found,
-            lambda: open_archive(archive, book, since, now, named_at=now).unsplit_frames(in_latest_shares=True),
-            now,
-            operator,
+            found, lambda: source.unsplit_frames(in_latest_shares=True), now, operator, source.corporate_actions()
         )
     except ValueError as error:
         raise ArchiveError(f"{archive}: an indicator of {book.name} fails on this history: {error}") from None

@@ -13,15 +13,21 @@ from typing import Any
 import pyarrow.parquet as pq
 import pytest
 
+from quorum.agents.series.bars import CLOSE
+from quorum.agents.series.dividends import Reinvested
+from quorum.agents.series.warmup import adopt
 from quorum.formats import moment
 from quorum.replay.settings import Sources
 from quorum.replay.sweep import SharedData
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.archive.history import histories
 from quorum.storage.book.files import load_book
+from quorum.storage.history import History
 from quorum.storage.rundir import RunDir
 from quorum.storage.span import parse_time
+from quorum.strategies.compile import Compiled
 from tests.cli.commands import quorum, refusal
 from tests.cli.markets import dates, import_bars, import_text, summary_of, write_book
 
@@ -420,3 +426,49 @@ def test_stockbenchs_equal_weights(tmp_path: Path, shared_data: Callable[[str], 
     owed = sum(held[ticker] * float(cash) for ticker, _, day, _, cash in rows if "2025-03-03" < day <= "2025-07-01")
     assert quorum("import", folder / "dividends.csv", *options).code == 0
     assert summary_of(book, *span)["corporate_actions"]["dividends_received"] == pytest.approx(owed, rel=1e-4)
+
+
+def test_a_dividend_that_the_adjusted_close_contradicts_is_named(tmp_path: Path) -> None:
+    assert "contradicts" in bars(tmp_path, [100] * 3 + [98] * 3, Adj_Close=[98] * 6, Dividends=on_day_3(10))
+    assert "contradicts" in str(replayed(tmp_path)["caveats"])
+
+
+def test_a_dividend_per_old_share_follows_the_split_of_its_day(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 3 + [98] * 3, Adj_Close=[98] * 6, Dividends=on_day_3(10), Stock_Splits=on_day_3(5))
+    summary = replayed(tmp_path)
+    assert returns(summary) == (0, 0)
+    assert "contradicts" not in str(summary["caveats"])
+
+
+def only_actions_move(folder: Path) -> Path:
+    """Write a book whose rule fails if an adjusted close moves. One stock has no bar on an ex-date."""
+    bars(folder, [100] * 3 + [90] * 2 + [40] * 2 + [0] + [36] * 4)
+    bars(folder, [50] * 12, OTHER)
+    actions(folder, (3, "ACME,dividend,10"), (5, "ACME,dividend,5"), (5, "ACME,split,2"), (7, "ACME,dividend,4"))
+    return write_book(folder, (STOCK, OTHER), "0.1 / (abs(rises[0]) < 1e-9)", "rises=across(roc(4, adjusted_close))")
+
+
+@pytest.mark.parametrize("first", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (3, 5, 6, 7)), 8])
+def test_adjusted_closes_do_not_fall_by_actions_wherever_the_warm_up_ends(tmp_path: Path, first: int) -> None:
+    summary_of(only_actions_move(tmp_path), "--from", DAYS[first])
+    assert positions(tmp_path)
+    assert quorum("audit", tmp_path / "run", "--code", tmp_path / "rule.py").code == 0
+
+
+def test_a_live_book_learns_adjusted_closes_from_an_archive(tmp_path: Path) -> None:
+    book, now = load_book(only_actions_move(tmp_path)), parse_time(f"{DAYS[8]}T12:00")
+    graph = History(book).graph
+    assert graph
+    assert graph.dividends is not None
+    values, forming = graph.initial(), graph.nothing_forming()
+    given = histories(tmp_path / "archive", book, now, "ann")[-1]
+    adopt(graph, (STOCK, OTHER), given.series, (values, forming), now // 10**9)
+    assert Reinvested(*values[0, graph.offsets[graph.dividends] :][:4]).due == pytest.approx(50 / 36)
+    assert forming[0, 0, CLOSE] == 40
+
+
+@pytest.mark.slow
+def test_adjusted_closes_compile(tmp_path: Path) -> None:
+    graph = History(load_book(only_actions_move(tmp_path))).graph
+    assert graph
+    assert not Compiled(graph).compile()

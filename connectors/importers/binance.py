@@ -20,6 +20,7 @@ from msgspec import field
 from quorum.connectors.archive.folders import DEPTH
 from quorum.connectors.files.unpacking import lines
 from quorum.connectors.importers.batch import Batch
+from quorum.connectors.importers.levels import Levels
 from quorum.connectors.importers.market import market_batch
 from quorum.connectors.importers.raw import ROW
 from quorum.connectors.importers.report import Report
@@ -90,7 +91,7 @@ class _OrderBook:
 
     def __init__(self, levels: int) -> None:
         self._levels, self._symbol = levels, ""
-        self._sides: list[dict[float, float]] = []
+        self._book, self._is_known = Levels(), False
         self._waiting = deque[_Change](maxlen=1_000)  # a snapshot is older than the changes just before it
         self._quotes: list[tuple[int, int, Any]] = []
         self._spans: list[list[int]] = []
@@ -106,30 +107,29 @@ class _OrderBook:
                 raise ArchiveError(f"row {row}: --depth needs one recording for each symbol; split this one")
             self._symbol = message.symbol
             self._waiting.append(message)
-        elif not self._sides and message.bids and message.asks:
-            self._sides = [dict(message.bids), dict(message.asks)]
-            self._known = min(self._sides[0]), max(self._sides[1])
+        elif not self._is_known and message.bids and message.asks:
+            self._book, self._is_known = Levels(), True
+            self._put(message)
+            self._known = min(message.bids)[0], max(message.asks)[0]
             self._spans.append([message.number + 1, message.number])
-        while self._sides and self._waiting:
+        while self._is_known and self._waiting:
             if self._waiting[0].number > self._spans[-1][1] and (fault := self._apply(row, received, self._waiting[0])):
-                self._sides = []
+                self._is_known = False
                 self._notes[f"times that {fault} left no depth until the next snapshot"] += 1
             else:
                 self._waiting.popleft()
+
+    def _put(self, message: _Snapshot | _Change) -> None:
+        for side, levels in enumerate((message.bids, message.asks)):
+            for price, size in levels:
+                self._book.put(side, price, size)
 
     def _apply(self, row: int, received: int, change: _Change) -> str:
         """Add the quote after a change, or return why there is none."""
         if (change.first - 1 if change.previous is None else change.previous) > self._spans[-1][1]:
             return "a gap in the update ids"
-        for side, levels in zip(self._sides, (change.bids, change.asks), strict=True):
-            for price, size in levels:
-                side[price] = size
-                if not size:
-                    del side[price]
-        bids, asks = (
-            [(price, side[price]) for price in sorted(side, reverse=side is self._sides[0])[: self._levels]]
-            for side in self._sides
-        )
+        self._put(change)
+        bids, asks = self._book.best(self._levels)
         if not (bids and asks) or bids[0][0] > asks[0][0]:
             return "a crossed or empty book"
         if bids[-1][0] < self._known[0] or asks[-1][0] > self._known[1]:

@@ -77,16 +77,12 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
     if unknown := mapping.keys() - {*SYNONYMS[kind], CLOCK, "symbol"}:
         raise ArchiveError(f"--map {min(unknown)}: {kind} have no such column; they have {', '.join(SYNONYMS[kind])}")
     names = set(map(plain, table.column_names))
-    if kind == "trades" and not mapping and (names & {"update_id", "is_snapshot"} or {"order_id", "action"} <= names):
-        raise ArchiveError(
-            "contains order book changes (one price per row), which are not ticks;"
-            " import snapshots of the book, or the raw recording, with --depth"
-        )
+    flags = _snapshot_flags(table, named, batch) if kind == "trades" else {}
     _find_times(table, named, batch)
     if renamed := [f"{field} from {name}" for field, name in named.items() if plain(name) != field]:
         batch.note(f"columns: {printable(', '.join(renamed))} (--map)")
     picked = {ROW: table[ROW]} | {field: table[name] for field, name in named.items()}
-    picked |= _depth(table, levels, batch) if kind == "quotes" and levels[1:] else {}
+    picked |= _depth(table, levels, batch) if kind == "quotes" and levels[1:] else flags
     if kind == "series":
         return picked | {OTHER + name: table[name] for name in table.column_names if name not in (ROW, *named.values())}
     if "symbol" in picked and "series" in names:  # in India, a company's bonds have the symbol of its shares
@@ -94,6 +90,18 @@ def pick(table: pa.Table, batch: Batch) -> Picked:
         suffix = pc.replace_substring_regex(series, r"^\s*(?:EQ|B[EZ]|S[MT])\s*$|^\s*", "")
         picked["symbol"] = pc.utf8_rtrim(pc.binary_join_element_wise(strings(picked["symbol"]), suffix, "-"), "-")
     return picked
+
+
+def _snapshot_flags(table: pa.Table, named: dict[str, str], batch: Batch) -> Picked:
+    """Return `is_snapshot` and set the batch's kind, if what looks like trades are changes of an order book."""
+    names = {plain(name): name for name in table.column_names}
+    are_changes = names.keys() & {"update_id", "is_snapshot"}
+    if are_changes and "side" in named and mostly(table[named["side"]], "(?i)^(bid|ask)$"):
+        batch.report.kind, name = "quotes", names.get("is_snapshot")
+        return {"is_snapshot": table[name] if name else pa.chunked_array([pa.nulls(len(table))])}
+    if not batch.settings.mapping and (are_changes or {"order_id", "action"} <= names.keys()):
+        raise ArchiveError("contains order book changes, but not of levels with the side bid or ask; import snapshots")
+    return {}
 
 
 def _levels(table: pa.Table) -> list[list[str]]:

@@ -11,6 +11,7 @@ import pyarrow.compute as pc
 from quorum.connectors.importers.actions import ACTIONS, note_adjustment
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.clocks import Subject, bar_times, event_times, with_times
+from quorum.connectors.importers.levels import quotes_of_changes
 from quorum.connectors.importers.mapping import LEVEL, Picked
 from quorum.connectors.importers.names import OHLC
 from quorum.connectors.importers.numbers import numbers
@@ -34,7 +35,12 @@ NOISE = 1e-9
 
 def market_batch(picked: Picked, batch: Batch) -> Batch:
     """Fill the batch with these columns. Unreadable values become null. Raises ArchiveError."""
-    picked, written = _oldest_first(with_times(_with_prices(of_symbol(picked, batch), batch), batch))
+    picked = of_symbol(picked, batch)
+    if "is_snapshot" in picked:
+        picked = quotes_of_changes(with_times(picked, batch), batch)
+    else:
+        picked = with_times(_with_prices(picked, batch), batch)
+    picked, written = _oldest_first(picked)
     kind, rows = batch.kind, len(picked[ROW])
     batch.report.rows_read = rows + batch.report.rows_dropped
     keys, is_pair = instruments(picked, batch, rows)

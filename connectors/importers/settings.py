@@ -30,7 +30,7 @@ _OPTIONAL = {
     "interval_ns": ("--interval", "bars"),
     "clock_skew_ms": ("--clock-skew", "files with receive times"),
     "delay_ms": ("--delay-ms", "files without receive times"),
-    "depth": ("--depth", "raw recordings of Binance, and order book snapshots of Databento and Tardis"),
+    "depth": ("--depth", "raw recordings of Binance, and tables of order books or their changes"),
     "keep_suspicious": ("--keep-suspicious", "LEAN's ticks"),
 }
 """Settings that only some files need, with their option and what it is for."""

@@ -24,6 +24,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
+from quorum.schemas.events.market import DEPTH_IMBALANCE
 from quorum.storage.archive.sources import Archive, archived_inputs
 from quorum.storage.log import JOURNAL, Log, NoLog
 from quorum.storage.rundir import RunDir
@@ -98,13 +99,16 @@ class Backtest(Engine):
         unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):
             if unquoted and QUOTE in frame.kind:
-                unquoted = []
+                has_depth = frame.depth is not None and any(frame.depth)
+                unquoted = [name for name in unquoted if name == DEPTH_IMBALANCE and not has_depth]
             if n == 0 and reader and reader.graph.series:
                 require_series(reader.graph, frame)
             for name in self.desk.voting.chart.series:
                 if name not in frame.series and name not in QUOTED:
                     raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
             yield frame
+        if set(unquoted) == {DEPTH_IMBALANCE}:
+            raise ArchiveError(f"the archive has no depth for the series {DEPTH_IMBALANCE!r}; import it with --depth")
         if unquoted:
             raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
 

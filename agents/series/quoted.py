@@ -7,8 +7,10 @@ from math import fsum
 import numpy as np
 
 from quorum.agents.frame import QUOTE, Frame, Ints, Published
+from quorum.schemas.events.market import DEPTH_IMBALANCE
 
-SPREAD, IMBALANCE, DEPTH_IMBALANCE = QUOTED = "quote.spread_bps", "quote.imbalance", "quote.depth_imbalance"
+SPREAD = "quote.spread_bps"
+QUOTED = SPREAD, "quote.imbalance", DEPTH_IMBALANCE
 
 
 def quoted(name: str, frame: Frame, lo: int, hi: int) -> tuple[Ints, Published]:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
+from math import inf
 
 from quorum.agents.common.money import ZERO, add, exact, subtract
 from quorum.agents.common.order import SIGN
@@ -21,6 +22,8 @@ UNKNOWN = Decimal("Infinity")
 """The size at a price beyond the last level."""
 OUT_OF_SIGHT_NS = NS_PER_MIN
 """How long what was taken is remembered beyond the last level. A price near it leaves and returns all the time."""
+LONGEST_EXIT_NS = NS_PER_MIN
+"""How long an exit at the market waits for more depth. A venue has levels beyond those that were recorded."""
 
 
 def _size_at(quote: Moment, taker: Side, price: float) -> Decimal:
@@ -42,6 +45,17 @@ def offered(held: Held, order: Working, quote: Moment) -> Iterator[tuple[float, 
 def outlasts(order: Working, quote: Moment) -> bool:
     """Return whether an order's limit lies beyond the last level that it can take."""
     return _size_at(quote, order.request.side, order.level) == UNKNOWN
+
+
+def is_overdue(order: Working, quote: Moment) -> bool:
+    """Return whether an order is an exit at the market that has waited long enough for more depth."""
+    return order.reducing and order.triggered and quote.occurred_at - order.active_at >= LONGEST_EXIT_NS
+
+
+def priority(order: Working) -> float:
+    """Return a key that sorts resting limits by price, best first, and before all other orders."""
+    is_resting = order.request.order_type == "limit" and not order.may_take
+    return -SIGN[order.request.side] * order.level if is_resting else inf
 
 
 def take(held: Held, order: Working, quote: Moment, quantity: Decimal) -> None:
@@ -73,15 +87,15 @@ def reaching(order: Working, trade: Moment) -> Decimal:
     return subtract(exact(size) if price == order.level and aggressor == -side and is_new else ZERO, ahead)
 
 
-def queue(order: Working, moment: Moment) -> None:
-    """Let a limit order join the queue or move up in it, after a row has filled what it could."""
+def queue(order: Working, moment: Moment, traded: Decimal) -> None:
+    """Let a limit order join the queue or move up in it, after a row has filled `traded` on its side."""
     side = order.request.side
     if moment.kind == QUOTE and order.may_take and not outlasts(order, moment):
         order.may_take, order.is_taking, order.ahead, order.walked_to = False, False, UNKNOWN, None
     if order.ahead is None:
         return
     if moment.kind != QUOTE:
-        order.ahead = max(ZERO, reaching(order, moment).copy_negate())
+        order.ahead = min(order.ahead, max(ZERO, subtract(traded, reaching(order, moment))))
     elif moment.occurred_at >= order.queued_at:
         size = _size_at(moment, "sell" if side == "buy" else "buy", order.level)
         order.ahead, order.queued_at = min(order.ahead, size), moment.occurred_at

@@ -20,7 +20,7 @@ from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Deal
-from quorum.replay.exchange.depth import UNKNOWN, offered, outlasts, queue, reaching, take
+from quorum.replay.exchange.depth import UNKNOWN, is_overdue, offered, outlasts, priority, queue, reaching, take
 from quorum.replay.exchange.matching import (
     Hit,
     Prices,
@@ -161,7 +161,7 @@ class Listing:
         events: list[Event] = []
         opening, self._traded = Leg("open", moment.values[0], moment.values[0]), {}
         met, arriving, ended = self._meeting(moment, opening, events)
-        waiting = self._open(met, moment, opening, events)
+        waiting = self._open(sorted(met, key=priority) if moment.sides else met, moment, opening, events)
         if moment.kind == BAR and (waiting or arriving or self._is_contract):
             waiting = [each for each in waiting if moment.last_at < each.ends_at or not is_offer(each)]
             for leg in self._worse_way(waiting, moment):
@@ -172,7 +172,7 @@ class Listing:
                 events += self._clearing.liquidate(self.index, moment, closing, is_last=True)
         for order in met if moment.sides else waiting + arriving:
             if moment.sides and order.request.order_type == "limit" and not order.is_dormant:
-                queue(order, moment)
+                queue(order, moment, self._traded.get(order.request.side, ZERO))
             elif not order.is_dormant:
                 order.may_take = order.is_taking = order.is_taking and stays_marketable(order, moment)
             if order.awaits_row and order.cancel_reason is None and is_offer(order):
@@ -335,6 +335,8 @@ class Listing:
                 break
         else:
             self.held.beyond_depth += is_first and (order.triggered or outlasts(order, quote))
+            if not is_first and is_overdue(order, quote):
+                filled = add(filled, self._trade(order, replace(hit, price=price), quote, times, order.open, events))
         take(self.held, order, quote, filled)
 
     def _trade(

@@ -169,6 +169,35 @@ BID = [(0.0, order("a", "buy", "2", limit="98"))]
         ["a filled 2 @ 98 as maker at 2s", "b filled 0.5 @ 98 as maker at 2s, 0.5 left"],
     ),
     Scene(
+        "the better of two own limits is served first, by a trade and by a quote",
+        [depth(1), sale(2, 96, 1), depth(3, "95:1", "96:1 99:1")],
+        [(0, order("b", "buy", limit="97")), *BID],
+        ["a filled 1 @ 98 as maker at 2s, 1 left", "a filled 1 @ 98 as maker at 3s"],
+    ),
+    Scene(
+        "what one own limit got of a trade does not shorten the queue of another",
+        [depth(1), sale(2, 97, 3), sale(3, 97, 2.5)],
+        [*BID, (0, order("b", "buy", limit="97"))],
+        ["a filled 2 @ 98 as maker at 2s", "b filled 0.5 @ 97 as maker at 3s, 0.5 left"],
+    ),
+    Scene(
+        "a stop that has emptied a still book waits only a minute",
+        [depth(1, asks="100:2"), *(depth(at, "94:0.5 93:0.5") for at in (100, 159, 160))],
+        [(0, order("a", "buy", "2")), (0, guard("s", "sell", stop="95", entry="a"))],
+        [
+            "a filled 2 @ 100 as taker at 1s",
+            "s filled 0.5 @ 94 as taker at 100s, 1.5 left",
+            "s filled 0.5 @ 93 as taker at 100s, 1 left",
+            "s filled 1 @ 93 as taker at 160s",
+        ],
+    ),
+    Scene(
+        "so does an exit on quotes that have lost their sizes",
+        [depth(1), quote(3, 98, 100, 0, 0), quote(63, 99, 100, 0, 0)],
+        [(0, order("a", "buy")), (2, replace(order("x", "sell"), reduce_only=True))],
+        [FIRST, "x filled 1 @ 98 as taker at 63s"],
+    ),
+    Scene(
         "an offer at the limit fills it once, but not in a locked book",
         [depth(1), depth(2, "98:2", "98:1 99:1"), depth(3, "97:1", "98:1 99:1"), depth(4, "97:1", "98:1 99:1")],
         [*BID],
@@ -250,6 +279,8 @@ def test_a_rule_reads_the_last_quote_and_no_later_one_of_the_same_time(step: int
 def test_a_rule_that_reads_quotes_is_refused_without_them() -> None:
     with pytest.raises(ArchiveError, match="no quotes for the series"):
         reasons([sale(1, 100, 1)], 1)
+    with pytest.raises(ArchiveError, match="no depth for the series"):
+        reasons([quote(1, 99, 100, 1, 1)], 1)
 
 
 @pytest.mark.slow

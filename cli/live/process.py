@@ -110,6 +110,7 @@ class Process:
         The test venue continues from the prices in `past`, or else in `moved_from`. Raises FeedError or
         UnreachableError if a feed cannot start.
         """
+        from quorum.connectors.feeds.implied import lacking_depth
         from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
         from quorum.streams.processing.book_feeds import PART, BookFeeds, FeedPlan
 
@@ -122,7 +123,11 @@ class Process:
         self.parts[PART] = lambda: BookFeeds(
             self.event_log, self.registry, names, plan, self.health, getuser(), moved_from
         )
-        feeds = (open_feed(*each) for each in plan.feeds(books).items())
+        planned = plan.feeds(books)
+        for book in books:
+            for name in lacking_depth(book, planned):
+                tell(f"{book.name} reads depth, but the feed {name} has none; see docs/order-books.md")
+        feeds = (open_feed(*each) for each in planned.items())
         return [TOPIC_OF[kind] for feed in feeds for kind, _ in feed.streams]
 
     def _play_market(

@@ -25,12 +25,15 @@ from quorum.schemas.base import venue_of
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
+from quorum.schemas.events.market import DEPTH_IMBALANCE
 
 TEST_VENUE = "testvenue"
 """Venue of instruments whose market is invented in the process that runs their feed."""
 QUOTE_EVERY_S = 2.0
 QUOTES_PER_S = 5
 """Most quotes of all instruments together. A large book gets each instrument's less often."""
+LEVELS = 20
+"""Depth of the quotes of a book that reads it."""
 BACKFILL_BARS = 100_000
 """Longest downtime whose bars are fetched: 69 days of minutes."""
 MAX_BACKFILL_S = 1e9
@@ -67,6 +70,18 @@ def unfed(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
     """Return the book's instruments whose prices no feed publishes. Another program has to send them."""
     fed = {key for feed in feeds.values() for key in _priced_by(feed)}
     return [instrument.id for instrument in book.instruments if instrument.id not in fed]
+
+
+def lacking_depth(book: Book, feeds: Mapping[str, Kind]) -> list[str]:
+    """Return the names of the feeds that price a book without the depth that it reads."""
+    ids = {each.id for each in book.instruments} if _reads_depth(book) else set()
+    flat = (name for name, feed in feeds.items() if not isinstance(feed, ExchangeFeed) or feed.depth == 1)
+    return [name for name in flat if ids.intersection(_priced_by(feeds[name]))]
+
+
+def _reads_depth(book: Book) -> bool:
+    """Return whether a book's code or prompts name the series of depth. Their text decides: feeds run no user code."""
+    return DEPTH_IMBALANCE in repr(book)
 
 
 def _priced_by(feed: Kind) -> Iterator[str]:
@@ -109,6 +124,7 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
         transport="websocket" if streams else "rest",
         poll_s=every_s,
         quote_every_s=every_s,
+        depth=LEVELS if _reads_depth(book) else 1,
         stale_s=max(feed.stale_s, 3 * every_s),
         backfill_s=min(BACKFILL_BARS * bar_s, MAX_BACKFILL_S) if part else feed.backfill_s,
         urls=dict.fromkeys(re.findall(r"https?://[^/']+", str(venue.urls["api"])), url.rstrip("/")) if url else {},

@@ -11,7 +11,9 @@ from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from logging import getLogger
 
-from quorum.connectors.feeds.implied import implied_feeds, unfed
+from msgspec.structs import replace
+
+from quorum.connectors.feeds.implied import LEVELS, implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind, open_feed
 from quorum.schemas.book.book import Book
@@ -46,6 +48,9 @@ class FeedPlan:
         feeds = dict(self._given)
         for book in sorted(books, key=lambda book: book.features.bar_s):
             feeds = implied_feeds(book, feeds, self._url)
+            for name in lacking_depth(book, feeds):
+                if name not in self._given and isinstance(shared := feeds[name], ExchangeFeed):
+                    feeds[name] = replace(shared, depth=LEVELS)
         return feeds
 
     def check(self, books: Sequence[Book], running: Collection[Book]) -> list[str]:

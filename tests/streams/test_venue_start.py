@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from quorum.agents.common.records import BARS
 from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.exchange import Quotes
-from quorum.connectors.feeds.implied import implied_feeds, unfed
+from quorum.connectors.feeds.implied import implied_feeds, lacking_depth, unfed
 from quorum.connectors.feeds.protocol import Since
 from quorum.connectors.feeds.settings import ExchangeFeed, IbFeed, Kind, open_feed
 from quorum.connectors.feeds.venue import Traits
@@ -28,6 +28,7 @@ from quorum.schemas.events.decisions import PositionWanted, TradeApproved, Trade
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.history import check_feeds, history_ends, venue_histories
+from quorum.streams.processing.book_feeds import FeedPlan
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 from quorum.testkit.venue.tape import candles
@@ -35,6 +36,7 @@ from tests.agents.builders import bar, make_book
 from tests.agents.scene import all_of, only
 from tests.connectors.venues.rig import Clock
 from tests.contracts.feeds import Listener
+from tests.strategies.rules import rule_book, rule_file
 from tests.streams.test_live_rules import book_with, feed
 
 LIMITS = {"max_order_notional": 1, "max_position_notional": 1, "max_orders_per_day": 1, "max_daily_loss": 1}
@@ -107,6 +109,16 @@ def test_instruments_imply_feeds_unless_one_is_given() -> None:
     ]
     with pytest.raises(FeedError, match="did you mean binance"):
         implied_feeds(make_book(["BTC/USDT@binanse"]), {})
+
+
+def test_a_book_that_reads_depth_gets_it_also_from_a_shared_feed() -> None:
+    names = ["BTC/USDT@binance"]
+    code = rule_file("return 0", 'a=series("quote.depth_imbalance")', "from quorum.indicators import series")
+    deep, fast = rule_book(code, names), make_book(names, features={"bar_s": 1})
+    for books, levels in (([fast], 1), ([deep], 20), ([deep, fast], 20)):
+        assert [f.depth for f in FeedPlan({}).feeds(books).values() if isinstance(f, ExchangeFeed)] == [levels]
+    given = FeedPlan({"mine": ExchangeFeed(exchange="binance", symbols=("BTC/USDT",))}).feeds([deep])
+    assert (lacking_depth(deep, given), lacking_depth(fast, given)) == (["mine"], [])
 
 
 def test_accounts_name_the_venue_and_short_bars_come_from_trades() -> None:

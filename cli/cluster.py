@@ -148,7 +148,7 @@ def send(event: Command, wait_s: float) -> int:
     return done.seq
 
 
-def money() -> str:
-    """Return what a book's accounts hold. Only a drill's own books, seen from its shell, have play money."""
+def money(*, is_testnet: bool) -> str:
+    """Return what a book's accounts hold. A drill's own books, seen from its shell, have play money too."""
     is_drill = DRILL_ADDRESS in os.environ and os.environ.get("QUORUM_KAFKA_NAMESPACE", "").startswith(DRILL_PREFIX)
-    return "play money" if is_drill else "REAL MONEY"
+    return "play money" if is_testnet or is_drill else "REAL MONEY"

@@ -36,7 +36,7 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     is_stale: bool
     """Whether a price is too old for risk to approve an entry."""
     real_money_at: tuple[str, ...] = ()
-    """Venues at which the book names an account."""
+    """Venues at which the book names an account, except testnets."""
 
 
 class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
@@ -141,7 +141,7 @@ def health_of(sources: Sources, source: Source) -> Health | None:
         status=state.status if status == "running" else status,
         now=now,
         lag=view.lag,
-        real_money_at=view.accounts,
+        real_money_at=view.real_money_at,
         data_age_ns=max(0, now - priced_at) if priced_at else None,
         is_stale=any(now >= each.stale_from for each in state.instruments),
     )

@@ -232,7 +232,8 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
-            say(f"  {money()} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
+            held = money(is_testnet=account.testnet)
+            say(f"  {held} at {venue}, while {'your executor' if account.kind == 'own' else executor} runs")
         if lines:
             changed.append(book)
     sys.stdout.flush()  # a service's log must show this now, not when `quorum live` ends

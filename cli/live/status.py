@@ -83,7 +83,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "book": view.book,
         "state": view.state(now),
         "instruments": view.instruments,
-        "real_money_at": view.accounts,
+        "real_money_at": view.real_money_at,
         "reason": reason_of(view, now),
         "command": view.command,
         "stopped": view.stopped,

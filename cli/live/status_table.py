@@ -54,7 +54,11 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
     for view in views:
         table.add_row(*_row(view, now))
     notes = [note for view in views for note in _notes(overview, view, now)]
-    real = [f"{view.book} trades {money()} at {', '.join(view.accounts)}" for view in views if view.accounts]
+    real = [
+        f"{view.book} trades {money(is_testnet=not view.real_money_at)} at {', '.join(view.accounts)}"
+        for view in views
+        if view.accounts
+    ]
     return Group(table, *(Text(printable(line), style="bold yellow") for line in real), *_marks(views), *notes)
 
 

@@ -37,6 +37,7 @@ class _Instrument(msgspec.Struct):
 
 class _Account(msgspec.Struct):
     kind: str = ""
+    testnet: bool = False
 
 
 class _Venue(msgspec.Struct):
@@ -90,7 +91,8 @@ class BookView(msgspec.Struct, kw_only=True):
     ticks: dict[str, Decimal | None] = {}
     """Tick sizes by instrument."""
     accounts: tuple[str, ...] = ()
-    """Venues at which the book trades real money."""
+    real_money_at: tuple[str, ...] = ()
+    """Venues at which the book names an account, and those of them that are no testnets."""
     reporting: tuple[str, ...] = ()
     """Those of them at which Quorum's executor trades. A user's own sends no reports."""
     executors: dict[str, ExecutorReported] = {}
@@ -109,6 +111,7 @@ class BookView(msgspec.Struct, kw_only=True):
         with suppress(*UNREADABLE):
             settings = msgspec.json.decode(event.settings, type=_Settings)
             self.accounts, self.instruments = tuple(settings.accounts), tuple(each.id for each in settings.instruments)
+            self.real_money_at = tuple(venue for venue, account in settings.accounts.items() if not account.testnet)
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS

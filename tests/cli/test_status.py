@@ -178,7 +178,14 @@ def test_shows_real_money_and_an_executor_that_is_missing_or_cut_off() -> None:
     assert books(overview)[0]["reason"] == "executor at binance: timed out"
 
 
-def test_only_a_drill_has_play_money(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_testnet_has_play_money() -> None:
+    overview = Overview()
+    overview.apply(event(BookChanged, 1, settings='{"accounts": {"bybit": {"testnet": true}}}'))
+    assert "b trades play money at bybit" in shown(overview)
+    assert not books(overview)[0]["real_money_at"]
+
+
+def test_a_drill_has_play_money_only_in_its_namespace(monkeypatch: pytest.MonkeyPatch) -> None:
     overview = Overview()
     overview.apply(event(BookChanged, 1, settings='{"accounts": {"binance": {}}}'))
     monkeypatch.setenv("QUORUM_DRILL", "http://127.0.0.1:1")

@@ -3,7 +3,8 @@
 The real executor and client libraries run against the test venue, on a simulated clock. Each request takes 50 ms, and
 no rate limit applies. A resting entry fills just after the executor has looked, which is the worst moment. The fault
 strikes the request that places the stop. Without the log, the worse of two fills counts: the one that finds the log
-gone, and one ten minutes later.
+gone, and one ten minutes later. A push takes 50 ms too, and finds the executor idle for its longest time. With
+`--polling` the WebSockets are down, as they always are for the market entry, where a push would race the answer.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from decimal import Decimal
 from typing import Any, cast
 
@@ -34,9 +36,17 @@ def until(rig: Rig, work: Callable[[], bool], is_done: Callable[[], bool]) -> bo
     return is_done()
 
 
-def gap_s(name: str, case: str) -> float | None:
+def fill(rig: Rig, quantity: int, *, is_pushed: bool) -> None:
+    """Fill the resting entry."""
+    rig.engine.fill(rig.engine.orders[1], Decimal(quantity))
+    if is_pushed:
+        rig.await_push()
+        rig.wait(REQUEST_S + IDLE_S)
+
+
+def gap_s(name: str, case: str, *, listens: bool = True) -> float | None:
     """Return the seconds from a fill to its stop, or None if none comes."""
-    with RIGS[name]() as rig:
+    with RIGS[name]() as rig, rig.listening() if listens and case != "market" else nullcontext() as has_pushes:
         engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
         calls: list[str] = []
         world.run(1)
@@ -68,7 +78,7 @@ def gap_s(name: str, case: str) -> float | None:
             calls.clear()
             until(rig, work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
             if limit:
-                engine.fill(engine.orders[1], Decimal(quantity))
+                fill(rig, quantity, is_pushed=bool(has_pushes))
             if case in CASES[3:]:
                 rig.faults.inject(cast("Fault", case), "place")
             if not until(rig, work, lambda: bool(engine.fills) and is_protected(world, world.key)):
@@ -84,6 +94,8 @@ def gap_s(name: str, case: str) -> float | None:
 if __name__ == "__main__":
     logging.disable(logging.WARNING)
     print(f"{'seconds':17}", *(f"{case:>11}" for case in CASES))
-    for venue in sys.argv[1:] or [name for name in RIGS if not name.startswith("direct")]:
-        row = (gap_s(venue, case) for case in CASES)
+    for venue in [each for each in sys.argv[1:] if each != "--polling"] or [
+        name for name in RIGS if not name.startswith("direct")
+    ]:
+        row = (gap_s(venue, case, listens="--polling" not in sys.argv) for case in CASES)
         print(f"{venue:17}", *(f"{'no stop':>11}" if each is None else f"{each:11.1f}" for each in row), flush=True)

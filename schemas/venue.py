@@ -40,6 +40,12 @@ class Market(Record, frozen=True, kw_only=True):
     has_stops: bool = True
     has_oco: bool = False
     has_reduce_only: bool = False
+    has_unique_ids: bool = False
+    """Whether it never takes a client order id twice, even after the first order has ended."""
+    amends_stops: bool = False
+    """Whether a resting stop can get another quantity and trigger, and keeps its ids."""
+    attaches_stops: bool = False
+    """Whether an entry can carry a reduce-only stop with its own client id, which rests once the entry has filled."""
     is_one_sided: bool = False
     """Whether it refuses a stop while an order on the other side is open, as a possible wash trade."""
     status: Literal["trading", "suspended", "delisted"] = "trading"
@@ -83,6 +89,9 @@ class Placement(Record, frozen=True, kw_only=True):
     trigger_price: Decimal | None = None
     time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
     reduce_only: bool = False
+    stop_id: str = ""
+    stop_price: Decimal | None = None
+    """Client order id and trigger of the stop that is attached to an entry."""
     send_by: int
     """The adapter must not send it later, by the local clock, and passes the limit on if the venue takes one."""
 
@@ -100,6 +109,8 @@ class OrderReport(Record, frozen=True, kw_only=True):
     filled: Decimal
     status: Literal["open", "filled", "canceled", "expired", "rejected"]
     reason: str = ""
+    trigger_price: Decimal | None = None
+    """Needed only where the market `amends_stops`."""
 
 
 class Refusal(Record, frozen=True, kw_only=True):

@@ -16,7 +16,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from decimal import localcontext
 
-from quorum.agents.common.money import CONTEXT, ZERO
+from msgspec.structs import replace
+
+from quorum.agents.common.money import CONTEXT, ZERO, plain
 from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades, unlogged
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
@@ -25,6 +27,7 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     SEND_WITHIN_NS,
+    Amendment,
     Backoff,
     InstrumentState,
     Order,
@@ -76,6 +79,8 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
     with localcontext(CONTEXT):
         if isinstance(given, m.Tick):
             state.now = state.asked_at = given.now
+            for key in given.pushed:
+                trades.on_push(state.instruments[key])
             commands = _on_tick(state)
         elif isinstance(given, m.Answer):
             state.now, state.turn = given.now, state.turn + 1
@@ -106,7 +111,7 @@ def _on_tick(state: State) -> list[m.Command]:
     for inst in state.instruments.values():
         if inst.unbooked:  # a trade may have waited long enough
             trades.book_trades(state, inst)
-        if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
+        if (inst.orders or inst.live or inst.forgotten or inst.releases or inst.actions) and not state.is_read_only:
             tasks += _duties(state, inst)
         if inst.is_listed:
             tasks += _questions(state, inst)
@@ -114,10 +119,18 @@ def _on_tick(state: State) -> list[m.Command]:
     ready = [task for task in tasks if _is_ready(state, task)]
     if not ready or state.now < state.pause.until:
         return []
-    what = min(ready, key=lambda task: _urgency(state, task)).what
+    return [_command(state, min(ready, key=lambda task: _urgency(state, task)))]
+
+
+def _command(state: State, task: Task) -> m.Command:
+    what = task.what
     if isinstance(what, list):
-        return [_place(state, what)]
-    return [_cancel(state, what) if isinstance(what, Placed) else what]
+        return _place(state, what)
+    if isinstance(what, Placed):
+        return _amend(state, what, task.instead) if task.instead and _may_amend(state, what) else _cancel(state, what)
+    if isinstance(what, m.Place):
+        state.instruments[m.instrument_of(what)].live[what.placements[0].id].is_repeated = True
+    return what
 
 
 def _duties(state: State, inst: InstrumentState) -> Iterable[Task]:
@@ -159,6 +172,7 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     if inst.releases:
         return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
     tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
+    tasks += unlogged.twins(inst)
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks):
         tasks += entries.tasks(state, inst)
@@ -220,8 +234,20 @@ def _cancel(state: State, placed: Placed) -> m.Cancel:
     for leg in (placed, state.instruments[placed.placement.instrument].live.get(placed.partner)):
         if leg:
             log.signal(state, leg, "cancel")
-            leg.find_at = 0
+            leg.find_at, leg.amendment = 0, None
     return m.Cancel(placed.placement, placed.venue_orders[-1] if placed.venue_orders else "")
+
+
+def _may_amend(state: State, placed: Placed) -> bool:
+    is_untouched = placed.is_steady and not (placed.booked or placed.partner or placed.order.is_triggered)
+    return is_untouched and state.instruments[placed.placement.instrument].market.amends_stops and not state.cut_off_at
+
+
+def _amend(state: State, placed: Placed, new: Amendment) -> m.Amend:
+    """Record a cancel, but first ask for the terms that make it unnecessary."""
+    log.signal(state, placed, "cancel", quantity=plain(max(new.quantity, placed.placement.quantity)))
+    placed.find_at, placed.amendment = 0, new
+    return m.Amend(replace(placed.placement, quantity=new.quantity, trigger_price=new.trigger_price))
 
 
 # Answers
@@ -232,10 +258,8 @@ def _on_answer(state: State, answer: m.Answer) -> None:
     if isinstance(result, Quote) and min(result.bid, result.ask) <= 0:  # an empty order book is no price
         result = m.Failure()
     _pace(state, command, result)
-    if isinstance(command, m.Cancel):  # repeated until a lookup shows the end, whatever the venue has answered
-        placed = state.instruments[command.placement.instrument].live[command.placement.id]
-        placed.cancels += 1
-        placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
+    if isinstance(command, m.Cancel | m.Amend):
+        reports.on_asked(state, command)
     is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
     if isinstance(result, m.Failure):
         if result.unreadable:

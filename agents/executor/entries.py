@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from decimal import Decimal
 
-from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, total
+from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.triggers import has_reached, level_of
 from quorum.agents.executor.log import accept, end
@@ -123,7 +123,22 @@ def _draft(inst: InstrumentState, order: Order, quantity: Decimal, price: Decima
         most = min(request.max_notional / ((held + quantity) * market.multiplier), price * (1 + market.price_band))
         return Draft(order, "limit", quantity, floor_to_step(most, market.tick_size), time_in_force="ioc")
     draft = Draft(order, "limit" if request.limit_price else "market", quantity, request.limit_price)
-    return draft._replace(time_in_force="post_only") if request.post_only else draft
+    return _with_stop(inst, draft._replace(time_in_force="post_only") if request.post_only else draft, price)
+
+
+def _with_stop(inst: InstrumentState, draft: Draft, price: Decimal) -> Draft:
+    """Attach its stop to an entry that will rest. Beside those of partial fills it is one too many, so there must be
+    no other position that it could close.
+    """
+    entry, limit, tick = draft.order, draft.limit_price, inst.market.tick_size
+    is_alone = not inst.position and all(each is entry or each.role != "entry" for each in inst.orders.values())
+    will_rest = limit and (price - limit) * SIGN[entry.request.side] > ZERO
+    if inst.market.attaches_stops and inst.is_guarded and is_alone and limit and will_rest:
+        for stop in _stops(inst, entry)[-1:]:
+            level = to_tick(level_of(stop.request, limit, tick) or ZERO, tick)
+            if level > ZERO and stop.left >= draft.quantity and not has_reached(stop.request, level, limit):
+                return draft._replace(stop=stop, stop_price=level)
+    return draft
 
 
 def _must_wait(state: State, inst: InstrumentState, order: Order) -> bool:

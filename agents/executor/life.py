@@ -1,8 +1,11 @@
-"""The life of a placement, one order at the venue, as a table. No placement is ever sent twice.
+"""The life of a placement, one order at the venue, as a table.
 
 sent ──▶ open ──▶ canceling ──▶ ending ──▶ ended      the venue has ended it, and its trades add up
  ├─────────┴──────────┴───────▶ missing ─▶ lost       the venue does not know it; it may still turn up
  └───────────────────────────────────────▶ refused    it never existed
+
+A stop that is being amended is `canceling`, and is `open` again once a lookup shows its new terms. In any doubt, and
+after a restart, it is therefore canceled.
 """
 
 from __future__ import annotations
@@ -11,7 +14,7 @@ from typing import Literal
 
 from quorum.schemas.events.placements import PlacementStatus
 
-Signal = Literal["seen_open", "seen_ended", "refusal", "cancel", "absent", "trades_read", "trades_add_up"]
+Signal = Literal["seen_open", "seen_ended", "refusal", "cancel", "amended", "absent", "trades_read", "trades_add_up"]
 """`absent`: the venue does not know the order, and was asked after the request could no longer arrive."""
 
 TRANSITIONS: dict[tuple[PlacementStatus, Signal], PlacementStatus] = {
@@ -23,6 +26,7 @@ TRANSITIONS: dict[tuple[PlacementStatus, Signal], PlacementStatus] = {
     ("open", "seen_ended"): "ending",
     ("open", "trades_add_up"): "ended",
     ("open", "absent"): "missing",
+    ("canceling", "amended"): "open",
     ("canceling", "seen_ended"): "ending",
     ("canceling", "trades_add_up"): "ended",
     ("canceling", "absent"): "missing",

@@ -8,6 +8,8 @@ from __future__ import annotations
 from decimal import Decimal
 from typing import Any
 
+from msgspec.structs import replace
+
 from quorum.agents.common.actions import book_action, new_level, new_lots, restated
 from quorum.agents.common.money import ZERO, plain, total
 from quorum.agents.common.order import PROTECTIVE, SIGN
@@ -78,6 +80,8 @@ def start(state: State, draft: Draft, name: str, send_by: int, partner: str = ""
         limit_price=draft.limit_price and plain(draft.limit_price),
         trigger_price=draft.trigger_price and plain(draft.trigger_price),
         partner=partner,
+        stop=draft.stop.request.id if draft.stop else "",
+        stop_price=draft.stop_price and plain(draft.stop_price),
     )
 
 
@@ -96,7 +100,9 @@ def end(state: State, order: Order, kind: type[OrderCanceled | OrderRejected | O
     write(state, kind, f"{name}/end", order.request.instrument, 0, cause=name, order=name, **why)
 
 
-def signal(state: State, placed: Placed, what: Signal, venue_order: str = "", reason: str = "") -> None:
+def signal(
+    state: State, placed: Placed, what: Signal, venue_order: str = "", reason: str = "", **terms: object
+) -> None:
     """Move a placement through the table of transitions. Record a new status, or a new id at the venue."""
     status, name = TRANSITIONS.get((placed.status, what), placed.status), placed.placement.id
     if venue_order in placed.venue_orders:
@@ -107,12 +113,14 @@ def signal(state: State, placed: Placed, what: Signal, venue_order: str = "", re
             PlacementChanged,
             f"{name}/{placed.changes}",
             placed.placement.instrument,
+            0,
             cause=name,
             placement=name,
             status=status,
             filled=plain(max(placed.reported, placed.booked)),
             venue_order=venue_order,
             reason=as_name(reason),
+            **terms,
         )
 
 
@@ -240,12 +248,16 @@ def _note_share(inst: InstrumentState, at: int) -> None:
 def _close(inst: InstrumentState, order_id: str) -> None:
     if order := inst.orders.pop(order_id, None):
         order.is_ended = True
+        if order.role == "stop":
+            inst.ended_stops[order_id] = order
+        if len(inst.ended_stops) > MAX_PAST:
+            del inst.ended_stops[next(iter(inst.ended_stops))]
     if order_id in inst.lots and not inst.lots[order_id].quantity:
         del inst.lots[order_id]
 
 
 def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None:
-    order = inst.orders[event.order]
+    order, stop = inst.orders.get(event.order) or inst.ended_stops[event.order], inst.orders.get(event.stop)
     placement = Placement(
         id=event.id,
         instrument=event.key,
@@ -256,9 +268,11 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
         trigger_price=event.trigger_price,
         time_in_force=event.time_in_force,
         reduce_only=order.request.reduce_only and inst.market.has_reduce_only,
+        stop_id=stop.attached_id(state.book) if stop else "",
+        stop_price=event.stop_price,
         send_by=event.send_by,
     )
-    inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at)
+    inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
     state.entries_today += order.role == "entry" and not order.placements
     order.placements += 1
     if order.is_limit_exit:  # the stops return before it is tried again
@@ -272,6 +286,10 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         return
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
     placed.changes += 1
+    if event.quantity:
+        trigger = event.trigger_price or placed.placement.trigger_price
+        placed.placement = replace(placed.placement, quantity=event.quantity, trigger_price=trigger)
+        placed.order = inst.orders.get(event.order, placed.order)
     if event.status in ("open", "ending"):
         placed.order.has_reached_venue = True
     if event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one

@@ -24,6 +24,12 @@ class Cancel(Struct, frozen=True):
     venue_order: str
 
 
+class Amend(Struct, frozen=True):
+    """Ask the venue to give a resting stop the quantity and the trigger of `placement`."""
+
+    placement: Placement
+
+
 class Find(Struct, frozen=True):
     """Look an order up by its client id."""
 
@@ -71,9 +77,8 @@ class ReadHoldings(Struct, frozen=True):
     """Read balances and positions."""
 
 
-Command = (
-    Place | Cancel | Find | Identify | ReadMarkets | ReadQuote | ReadOrders | ReadTrades | ReadFunding | ReadHoldings
-)
+Change = Place | Cancel | Amend
+Command = Change | Find | Identify | ReadMarkets | ReadQuote | ReadOrders | ReadTrades | ReadFunding | ReadHoldings
 
 
 def instrument_of(command: Command) -> str:
@@ -86,6 +91,8 @@ class Tick(Struct, frozen=True):
     """The time, in ns. The driver is ready for the next command."""
 
     now: int
+    pushed: tuple[str, ...] = ()
+    """Instruments in which the venue has announced a trade since the last tick."""
 
 
 class Pause(Struct, frozen=True):

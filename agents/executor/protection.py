@@ -3,7 +3,8 @@
 The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
-moves or may be lost, and when the venue keeps failing to cancel the stop or to take the exit.
+moves, is attached or may be lost, and when the venue keeps failing to cancel the stop or to take the exit. On spot,
+the balance does the same for a stop that may be lost.
 
 So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
 immediate-or-cancel order whenever the price is at its limit.
@@ -19,13 +20,14 @@ from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_t
 from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
 from quorum.agents.common.triggers import level_of
 from quorum.agents.executor.log import accept, end, report, write
-from quorum.agents.executor.messages import ReadQuote
+from quorum.agents.executor.messages import Place, ReadQuote
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,
     MAX_FAILURES,
     MAX_LOST,
     POLL_NS,
     WATCH_NS,
+    Amendment,
     Difference,
     InstrumentState,
     Order,
@@ -276,7 +278,9 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     active = covers(inst)
     closer, quantity = _closer(state, inst, active)
     stops = [cover for cover in active if cover.order.role == "stop"]
-    if inst.may_close and not _is_suspended(inst):  # no stop makes room for an order that cannot be sent
+    awaited = (p for p in inst.live.values() if p.may_be_lost and not inst.is_guarded)
+    is_blocked = _is_suspended(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
+    if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
         stops = [each for each in stops if not (each.order.is_triggered or _displaces(inst, closer, each.order))]
     for placed in inst.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
@@ -284,18 +288,27 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
             if stop is None or not any(
                 cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops
             ):
-                yield Task(Rank.CANCEL, placed)
+                yield Task(Rank.CANCEL, placed, instead=_moved(inst, placed, stops))
         elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
             yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if inst.may_close:
         if closer and quantity and _has_room(inst, closer, quantity):
             yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
         for cover in (each for each in stops if inst.market.has_stops and not each.order.is_triggered):
-            yield from rest(inst, cover, active)
+            yield from rest(state, inst, cover, active)
     yield from _rest_limits(state, inst, active, closer, quantity)
     if (held := _held_limits(state, inst)) or active:
         every = POLL_NS if not held and all(rests(inst, cover) for cover in active) else WATCH_NS
         yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
+
+
+def _moved(inst: InstrumentState, placed: Placed, stops: list[Cover]) -> Amendment | None:
+    """Return the terms under which a placement would serve the stop that replaces its own."""
+    for order, quantity, trigger in stops if inst.may_close and not inst.is_guarded else ():
+        lacking = quantity - total(each.left for each in inst.placed(order))
+        if order.request.replaces == placed.order.request.id and placed.left <= lacking:
+            return Amendment(order, placed.left, trigger)
+    return None
 
 
 def _at_once(order: Order, quantity: Decimal) -> Draft:
@@ -365,7 +378,7 @@ def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
     if not in_the_way:
         return quantity <= _free(inst, side) or _may_overlap(inst, closer)
     spares_no_lot = closer.role == "exit" or inst.closable(side) - quantity < inst.market.lot_size
-    is_stuck = all(placed.status == "canceling" and placed.cancels >= MAX_CANCELS for placed in in_the_way)
+    is_stuck = all(p.may_be_lost or (p.status == "canceling" and p.cancels >= MAX_CANCELS) for p in in_the_way)
     return inst.is_guarded and spares_no_lot and is_stuck
 
 
@@ -380,13 +393,14 @@ def _free(inst: InstrumentState, side: Side) -> Decimal:
     return inst.closable(side) - total(p.left for p in _closing(inst, side) if not _may_overlap(inst, p.order))
 
 
-def rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
+def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
-    if inst.is_guarded and len(inst.lots) == 1:  # one that may be lost is not waited for; if it turns up, one goes
-        leaving += [p for p in slices if p.order is stop and p.status == "sent" and p.found_at > p.changed_at][:1]
+    if inst.may_repeat_stop:  # one that may be lost is not waited for; if it turns up, one goes
+        leaving += [p for p in slices if p.order is stop and p.may_be_lost][:1]
+    yield from _repairs(state, inst, cover)
     slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)
     if lacking >= ZERO and not (lacking := floor_to_step(lacking, inst.market.lot_size)):
@@ -398,7 +412,9 @@ def rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[T
             smallest = min(slices, key=lambda placed: placed.left)
             grown = _tradable(inst, smallest.left + max(lacking, ZERO), cover.trigger)
             if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
-                yield Task(Rank.CANCEL, smallest)
+                size = _tradable(inst, max(smallest.left + lacking, ZERO), cover.trigger)
+                fits = size and smallest.order is stop and lacking <= max(_free(inst, stop.request.side), ZERO)
+                yield Task(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if fits else None)
     elif lacking <= _free(inst, stop.request.side) + total(placed.left for placed in leaving):
         drafts = [Draft(stop, "stop", lacking, trigger_price=cover.trigger)]
         for target, quantity, trigger in active if inst.market.has_oco and not stop.failures else ():
@@ -410,6 +426,17 @@ def rest(inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[T
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
         yield Task(Rank.PROTECT, drafts, max(stop.retry_at, _blocked_until(inst)))
+
+
+def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:
+    """Send a stop again where the venue takes its id only once. Cancel one that was attached for another fill price."""
+    for placed in inst.placed(cover.order):
+        placement = placed.placement
+        may_repeat = inst.market.has_unique_ids and state.now < placement.send_by and not placed.partner
+        if may_repeat and placed.may_be_lost and not placed.is_repeated:
+            yield Task(Rank.PROTECT, Place((placement,)))
+        elif placement.trigger_price != cover.trigger and placement.id == cover.order.attached_id(state.book):
+            yield Task(Rank.CANCEL, placed)
 
 
 def _blocked_until(inst: InstrumentState) -> int:

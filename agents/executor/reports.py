@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from quorum.agents.common.money import plain
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import accept, end, signal
-from quorum.agents.executor.messages import Find
+from quorum.agents.executor.messages import Amend, Cancel, Find
 from quorum.agents.executor.state import (
     MAX_FAILURES,
     MAX_LOST,
@@ -31,10 +32,20 @@ def on_placed(state: State, placements: Sequence[Placement], result: list[OrderR
     for placement in placements:
         placed = inst.live[placement.id]
         if isinstance(result, Refusal):
-            if result.kind != "duplicate":
+            if result.kind != "duplicate" and not placed.is_repeated:  # the first request may still arrive
                 _refuse(state, inst, placed, result)
         elif listed := next((each for each in result if each.id == placement.id), None):
             _see(state, inst, placed, listed)
+
+
+def on_asked(state: State, command: Cancel | Amend) -> None:
+    """Time the next cancel. It is sent unless a lookup shows the end or the new terms, whatever the answer was."""
+    inst, name = state.instruments[command.placement.instrument], command.placement.id
+    placed = inst.live.get(name) or inst.past[name]
+    placed.cancels += isinstance(command, Cancel)
+    placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
+    if name in inst.past:  # only the list shows a twin
+        inst.orders_at = 0
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
@@ -115,6 +126,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     if listed.status == "rejected" and placed.status == "sent" and not listed.filled:
         _refuse(state, inst, placed, Refusal(kind="invalid", reason=listed.reason or "rejected by the venue"))
         return
+    _compare_terms(state, inst, placed, listed)
     accept(state, placed.order, listed.venue_order)
     if placed.status == "sent":
         placed.order.unplaced = 0
@@ -143,6 +155,24 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     placed.find_at = NEVER
 
 
+def _compare_terms(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport) -> None:
+    """Record an amendment that has taken effect, and notice one that someone else has made."""
+    if (
+        listed.status != "open"
+        or listed.filled
+        or placed.booked
+        or not (listed.trigger_price and inst.market.amends_stops)
+    ):
+        return
+    new, terms = placed.amendment, (listed.quantity, listed.trigger_price)
+    if placed.status == "open":
+        inst.is_contested |= terms != (placed.placement.quantity, placed.placement.trigger_price)
+    elif placed.status == "canceling" and new and new.order.is_wanted and terms == (new.quantity, new.trigger_price):
+        quantity, trigger = plain(new.quantity), plain(new.trigger_price)
+        signal(state, placed, "amended", order=new.order.request.id, quantity=quantity, trigger_price=trigger)
+        placed.amendment, placed.cancel_at = None, 0
+
+
 def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:
     order = placed.order
     signal(state, placed, "refusal", reason=refusal.reason)
@@ -159,6 +189,8 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
     inst.doubt()  # the position may be smaller than it seems
     if inst.market.status == "suspended":  # nothing is given up for that
         order.retry_at = state.now + RECONCILE_NS
+    elif refusal.kind == "funds" and any(each.may_be_lost for each in inst.live.values()):
+        order.retry_at = state.now + WATCH_NS  # that one may have arrived, and locks the coins
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:

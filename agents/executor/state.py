@@ -90,6 +90,10 @@ class Order(Struct, eq=False):
         """Return the client order id of its next placement without the log."""
         return sealed(book, f"{self._unlogged_stem}{self.unlogged:06x}")
 
+    def attached_id(self, book: str) -> str:
+        """Return the client order id under which it is attached to its entry."""
+        return sealed(book, derived_id(self.request.id, "attached", 0))
+
     def unlogged_number(self, book: str, name: str) -> int:
         """Return the number, from 0, of its unlogged placement with a client order id; -1 for any other id."""
         is_own = name.startswith(self._unlogged_stem) and sealed(book, name) == name
@@ -131,6 +135,14 @@ class Order(Struct, eq=False):
         return self.request.protects or self.request.id
 
 
+class Amendment(Struct, frozen=True):
+    """New terms of a resting stop, and the order that it then carries out."""
+
+    order: Order
+    quantity: Decimal
+    trigger_price: Decimal
+
+
 class Placed(Struct, eq=False):
     """A placement and its progress."""
 
@@ -144,6 +156,8 @@ class Placed(Struct, eq=False):
     changed_at: int = 0
     booked: Decimal = ZERO
     """Sum of its trades."""
+    stop: Order | None = None
+    """The stop that is attached to it."""
 
     reported: Decimal = ZERO
     """Quantity that the venue reports as filled."""
@@ -155,6 +169,15 @@ class Placed(Struct, eq=False):
     found_at: int = 0
     found_turn: int = 0
     """Time and `State.turn` of the latest lookup."""
+    amendment: Amendment | None = None
+    """What the venue has been asked for, as long as no cancel has followed."""
+    is_repeated: bool = False
+    """Whether it has been sent again under the same id."""
+
+    @property
+    def may_be_lost(self) -> bool:
+        """Whether it is a stop that got no answer, and that a lookup has not found."""
+        return self.placement.order_type == "stop" and self.status == "sent" and self.found_at > self.changed_at
 
     @property
     def left(self) -> Decimal:
@@ -193,6 +216,8 @@ class InstrumentState(Struct):
     market: Market
     orders: dict[str, Order] = {}
     """Open orders, in the order of arrival."""
+    ended_stops: dict[str, Order] = {}
+    """The latest stop orders that have ended. An unlogged or attached placement of theirs may still turn up."""
     live: dict[str, Placed] = {}
     past: dict[str, Placed] = {}
     """The latest placements that have ended or are lost."""
@@ -230,11 +255,16 @@ class InstrumentState(Struct):
     is_stale: bool = True
     """Whether trades must be read before the position is relied on."""
     trades_at: int = 0
+    traded_at: int = 0
     traded_turn: int = 0
-    """`State.turn` of the latest list of trades."""
+    """Time and `State.turn` of the latest list of trades."""
+    is_pushed: bool = False
+    """Whether the venue has announced a trade since."""
     orders_at: int = 0
     listed_turn: int = -1
     """`State.turn` of the latest list of open orders."""
+    unrecorded: dict[str, Placement] = {}
+    """Stops that this process has sent without the log, and has not looked up since."""
     adopted_at: int = 0
     """When an unlogged stop was last found."""
     is_contested: bool = False
@@ -329,6 +359,11 @@ class InstrumentState(Struct):
     def is_guarded(self) -> bool:
         """Whether reduce-only keeps closing orders within the book's position, because the owner has none."""
         return self.market.has_reduce_only and not self.other
+
+    @property
+    def may_repeat_stop(self) -> bool:
+        """Whether a second stop for the same entry could trade nothing but that entry's position."""
+        return len(self.lots) == 1 and (self.is_guarded or (self.market.kind == "spot" and self.takes_unlogged_stops))
 
     @property
     def takes_unlogged_stops(self) -> bool:

@@ -7,7 +7,7 @@ from enum import IntEnum, auto
 from typing import Literal, NamedTuple
 
 from quorum.agents.executor.messages import Command
-from quorum.agents.executor.state import Order, Placed
+from quorum.agents.executor.state import Amendment, Order, Placed
 from quorum.schemas.events.execution import OrderType
 
 
@@ -32,6 +32,8 @@ class Draft(NamedTuple):
     limit_price: Decimal | None = None
     trigger_price: Decimal | None = None
     time_in_force: Literal["gtc", "ioc", "post_only"] = "gtc"
+    stop: Order | None = None
+    stop_price: Decimal | None = None
 
 
 class Task(NamedTuple):
@@ -40,3 +42,5 @@ class Task(NamedTuple):
     rank: Rank
     what: list[Draft] | Placed | Command
     due: int = 0
+    instead: Amendment | None = None
+    """What would make the cancel of a stop unnecessary."""

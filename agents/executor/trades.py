@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.executor.log import report, signal, write
+from quorum.agents.executor.log import report, signal, start, write
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
     OVERLAP_NS,
@@ -27,6 +27,7 @@ from quorum.agents.executor.state import (
     covered,
     sealed,
 )
+from quorum.agents.executor.tasks import Draft
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.events.execution import EXTERNAL, FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.events.placements import OtherHoldingChanged
@@ -34,6 +35,14 @@ from quorum.schemas.venue import FundingReport, TradeReport
 
 IDENTIFY_NS = 5 * NS_PER_S
 """Time that a venue gets to link a trade to the stop that caused it."""
+PUSHED_NS = NS_PER_S // 4
+"""Shortest interval between lists of trades that pushes ask for."""
+
+
+def on_push(inst: InstrumentState) -> None:
+    """Bring the next list of trades forward. A push books nothing, so one that is lost or false costs only time."""
+    if inst.live:
+        inst.is_pushed, inst.trades_at = True, min(inst.trades_at, inst.traded_at + PUSHED_NS)
 
 
 def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
@@ -49,11 +58,12 @@ def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]
             if name not in inst.unbooked and _placement_of(inst, trade) is None:
                 inst.seek()
             inst.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
-    inst.traded_turn = state.turn
+    is_behind = inst.is_pushed and not inst.unbooked and any(p.order.role == "entry" for p in inst.live.values())
+    inst.traded_at, inst.traded_turn, inst.is_pushed = state.now, state.turn, False
     book_trades(state, inst)
     inst.is_stale = False
     waiting = [placed.changed_at for placed in inst.live.values() if placed.reported > placed.booked]
-    inst.trades_at = state.again_at(max(waiting)) if waiting else state.now + POLL_NS
+    inst.trades_at = state.again_at(max(waiting)) if waiting else state.now + (NS_PER_S if is_behind else POLL_NS)
     if inst.is_steady:
         inst.trades_until = max(inst.trades_until, state.asked_at)
         inst.client_ids = {order.venue_order: order.id for order in inst.forgotten or ()}
@@ -81,6 +91,8 @@ def book_trades(state: State, inst: InstrumentState) -> None:
     for name, seen in sorted(inst.unbooked.items(), key=lambda item: (item[1].trade.at, len(item[0]), item[0])):
         placed = _placement_of(inst, seen.trade)
         if placed:
+            if seen.trade.quantity >= placed.left:
+                record_attached(state, inst, placed, placed.placement.quantity)
             _book(state, inst, name, seen.trade, placed)
         elif _is_unattributed(state, inst, seen):
             break
@@ -90,6 +102,13 @@ def book_trades(state: State, inst: InstrumentState) -> None:
     for placed in list(inst.live.values()):
         if placed.booked >= (placed.reported if placed.status == "ending" else placed.placement.quantity):
             signal(state, placed, "trades_add_up")
+
+
+def record_attached(state: State, inst: InstrumentState, entry: Placed, quantity: Decimal) -> None:
+    """Record the stop that is attached to an entry, if any, as sent. It is then looked up like any other."""
+    stop, name = entry.stop, entry.placement.stop_id
+    if stop and not inst.known(name) and (not stop.is_ended or stop.request.id in inst.ended_stops):
+        start(state, Draft(stop, "stop", quantity, trigger_price=entry.placement.stop_price), name, state.now)
 
 
 def to_identify(state: State, inst: InstrumentState) -> Iterator[Placed]:

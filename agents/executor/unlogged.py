@@ -9,13 +9,14 @@ the other. Venues forget canceled orders, so the search goes on while an open or
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from decimal import Decimal
 
 from msgspec.structs import replace
 
 from quorum.agents.common.money import to_tick
 from quorum.agents.common.triggers import level_of
-from quorum.agents.executor import log, protection, reports
-from quorum.agents.executor.messages import Command, Find, Place, ReadOrders, ReadTrades
+from quorum.agents.executor import log, protection, reports, trades
+from quorum.agents.executor.messages import Cancel, Command, Find, Place, ReadOrders, ReadTrades
 from quorum.agents.executor.state import (
     MAX_FAILURES,
     OVERLAP_NS,
@@ -23,7 +24,9 @@ from quorum.agents.executor.state import (
     SEND_WITHIN_NS,
     Backoff,
     InstrumentState,
+    Order,
     State,
+    sealed,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.venue import OrderReport, Placement
@@ -41,7 +44,8 @@ def cut_off(copy: State, unsent: Sequence[Command]) -> State:
     copy.cut_off_at = copy.now
     copy.turn += 1  # no earlier answer counts as the latest
     for placement in (each for command in unsent if isinstance(command, Place) for each in command.placements):
-        del copy.instruments[placement.instrument].live[placement.id]
+        if not (live := copy.instruments[placement.instrument].live)[placement.id].is_repeated:
+            del live[placement.id]
     for inst in copy.instruments.values():
         inst.is_contested = False
     suspect(copy)
@@ -71,7 +75,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         stop = cover.order
         if stop.role == "stop" and stop.unlogged_id(state.book) not in inst.live:
             yield from (Task(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing)
-            for task in protection.rest(inst, cover, []):
+            for task in protection.rest(state, inst, cover, []):
                 yield task._replace(what=_next_look(state, inst) or task.what)
 
 
@@ -85,9 +89,14 @@ def _next_look(state: State, inst: InstrumentState) -> Command | None:
 # Finding them
 
 
-def suspect(state: State) -> None:
-    """Have the venue asked about whatever may have been done without the log."""
+def suspect(state: State, sent: Sequence[Command] = ()) -> None:
+    """Have the venue asked about whatever may have been done without the log. `sent` is what this process has done."""
+    for placement in (each for command in sent if isinstance(command, Place) for each in command.placements):
+        if not (inst := state.instruments[placement.instrument]).known(placement.id):
+            inst.unrecorded[placement.id] = placement
     for inst in state.instruments.values():
+        for placed in inst.live.values():  # a cancel may be under way
+            placed.amendment = None
         inst.seek()
         inst.doubt()
         inst.orders_at = 0
@@ -98,10 +107,7 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
     if not (inst.orders_at or state.cut_off_at) and inst.unsought():  # the list shows how far to search
         yield ReadOrders(inst.market.instrument)
     for order in inst.unsought():
-        request, tick = order.request, inst.market.tick_size
-        lot = inst.lots.get(order.lot)
-        earlier = (each.placement.trigger_price for each in inst.past.values() if each.order is order)
-        level = level_of(request, lot.first_price if lot else None, tick) or next(filter(None, earlier), tick)
+        request = order.request
         yield Find(
             Placement(
                 id=order.unlogged_id(state.book),
@@ -109,24 +115,34 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
                 side=request.side,
                 order_type="stop",
                 quantity=request.quantity,
-                trigger_price=to_tick(level, tick),
+                trigger_price=_trigger(inst, order),
                 send_by=request.observed_at,  # adapters search the venue's history from here on
             )
         )
+
+
+def _trigger(inst: InstrumentState, stop: Order) -> Decimal:
+    """Return a stop's trigger, or one tick if that can no longer be known."""
+    tick, lot = inst.market.tick_size, inst.lots.get(stop.lot)
+    earlier = (each.placement.trigger_price for each in inst.past.values() if each.order is stop)
+    level = level_of(stop.request, lot.first_price if lot else None, tick) or next(filter(None, earlier), tick)
+    return to_tick(level, tick)
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
     """Record an unlogged stop that a lookup has found or a later one implies. It is then like any other."""
     inst = state.instruments[placement.instrument]
     for order in [each for each in inst.unsought() if each.unlogged_id(state.book) == placement.id]:
-        is_used = any(order.unlogged_number(state.book, name) >= order.unlogged for name in inst.client_ids.values())
-        is_new = (listed is not None or is_used) and not inst.known(placement.id)
+        own = inst.unrecorded.pop(placement.id, None)
+        placement, names = own or placement, (*inst.client_ids.values(), *inst.unrecorded)
+        is_used = any(order.unlogged_number(state.book, name) >= order.unlogged for name in names)
+        is_new = bool(listed or is_used or own) and not inst.known(placement.id)
         order.is_unsought = listed is not None or is_new
         if is_new:
             quantity = listed.quantity if listed and listed.quantity else placement.quantity
             draft = Draft(order, "stop", quantity, trigger_price=placement.trigger_price)
             log.start(state, draft, placement.id, placement.send_by)
-            if listed is None:
+            if listed is None and is_used:
                 log.signal(state, inst.live[placement.id], "absent", reason="the venue does not know the order")
             inst.forgotten = inst.forgotten and [each for each in inst.forgotten if each.id != placement.id]
             inst.adopted_at = state.now
@@ -141,11 +157,34 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
 
 def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderReport]) -> None:
     """Apply the list of open orders. It also answers the lookups of the unlogged stops in it, which may be failing."""
+    for listed in listing:
+        if listed.quantity and not inst.known(listed.id) and sealed(state.book, listed.id) == listed.id:
+            _record_unexpected(state, inst, listed)
     reports.on_open_orders(state, inst, listing)
     for listed in sorted(inst.forgotten or (), key=lambda each: each.id):  # a stop order's ids sort by their number
         for lookup in list(lookups(state, inst)):
             if isinstance(lookup, Find) and lookup.placement.id == listed.id:
                 on_found(state, lookup.placement, listed)
+
+
+def _record_unexpected(state: State, inst: InstrumentState, listed: OrderReport) -> None:
+    """Record an attached stop before its entry is seen to be filled, or an unlogged one whose order has ended."""
+    for entry in (*inst.live.values(), *inst.past.values()):
+        if entry.placement.stop_id == listed.id:
+            trades.record_attached(state, inst, entry, listed.quantity)
+            inst.adopted_at = state.now
+            inst.doubt()
+    for order in () if state.cut_off_at else inst.ended_stops.values():
+        if order.unlogged_number(state.book, listed.id) >= 0:
+            draft = Draft(order, "stop", listed.quantity, trigger_price=listed.trigger_price or _trigger(inst, order))
+            log.start(state, draft, listed.id, order.request.observed_at)
+
+
+def twins(inst: InstrumentState) -> Iterator[Task]:
+    """Yield cancels of open stops whose id has ended, because two executors without the log have both used it."""
+    for listed in inst.forgotten or ():
+        if (first := inst.past.get(listed.id)) and first.placement.order_type == "stop":
+            yield Task(Rank.CANCEL, Cancel(first.placement, listed.venue_order), first.cancel_at)
 
 
 def is_catching_up(state: State, inst: InstrumentState) -> bool:

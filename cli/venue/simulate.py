@@ -42,6 +42,7 @@ def simulate(
 
     Example: quorum venue simulate binance --market ETH/USDT=3000 --fault lost_after=0.1
     """
+    from quorum.testkit.venue.pushes import pushes_at
     from quorum.testkit.venue.server import serve
     from quorum.testkit.venue.simulation import Simulation
     from quorum.testkit.venue.tws import Gateway
@@ -65,7 +66,9 @@ def simulate(
                 control = stack.enter_context(serve(simulation.answer))
             else:
                 simulation.invent_past()
-                url = control = stack.enter_context(serve(simulation.answer, port))
+                url = control = stack.enter_context(
+                    serve(simulation.answer, port, pushes_at(exchange, simulation.engine))
+                )
         except OSError as error:
             raise VenueError(f"cannot listen on port {port}: {error.strerror}; choose another --port") from None
         typer.echo(f"Simulating {exchange} at {url}")

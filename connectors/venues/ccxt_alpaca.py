@@ -103,6 +103,7 @@ class AlpacaVenue(TableVenue):
             lot_size=Decimal(1),
             tick_size=Decimal("0.01"),
             lookup_s=self.LOOKUP_S,
+            has_unique_ids=True,
             is_one_sided=True,
             status="trading" if listing["tradable"] else "suspended",
         )

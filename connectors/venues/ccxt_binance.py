@@ -24,6 +24,7 @@ RECV_WINDOW_MS = 10_000
 
 class _Binance(CcxtVenue):
     BURST_S = 15.0  # limits are per minute
+    HAS_PUSHES = True
     LOOKUP_S = 1
     OPEN = (*CcxtVenue.OPEN, "PENDING_NEW")
     TESTNET = "enable_demo_trading"

@@ -32,6 +32,8 @@ class BybitVenue(TableVenue):
     """Spot or linear perpetuals in one-way mode: `exchange: bybit`."""
 
     BURST_S = 1.0
+    HAS_PUSHES = HAS_UNIQUE_IDS = True
+    AMENDS_STOPS = "spot", "swap"
     IN_FLIGHT_S = 30  # a request expires after 5 s, and is then processed asynchronously
     SPAN_MS = 7 * DAY_MS
     TESTNET = "enable_demo_trading"
@@ -40,6 +42,7 @@ class BybitVenue(TableVenue):
         "place spot": Call("privatePostV5OrderCreate", _SPOT),
         "place stop": Call("privatePostV5OrderCreate", _STOP),
         "place stop spot": Call("privatePostV5OrderCreate", _SPOT | _LOCKING),
+        "amend": Call("privatePostV5OrderAmend", _NAMED | {"qty": "$quantity", "triggerPrice": "$trigger"}),
         "cancel": Call("privatePostV5OrderCancel", _NAMED),
         "cancel stop spot": Call("privatePostV5OrderCancel", _NAMED | _LOCKING),
         "find": Call("privateGetV5OrderRealtime", _NAMED, _LIST),
@@ -57,7 +60,7 @@ class BybitVenue(TableVenue):
         "any": {"symbol": "symbol"},
         "placed": {"number": "result.orderId"},
         "order": {"id": "orderLinkId|", "number": "orderId", "side": "side", "status": "orderStatus"}
-        | {"quantity": "qty", "filled": "cumExecQty", "reason": "rejectReason|"},
+        | {"quantity": "qty", "filled": "cumExecQty", "reason": "rejectReason|", "trigger": "triggerPrice|"},
         "trade": {"id": "execId", "number": "orderId", "side": "side", "quantity": "execQty", "price": "execPrice"}
         | {"fee": "execFee", "currency": "feeCurrency|", "liquidity": "isMaker", "type": "execType", "at": "execTime"},
         "funding": {"id": "execId", "paid": "execFee", "at": "execTime"},
@@ -90,6 +93,7 @@ class BybitVenue(TableVenue):
 
     def _configure(self) -> None:
         self.exchange.has["fetchCurrencies"] = False
+        self.exchange.options |= {"enableUnifiedAccount": True, "enableUnifiedMargin": False}  # or ccxt.pro asks
         self.exchange.options["fetchMarkets"] = {"types": ["spot" if self._is_spot else "linear"]}
 
     def _access(self) -> Access:
@@ -120,15 +124,21 @@ class BybitVenue(TableVenue):
         return replace(super()._market(instrument, listing), max_quantity=exact(most), price_band=NARROW_BAND)
 
     def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
+        self._check_trigger(placements[0])
+        return super()._place(placements)
+
+    def _amend(self, placement: Placement) -> None:
+        self._check_trigger(placement)
+        super()._amend(placement)
+
+    def _check_trigger(self, order: Placement) -> None:
         """Refuse a spot stop whose price has passed. It has no direction, and would wait for the price to come back."""
-        (order,) = placements
         if self._is_spot and (trigger := order.trigger_price):
             last = None
             with suppress(ccxt.BaseError, LookupError, ArithmeticError):  # an unchecked stop is better than none
                 last = exact(self._rows("quote", order.instrument)[0]["lastPrice"])
             if last and (last <= trigger if order.side == "sell" else last >= trigger):
                 raise ccxt.OrderImmediatelyFillable(f"the last price, {last}, has reached the stop at {trigger}")
-        return super()._place(placements)
 
     def _values(self, instrument: str, order: Placement | None) -> Row:
         return super()._values(instrument, order) | {"direction": order and {"buy": 1, "sell": 2}[order.side]}

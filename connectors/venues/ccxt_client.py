@@ -123,6 +123,10 @@ class Client:
             return Refusal(kind="would_trigger" if has_trigger else "would_take", reason=reason)
         return Refusal(kind="funds" if isinstance(error, ccxt.InsufficientFunds) else "invalid", reason=reason)
 
+    def address(self, url: str) -> str:
+        """Return where a request goes for which ccxt has built an address."""
+        return f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}" if self._url else url
+
     def focus(self, row: Mapping[str, object]) -> None:
         """Quote only this row of the answer in an error. An alert has no room for a page."""
         self.answer = str({name: value for name, value in _masked(row).items() if value not in ("", None)})
@@ -140,7 +144,7 @@ class Client:
         answer = " ".join(self._credentials.scrub(answer).split())[:MAX_ANSWER_CHARS]
         return UnreadableError(f"an answer is not understood ({self.describe(error)[:100]}): {answer}")
 
-    def describe(self, error: Exception) -> str:
+    def describe(self, error: BaseException) -> str:
         """Return an error in one line, without keys and signatures."""
         if isinstance(error, VenueError):
             return str(error)
@@ -175,8 +179,7 @@ class Client:
             raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
         if is_order and not self._statuses:
             self._statuses.append(None)
-        if self._url:
-            url = f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}"
+        url = self.address(url)
         response = self._transmit(method, url, allow_redirects=False, **more)
         body = response.content.decode(errors="replace")
         self.status, self.answer = response.status_code, body if response.ok else ""

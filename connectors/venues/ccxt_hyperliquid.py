@@ -44,6 +44,7 @@ class HyperliquidVenue(TableVenue):
     """Spot or the main perpetuals, in a main account: `exchange: hyperliquid`."""
 
     BURST_S = 30.0  # limits are per minute
+    HAS_PUSHES = True
     IN_FLIGHT_S = 20  # an order carries its `send_by`
     TESTNET = "set_sandbox_mode"
     CALLS: ClassVar = {

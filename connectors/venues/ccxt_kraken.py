@@ -15,7 +15,14 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue, Row
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.venue import Access, Market, OrderReport, Placement
 
-PERMISSIONS = {"query-funds", "query-open-trades", "query-closed-trades", "modify-trades", "close-trades"}
+PERMISSIONS = {
+    "query-funds",
+    "query-open-trades",
+    "query-closed-trades",
+    "modify-trades",
+    "close-trades",
+    "create-ws-token",
+}
 MIN_DEADLINE_MS, MAX_DEADLINE_MS = 5_000, 55_000
 """Kraken takes a deadline that is 2 to 60 s ahead, and tells its time only in whole seconds."""
 
@@ -24,7 +31,8 @@ class KrakenVenue(CcxtVenue):
     """A spot account: `exchange: kraken`."""
 
     BURST_S = 36.0  # the lowest tier allows 15 calls at once and one more every 3 s
-    HAS_STOPS = True
+    HAS_STOPS = HAS_PUSHES = True
+    AMENDS_STOPS = ("spot",)
     REFUSALS: ClassVar[Mapping[str, str]] = {
         "cl_ord_id not unique": "duplicate",
         "Post only order": "would_take",
@@ -70,6 +78,10 @@ class KrakenVenue(CcxtVenue):
             "oflags": "fciq",  # charge the fee in the quote currency, in which trades state it either way
         }
 
+    def _amend(self, placement: Placement) -> None:
+        terms = {"order_qty": f"{placement.quantity:f}", "trigger_price": f"{placement.trigger_price:f}"}
+        self.exchange.privatePostAmendOrder({"cl_ord_id": str(UUID(placement.id))} | terms)
+
     def _find(self, placement: Placement) -> OrderReport | None:
         for fetch in (self.exchange.fetch_open_orders, self.exchange.fetch_closed_orders):
             for row in reversed(fetch(params={"clientOrderId": str(UUID(placement.id))})):
@@ -79,6 +91,8 @@ class KrakenVenue(CcxtVenue):
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         report = super()._report(instrument, row)
+        if (terms := row["info"].get("descr") or {}).get("ordertype") == "stop-loss":
+            report = replace(report, trigger_price=exact(terms["price"]))
         id = "" if report.id == str(row["info"].get("userref")) else report.id  # ccxt falls back on it, usually 0
         return replace(report, id=id.replace("-", ""), reason=row["info"].get("reason") or "")
 

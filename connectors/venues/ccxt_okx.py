@@ -20,6 +20,8 @@ _MARKET: Row = {"instId": "$symbol"}
 _ORDER = _MARKET | {"tdMode": "$mode", "side": "$side", "sz": "$quantity", "reduceOnly": "$reduce_only"}
 _PLAIN = _ORDER | {"clOrdId": "$id", "ordType": "$type", "px": "$limit"}
 _STOP = _ORDER | {"algoClOrdId": "$id", "ordType": "conditional", "slTriggerPx": "$trigger", "slOrdPx": "-1"}
+_ATTACHED = {"attachAlgoClOrdId": "$stop_id", "slTriggerPx": "$stop", "slOrdPx": "-1"}
+_AMENDED = _MARKET | {"algoClOrdId": "$id", "newSz": "$quantity", "newSlTriggerPx": "$trigger", "newSlOrdPx": "-1"}
 _STOPS = _MARKET | {"ordType": "conditional"}
 _HISTORY = _MARKET | {"instType": "$category", "begin": "$since"}
 _BILLS = "data", ("after", "billId", PAGE)
@@ -29,12 +31,16 @@ class OkxVenue(TableVenue):
     """Spot or linear perpetuals in net mode: `exchange: okx`. Perpetuals are counted in contracts."""
 
     BURST_S = 2.0
+    HAS_PUSHES = True
+    AMENDS_STOPS = ATTACHES_STOPS = ("swap",)
     TESTNET = "set_sandbox_mode"
     CALLS: ClassVar = {
         "place": Call("privatePostTradeOrder", _PLAIN, "data"),
         "place spot": Call("privatePostTradeOrder", _PLAIN | {"tgtCcy": "base_ccy", "banAmend": True}, "data"),
         "place stop": Call("privatePostTradeOrderAlgo", _STOP, "data"),
         "place stop spot": Call("privatePostTradeOrderAlgo", _STOP | {"tgtCcy": "$unit"}, "data"),
+        "attach": Call("privatePostTradeOrder", _PLAIN | {"attachAlgoOrds": [_ATTACHED]}, "data"),
+        "amend": Call("privatePostTradeAmendAlgos", _AMENDED),
         "cancel": Call("privatePostTradeCancelOrder", _MARKET | {"ordId": "$number"}),
         "cancel stop": Call("privatePostTradeCancelAlgos", [_MARKET | {"algoId": "$number"}]),
         "find": Call("privateGetTradeOrder", _MARKET | {"clOrdId": "$id"}, "data"),
@@ -54,7 +60,12 @@ class OkxVenue(TableVenue):
         "any": {"symbol": "instId"},
         "placed": {"number": "ordId|algoId"},
         "order": {"id": "algoClOrdId|clOrdId|", "number": "ordId", "side": "side", "status": "state"}
-        | {"quantity": "sz|", "filled": "accFillSz", "reason": "cancelSourceReason|failCode|"},
+        | {
+            "quantity": "sz|",
+            "filled": "accFillSz",
+            "reason": "cancelSourceReason|failCode|",
+            "trigger": "slTriggerPx|",
+        },
         "trade": {"id": "billId", "number": "ordId|billId", "side": "side", "quantity": "fillSz", "price": "fillPx"}
         | {"fee": "-fee|", "currency": "feeCcy", "liquidity": "execType|", "at": "ts"},
         "funding": {"id": "billId", "paid": "-balChg -posBalChg", "at": "ts"},  # an isolated position pays itself
@@ -128,7 +139,7 @@ class OkxVenue(TableVenue):
                 row.get("tgtCcy") == "quote_ccy" and row["ordType"] == "market"
             ):  # placed by hand, for an amount of money
                 row = row | {"sz": row["accFillSz"]}
-            return super()._report(instrument, row)
+            return super()._report(instrument, row | {"slTriggerPx": ""})  # that would be an attached stop's
         if row["state"] not in ("effective", "partially_effective"):
             return super()._report(instrument, row | {"ordId": row["algoId"], "accFillSz": 0})
         (number,) = row.get("ordIdList") or [row["ordId"]]

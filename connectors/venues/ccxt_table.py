@@ -47,7 +47,8 @@ class TableVenue(CcxtVenue):
     LOOKUP_S = 1
     CALLS: ClassVar[Mapping[str, Call]]
     """`place`, `cancel`, `find`, `order` (by the venue's id), `open`, `trades`, `funding`, `quote`, `balances` and
-    `positions`. Optional: `find ended`, `open stops`, and variants such as `place stop` or `balances spot`."""
+    `positions`. Optional: `find ended`, `open stops`, `amend`, `attach` (an entry with its stop), and variants such as
+    `place stop` or `balances spot`."""
     FIELDS: ClassVar[Mapping[str, Mapping[str, str]]]
     """Where each kind of row has each value. `a|b` is the first that is set, a last `|` makes the value optional, and
     `a -b c` is a sum. Rows whose `symbol` is another's are skipped."""
@@ -125,7 +126,7 @@ class TableVenue(CcxtVenue):
         (order,) = placements
         if order.order_type == "take_profit" or self.WORDS.get(order.time_in_force, "") is None:
             raise ccxt.NotSupported(f"no {order.time_in_force} {order.order_type} orders are sent here")
-        (row,) = self._rows("place", order.instrument, order)
+        (row,) = self._rows("attach" if order.stop_id else "place", order.instrument, order)
         number = "" if row in self.MEANINGS.get("placed", ()) else self._field(row, "placed", "number")
         return [self._acknowledged(order, str(number))]
 
@@ -136,6 +137,9 @@ class TableVenue(CcxtVenue):
     def _cancel(self, placement: Placement, venue_order: str) -> None:
         if number := venue_order or ((found := self._find(placement)) and found.venue_order):
             self._rows("cancel", placement.instrument, placement, number=number)
+
+    def _amend(self, placement: Placement) -> None:
+        self._rows("amend", placement.instrument, placement)
 
     def _find(self, placement: Placement) -> OrderReport | None:
         for call in filter(self.CALLS.get, ("find", "find ended")):
@@ -164,6 +168,7 @@ class TableVenue(CcxtVenue):
             filled=filled,
             status="expired" if status == "filled" and filled < quantity else status,
             reason="" if status in ("open", "filled") else self._field(row, "order", "reason"),
+            trigger_price=self._number(row, "order", "trigger") or None,
         )
 
     def _fill(self, instrument: str, row: Row) -> TradeReport | None:
@@ -224,6 +229,7 @@ class TableVenue(CcxtVenue):
             kind = "limit" if order.limit_price else "market"
             words |= {"side": order.side, "type": kind, "time_in_force": order.time_in_force}
             numbers = {"quantity": order.quantity, "limit": order.limit_price, "trigger": order.trigger_price}
+            numbers["stop"], values["stop_id"] = order.stop_price, order.stop_id
             values |= {name: number and f"{number.normalize():f}" for name, number in numbers.items()}
             values |= {"id": order.id, "reduce_only": None if self._is_spot else order.reduce_only}
         return values | {name: self.WORDS.get(word, word) for name, word in words.items()}

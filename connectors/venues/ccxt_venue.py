@@ -9,18 +9,21 @@ orders up in the order lists, since many `fetch_order` methods ignore the client
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from decimal import Decimal
 from functools import lru_cache
+from threading import Event, Semaphore
 from typing import Any, ClassVar
 
 import ccxt
 from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_client import Client, exact
+from quorum.connectors.venues.ccxt_pushes import follow, streaming
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_MS
@@ -64,6 +67,12 @@ class CcxtVenue(Venue):
     HAS_DERIVATIVES: ClassVar[bool] = False
     """They need a named adapter, because ccxt unifies neither margin modes nor the sign of funding."""
     HAS_STOPS: ClassVar[bool] = False
+    HAS_PUSHES: ClassVar[bool] = False
+    """Whether ccxt.pro's `watch_my_trades` has been tested."""
+    HAS_UNIQUE_IDS: ClassVar[bool] = False
+    AMENDS_STOPS: ClassVar[tuple[str, ...]] = ()
+    ATTACHES_STOPS: ClassVar[tuple[str, ...]] = ()
+    """ccxt's types of market in which it does."""
     IN_FLIGHT_S: ClassVar[int] = IN_FLIGHT_S
     LOOKUP_S: ClassVar[int] = 0
     """Both as in `Market`."""
@@ -94,6 +103,7 @@ class CcxtVenue(Venue):
         self._listings: dict[str, Row] = {}
         self._markets: dict[str, Market] = {}
         self._is_loaded = False
+        self._pushed: set[str] = set()
         self._skew_ms: int | None = None
         self._fees = lru_cache(maxsize=None)(self._fetch_fees)
         self._opening_price = lru_cache(maxsize=1024)(self._fetch_opening_price)
@@ -148,6 +158,25 @@ class CcxtVenue(Venue):
     def cancel(self, placement: Placement, venue_order: str) -> None:
         with self._client.urgently(), self._connected(), suppress(ccxt.OrderNotFound):
             self._cancel(placement, venue_order)
+
+    def amend(self, placement: Placement) -> None:
+        with self._client.urgently(), self._connected(), suppress(ccxt.ExchangeError):  # refused: it is then replaced
+            self._amend(placement)
+
+    def listen(self, turn: Semaphore, stopping: Event) -> None:
+        def connect() -> object:
+            with self._connected():
+                exchange = streaming(self._client, turn, list(self._listings.values()))
+                if self._is_testnet:
+                    getattr(exchange, self.TESTNET)(True)  # noqa: FBT003
+                return exchange
+
+        if self.HAS_PUSHES:
+            asyncio.run(follow(self._client, turn, stopping, connect, self._pushed.add))
+
+    def pushed(self) -> tuple[str, ...]:
+        symbols = {self._pushed.pop() for _ in range(len(self._pushed))}  # the other thread only adds
+        return tuple(name for name, listing in self._listings.items() if symbols and listing["symbol"] in symbols)
 
     def find(self, placement: Placement) -> OrderReport | None:
         with self._connected():
@@ -235,6 +264,9 @@ class CcxtVenue(Venue):
     def _prepare(self, instrument: Instrument) -> None:
         """Set a derivative's leverage and margin mode."""
 
+    def _amend(self, placement: Placement) -> None:
+        """Send a stop's new quantity and trigger."""
+
     def _now_ms(self) -> int:
         """Return the time by the exchange's clock."""
         return self._clock() // NS_PER_MS + (self._skew_ms or 0)
@@ -286,6 +318,9 @@ class CcxtVenue(Venue):
             min_notional=exact(listing["limits"]["cost"]["min"] or 0),
             multiplier=exact(listing["contractSize"] or 1),
             has_stops=self.HAS_STOPS,
+            has_unique_ids=self.HAS_UNIQUE_IDS,
+            amends_stops=listing["type"] in self.AMENDS_STOPS,
+            attaches_stops=listing["type"] in self.ATTACHES_STOPS,
             in_flight_s=self.IN_FLIGHT_S,
             lookup_s=self.LOOKUP_S,
             has_reduce_only=not listing["spot"],

@@ -114,6 +114,7 @@ class IbVenue(Venue):
                 min_quantity=_decimal(details.minSize),
                 multiplier=_decimal(details.contract.multiplier or 1),
                 has_oco=True,
+                lookup_s=1,
             )
             for instrument, details in self._details.items()
         ]

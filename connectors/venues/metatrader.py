@@ -129,6 +129,7 @@ class MetaTraderVenue(Venue):
                     max_quantity=info["volume_max"],
                     status="suspended" if info["trade_mode"] == DISABLED else "trading",
                     in_flight_s=IN_FLIGHT_S,
+                    lookup_s=1,
                 )
             )
         return found

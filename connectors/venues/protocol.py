@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import wraps
+from threading import Event, Semaphore
 from typing import Any, Protocol, TypeVar
 
 import msgspec
@@ -53,6 +54,18 @@ class Venue(Protocol):
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
         """Ask to cancel an order. It is no error if it has ended; only `find` says how."""
+
+    def amend(self, placement: Placement) -> None:
+        """Ask for a stop's new quantity and trigger, if the market `amends_stops`. Only `find` shows the outcome."""
+        return
+
+    def listen(self, turn: Semaphore, stopping: Event) -> None:
+        """Follow the account's WebSocket, if any, in a second thread. Whoever calls another method holds `turn`."""
+        return
+
+    def pushed(self) -> tuple[str, ...]:
+        """Return the instruments in which `listen` has heard of a trade since the last call. Never waits."""
+        return ()
 
     def find(self, placement: Placement) -> OrderReport | None:
         """Look an order up by its client id, open or ended. None means that the venue answered and does not know it."""

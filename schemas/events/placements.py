@@ -30,10 +30,13 @@ class PlacementStarted(Event, frozen=True, kw_only=True):
     trigger_price: DecimalLevel | None = None
     partner: Label = ""
     """Id of the other leg of an OCO order."""
+    stop: Label = ""
+    """Id of the stop order that is attached to this entry."""
+    stop_price: DecimalLevel | None = None
 
 
 class PlacementChanged(Event, frozen=True, kw_only=True):
-    """The executor has learned more about a placement, or is about to cancel it."""
+    """The executor has learned more about a placement, or is about to cancel or amend it."""
 
     placement: Name
     status: PlacementStatus
@@ -41,6 +44,12 @@ class PlacementChanged(Event, frozen=True, kw_only=True):
     """Quantity that the venue reports as filled."""
     venue_order: Label = ""
     reason: Note = ""
+    order: Label = ""
+    """Id of the order that an amended stop carries out from now on."""
+    quantity: DecimalSize | None = None
+    """New quantity of an amended stop. Until the venue confirms it, the larger of the old and the new one."""
+    trigger_price: DecimalLevel | None = None
+    """New trigger of an amended stop."""
 
 
 class OtherHoldingChanged(Event, frozen=True, kw_only=True):

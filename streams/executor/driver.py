@@ -54,18 +54,20 @@ class Standby(Part):
         """What the driver will send once the log has answered."""
         self._state: State | None = None
         self._copy: State | None = None
-        self._starts_at, self._has_acted = NEVER, False
+        self._starts_at = NEVER
+        self._sent: list[m.Command] = []
+        """Its changes that the venue has not refused, and that no driver knows of."""
 
     @contextmanager
     def relieved(self, state: State) -> Iterator[bool]:
         """Leave the venue to a driver for a block. Yield whether a stop was placed or canceled since the last one."""
         self._starts_at = NEVER
         with self.turn:
-            has_acted, self._has_acted = self._has_acted, False
+            sent, self._sent = self._sent, []
             self._state, self._copy, self.unsent = state, None, ()
-            if has_acted:
-                unlogged.suspect(state)
-            yield has_acted
+            if sent:
+                unlogged.suspect(state, sent)
+            yield bool(sent)
             self._starts_at = self._clock() + PATIENCE_NS
 
     @property
@@ -93,13 +95,14 @@ class Standby(Part):
                 self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent)
             if (copy := self._copy) is None:
                 return False
-            commands = step(copy, m.Tick(self._clock()))[2]
+            commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))[2]
             for command in commands:
-                had_acted, is_change = self._has_acted, isinstance(command, m.Place | m.Cancel)
-                self._has_acted |= is_change  # even if the call crashes
+                if is_change := isinstance(command, m.Change):
+                    self._sent.append(command)  # even if the call crashes
                 result = _attempt(copy.book, self._venue, command)
+                if isinstance(result, Refusal) and result.kind != "duplicate":
+                    self._sent.pop()
                 if is_change:
-                    self._has_acted = had_acted or not isinstance(result, Refusal) or result.kind == "duplicate"
                     _logger.warning("%s: sent while the log does not answer: %s: %s", copy.book, command, result)
                 step(copy, _answer(self._clock(), command, result))
             return bool(commands)
@@ -134,12 +137,12 @@ class Driver:
     def work(self) -> bool:
         """Make the most urgent call to the venue. Return False if none is due; call again within a second."""
         with self.standby.relieved(self.state):
-            _, events, commands = step(self.state, m.Tick(self._clock()))
+            _, events, commands = step(self.state, m.Tick(self._clock(), self._venue.pushed()))
             self.standby.unsent = commands
         self._write(events)
         for command in commands:
             with self.standby.relieved(self.state) as is_outdated:
-                if is_outdated and isinstance(command, m.Place):
+                if is_outdated and isinstance(command, m.Place | m.Amend):
                     result: object = Refusal(kind="late", reason="stops have changed while the log did not answer")
                 else:
                     result = _attempt(self.state.book, self._venue, command)
@@ -198,6 +201,9 @@ def _call(venue: Venue, command: m.Command) -> object:  # noqa: C901, PLR0911 # 
             return venue.place(placements)
         case m.Cancel(placement, venue_order):
             venue.cancel(placement, venue_order)
+            return None
+        case m.Amend(placement):
+            venue.amend(placement)
             return None
         case m.Find(placement):
             return venue.find(placement)

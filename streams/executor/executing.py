@@ -161,6 +161,7 @@ class Executing(Part):
                 raise BookError(reason)
             Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
             threads.start("standby", partial(self._standby.supervised, self._health))
+            threads.start("pushes", partial(self._venue.listen, self._standby.turn))
             work, only = partial(super().run, stopping), (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)

@@ -58,6 +58,7 @@ class Order:
             quantity=self.placement.quantity,
             filled=self.filled,
             status=self.status,
+            trigger_price=self.placement.trigger_price,
             reason=self.reason,
         )
 

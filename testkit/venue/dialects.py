@@ -90,7 +90,9 @@ class OneMarket(Dialect):
     def balances(self) -> list[tuple[str, Decimal, Decimal]]:
         return [(code, total, self.engine.locked(code)) for code, total in self.engine.account.balances.items()]
 
-    def submit(self, id: str, side: Any, size: str, limit: Any, trigger: Any, life: str, reduces: object) -> Order:
+    def submit(
+        self, id: str, side: Any, size: str, limit: Any, trigger: Any, life: str, reduces: object, **more: Any
+    ) -> Order:
         lives: Row = {"ioc": "ioc"} | dict.fromkeys(("postonly", "post_only", "alo"), "post_only")
         placement = Placement(
             id=id,
@@ -103,8 +105,14 @@ class OneMarket(Dialect):
             time_in_force=lives.get(life.lower(), "gtc"),
             reduce_only=reduces in (True, "true"),
             send_by=0,
+            **more,
         )
         return self.engine.submit([placement])[0]
+
+    def amend(self, id: str, size: str, trigger: str, unknown: ResponseError) -> Row:
+        if not self.engine.amend(self.engine.find(id), D(size), D(trigger)):
+            raise unknown
+        return {}
 
     def trades(self, since_ms: str | int) -> list[TradeReport]:
         return self.faults.garble(self.engine.trades(since=int(since_ms) * NS_PER_MS))
@@ -158,6 +166,10 @@ class Bybit(OneMarket):
             "GET /v5/position/list": ("account", self.positions),
             "POST /v5/position/set-leverage": ("account", lambda p: self.lever(p["buyLeverage"])),
             "POST /v5/order/create": ("place", self.place),
+            "POST /v5/order/amend": (
+                "place",
+                lambda p: self.amend(p["orderLinkId"], p["qty"], p["triggerPrice"], _bybit(110001)),
+            ),
             "POST /v5/order/cancel": ("cancel", self.cancel),
             "GET /v5/order/realtime": ("orders", lambda p: self.orders(p, self.engine.open_orders())),
             "GET /v5/order/history": ("orders", lambda p: self.orders(p, self.engine.all_orders())),
@@ -217,6 +229,7 @@ class Bybit(OneMarket):
                 side=o.placement.side.title(),
                 qty=o.placement.quantity,
                 cumExecQty=o.filled,
+                triggerPrice=o.placement.trigger_price or "",
                 orderStatus={"open": "New", "filled": "Filled"}.get(o.status, "Cancelled"),
             )
             for o in orders
@@ -283,6 +296,10 @@ class Okx(OneMarket):
                 "place",
                 lambda p: [dict(algoId=self.place(p.get("algoClOrdId", ""), p) + self.ALGO)],
             ),
+            "POST trade/amend-algos": (
+                "place",
+                lambda p: [self.amend(p["algoClOrdId"], p["newSz"], p["newSlTriggerPx"], _okx(51603))],
+            ),
             "POST trade/cancel-order": ("cancel", lambda p: self.cancel(int(p["ordId"]))),
             "POST trade/cancel-algos": ("cancel", lambda p: self.cancel(int(p["algoId"]) - self.ALGO)),
             "GET trade/order": ("orders", self.lookup),
@@ -320,7 +337,10 @@ class Okx(OneMarket):
         if self.is_spot and (p["side"], p["ordType"]) == ("buy", "market") and p["tgtCcy"] != "base_ccy":
             raise self.malformed("tgtCcy must be base_ccy")
         prices = p.get("px"), p.get("slTriggerPx")
-        return self.submit(id, p["side"], p["sz"], *prices, p["ordType"], p.get("reduceOnly")).number
+        stops = [
+            dict(stop_id=s["attachAlgoClOrdId"], stop_price=D(s["slTriggerPx"])) for s in p.get("attachAlgoOrds", ())
+        ]
+        return self.submit(id, p["side"], p["sz"], *prices, p["ordType"], p.get("reduceOnly"), **dict(*stops)).number
 
     def cancel(self, number: int) -> list[Row]:
         if not self.faults.cancel(self.engine.order(number)):
@@ -340,6 +360,7 @@ class Okx(OneMarket):
     def algo(self, o: Order | None) -> Row:
         row = self.row(o)
         del row["accFillSz"]
+        row["slTriggerPx"] = o and o.placement.trigger_price
         row["algoId"] = str(int(row["ordId"]) + self.ALGO)
         return row | (dict(state="effective") if o and o.triggered else dict(ordId=""))
 

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import TypeVar
 
+from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import (
@@ -30,7 +33,7 @@ _REFUSALS: dict[Why, Refusal] = {
 }
 
 
-class DirectVenue:
+class DirectVenue(Venue):
     """A `Venue` that calls an engine. Several may share one engine, as several executors may share an account."""
 
     def __init__(self, engine: Engine, faults: Faults | None = None) -> None:
@@ -46,9 +49,6 @@ class DirectVenue:
 
     def markets(self) -> list[Market]:
         return self._ask("public", lambda: list(self.engine.markets.values()))
-
-    def prepare(self, instrument: Instrument) -> None:
-        """Leave leverage and margin mode as the engine has them."""
 
     def quote(self, instrument: str) -> Quote:
         return self._ask("public", lambda: self.engine.quotes[instrument], instrument)
@@ -66,7 +66,13 @@ class DirectVenue:
             raise VenueError(f"test venue: {error}") from None
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
-        self._ask("cancel", lambda: self.faults.cancel(self.engine.find(placement.id)), placement.instrument)
+        find = partial(self.engine.order, int(venue_order)) if venue_order else partial(self.engine.find, placement.id)
+        self._ask("cancel", lambda: self.faults.cancel(find()), placement.instrument)
+
+    def amend(self, placement: Placement) -> None:
+        terms = placement.quantity, placement.trigger_price
+        with suppress(RejectedError):
+            self._ask("place", lambda: self.engine.amend(self.engine.find(placement.id), *terms), placement.instrument)
 
     def find(self, placement: Placement) -> OrderReport | None:
         order = self._ask("orders", lambda: self.engine.find(placement.id), placement.instrument)
@@ -88,9 +94,6 @@ class DirectVenue:
 
     def holdings(self) -> Holdings:
         return self._ask("account", self.engine.holdings)
-
-    def close(self) -> None:
-        """Do nothing, since there is no connection."""
 
     def _ask(self, call: Call, action: Callable[[], T], instrument: str = "") -> T:
         if instrument and instrument not in self.engine.markets:

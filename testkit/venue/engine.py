@@ -14,6 +14,8 @@ from decimal import Decimal
 from threading import RLock
 from typing import Literal
 
+from msgspec.structs import replace
+
 from quorum.schemas.events.execution import Side
 from quorum.schemas.venue import FundingReport, Holdings, Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import UNIT, ZERO, Account, Order, Status
@@ -124,6 +126,19 @@ class Engine:
         self.end(order, "canceled")
         if order.sibling:
             self.end(order.sibling, "canceled")
+        return True
+
+    def amend(self, order: Order | None, quantity: Decimal, trigger: Decimal | None) -> bool:
+        """Change a stop in place. Return False if none is waiting. Raises RejectedError."""
+        if order is None or order.status != "open" or not order.awaits_trigger:
+            return False
+        placement = replace(order.placement, quantity=quantity, trigger_price=trigger)
+        self._check_filters(placement)
+        if self._triggers(placement):
+            raise RejectedError("would_trigger")
+        if not self._affords(placement, quantity, self._price(placement), order):
+            raise RejectedError("funds")
+        order.placement, order.updated_at = placement, self.now()
         return True
 
     def end(self, order: Order, status: Status, reason: str = "") -> None:
@@ -349,6 +364,8 @@ class Engine:
                 self.end(order.sibling, "expired", "oco")
         if not order.left:
             self.end(order, "filled")
+            if placement.stop_id:
+                self._match(self._accept(_attached(placement)), is_maker=False)
         elif self._reduces(placement) and not self._closable(placement):
             self.end(order, "expired", "reduce_only")
 
@@ -385,6 +402,11 @@ class Engine:
 def fee_rates(market: Market) -> dict[str, Decimal]:
     """Return the fees of `maker` and `taker`, as shares of a trade's value."""
     return {"maker": (market.maker_bps or ZERO) / 10_000, "taker": (market.taker_bps or ZERO) / 10_000}
+
+
+def _attached(entry: Placement) -> Placement:
+    stop = replace(entry, id=entry.stop_id, order_type="stop", trigger_price=entry.stop_price, reduce_only=True)
+    return replace(stop, side="sell" if entry.side == "buy" else "buy", limit_price=None, stop_id="", stop_price=None)
 
 
 def _sign(placement: Placement) -> int:

@@ -23,13 +23,21 @@ MAX_FREE_TEXT = 18
 OLD_ASSETS = {"BTC": "XXBT", "ETH": "XETH", "USD": "ZUSD", "EUR": "ZEUR"}
 TYPES: dict[str, OrderType] = {"market": "market", "limit": "limit", "stop-loss": "stop", "take-profit": "take_profit"}
 TYPE_NAMES = {ours: theirs for theirs, ours in TYPES.items()}
-PERMISSIONS = ["query-funds", "query-open-trades", "query-closed-trades", "modify-trades", "close-trades"]
+PERMISSIONS = [
+    "query-funds",
+    "query-open-trades",
+    "query-closed-trades",
+    "modify-trades",
+    "close-trades",
+    "create-ws-token",
+]
 MESSAGES: dict[Any, str] = {
     "symbol": "EQuery:Unknown asset pair",
     "lot": "EGeneral:Invalid arguments:volume minimum not met",
     "tick": "EOrder:Tick size check failed",
     "notional": "EOrder:Cost minimum not met",
     "duplicate": "EGeneral:Invalid arguments:cl_ord_id not unique",
+    "would_trigger": "EOrder:Invalid price",  # only for an amendment; a guess
     "would_take": "EOrder:Post only order",
     "funds": "EOrder:Insufficient funds",
     "error": "EService:Unavailable",
@@ -57,6 +65,8 @@ class Kraken(Dialect):
             "BalanceEx": ("account", self._balances),
             "TradeVolume": ("account", self._fees),
             "AddOrder": ("place", self._add),
+            "AmendOrder": ("place", self._amend),
+            "GetWebSocketsToken": ("account", lambda _: {"token": "test-token", "expires": 900}),
             "CancelOrder": ("cancel", self._cancel),
             "OpenOrders": ("orders", lambda params: {"open": self._rows(self._orders(params, is_open=True))}),
             "ClosedOrders": ("orders", self._closed),
@@ -158,6 +168,12 @@ class Kraken(Dialect):
         )
         (order,) = self.engine.submit([placement], may_trigger=True)
         return {"descr": {"order": self._row(order)["descr"]["order"]}, "txid": [_txid("O", order.number)]}
+
+    def _amend(self, params: Row) -> object:
+        terms = Decimal(params["order_qty"]), Decimal(params["trigger_price"])
+        if not self.engine.amend(self.engine.find(_client_id(params)), *terms):
+            raise _error("EOrder:Unknown order")
+        return {"amend_id": _txid("T", 0)}
 
     def _cancel(self, params: Row) -> object:
         find, order = self.engine.find, self.engine.order

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from decimal import Decimal
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from socket import socket
 from socketserver import TCPServer
 from threading import Thread
 from typing import Any, ClassVar, NamedTuple
@@ -132,8 +133,13 @@ class Dialect(ABC):
 
 
 @contextmanager
-def serve(answer: Callable[[Request], Response | None], port: int = 0) -> Iterator[str]:
-    """Serve in a thread until the block ends, and yield the URL. Raises OSError if the port is taken."""
+def serve(
+    answer: Callable[[Request], Response | None], port: int = 0, talk: Callable[[socket], None] | None = None
+) -> Iterator[str]:
+    """Serve in a thread until the block ends, and yield the URL. Raises OSError if the port is taken.
+
+    `talk` serves WebSockets.
+    """
 
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
@@ -145,6 +151,10 @@ def serve(answer: Callable[[Request], Response | None], port: int = 0) -> Iterat
 
         def do_GET(self) -> None:
             headers = {name.lower(): value for name, value in self.headers.items()}
+            if talk and "sec-websocket-key" in headers:
+                _upgrade(self, headers["sec-websocket-key"])
+                talk(self.connection)
+                return
             length = headers.get("content-length", "0")
             if not length.isdecimal() or int(length) > MAX_BODY_BYTES:
                 self.send_error(413)
@@ -168,6 +178,16 @@ def serve(answer: Callable[[Request], Response | None], port: int = 0) -> Iterat
 
     with running(ThreadingHTTPServer(("127.0.0.1", port), Handler)) as address:
         yield f"http://{address}"
+
+
+def _upgrade(handler: BaseHTTPRequestHandler, key: str) -> None:
+    from websockets.utils import accept_key  # noqa: PLC0415 - the rest of the server needs no extra
+
+    handler.send_response_only(101)
+    for header in (("Upgrade", "websocket"), ("Connection", "Upgrade"), ("Sec-WebSocket-Accept", accept_key(key))):
+        handler.send_header(*header)
+    handler.end_headers()
+    handler.close_connection = True
 
 
 @contextmanager

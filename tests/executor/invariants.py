@@ -22,7 +22,7 @@ from quorum.schemas.events.execution import (
     ends_order,
 )
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted
 from quorum.schemas.venue import TradeReport
 from quorum.testkit.venue.engine import Engine
 from tests.executor.world import PLENTY, World
@@ -160,6 +160,7 @@ def check_lives(orders: Sequence[Event], fills: Sequence[Event]) -> None:
 def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: Engine) -> None:
     """Check that the venue got each order once, after it was recorded, and that its trades are those on `fills`."""
     started = {event.id: event.order for event in fills if isinstance(event, PlacementStarted)}
+    started |= {event.placement: event.order for event in fills if isinstance(event, PlacementChanged) and event.order}
     requests = {order.id: order for order in orders if isinstance(order, OrderRequested)}
     ours = [order for order in engine.orders.values() if not order.placement.id.startswith(OUTSIDERS)]
     assert all(order.placement.id in started for order in ours), "an order was sent before it was recorded"

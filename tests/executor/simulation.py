@@ -74,6 +74,11 @@ class _FreezingVenue(DirectVenue):
         super().cancel(placement, venue_order)
 
 
+def _abilities(seed: int) -> dict[str, bool]:
+    is_able = bool(seed // len(KINDS) % 2)
+    return {"amends_stops": is_able, "attaches_stops": is_able, "has_unique_ids": is_able and seed % 3 == 0}
+
+
 class Session:
     def __init__(
         self,
@@ -92,11 +97,13 @@ class Session:
         """
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
-        markets = [market_of(kind, base) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
+        markets = [market_of(kind, base, **_abilities(seed)) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
         savings = Decimal(random.choice((0, 50)) if markets[0].kind == "spot" else 0)
         balances = {"USDT": PLENTY / 100, "BNB": Decimal(100), "BTC": savings}
         fee_in = random.choice(("quote", "received", "BNB"))
-        self.engine = Engine(markets, balances, self.clock, fee_in=fee_in, unique_ids="none")
+        self.engine = Engine(
+            markets, balances, self.clock, fee_in=fee_in, unique_ids="all" if markets[0].has_unique_ids else "none"
+        )
         for market in markets:
             self.engine.set_price(market.instrument, Decimal(100), Decimal(100) + CENT)
         self.counts: Counter[str] = Counter()
@@ -175,6 +182,8 @@ class Session:
             assert not any(owned(world, key) for key in world.markets), "the kill switch left a position"
         lost = sum(event.status == "lost" for event in world.written(PlacementChanged))
         self.counts.update(orders=len(self.engine.orders), fills=len(world.written(OrderFilled)), lost=lost)
+        self.counts.update("amended" for event in world.written(PlacementChanged) if event.order)
+        self.counts.update("attached" for order in self.engine.orders.values() if order.placement.stop_id)
         self.counts.update(faults=self.wire.struck.total())
         self.counts.update(order.exit_kind for order in world.written(OrderRequested) if order.exit_kind)
         self.counts.update("stop entries" for order in world.written(OrderRequested) if order.is_stop_entry)

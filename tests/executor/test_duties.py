@@ -57,6 +57,13 @@ class Case(World):
         )
         self.run(3)
 
+    def able(self, **abilities: bool) -> Case:
+        self.engine.markets[BTC] = replace(self.engine.markets[BTC], **abilities)
+        self.engine.unique_ids = "all" if abilities.get("has_unique_ids") else "none"
+        self.restart()
+        self.run(1)
+        return self
+
     def long(self) -> Case:
         self.stop()
         self.order()
@@ -101,8 +108,9 @@ def test_a_stop_grows_with_its_entry_at_its_distance_from_the_first_fill(kind: s
 
 
 @pytest.mark.parametrize("fault", ["lost_before", "delayed"])
-def test_a_reduce_only_stop_without_an_answer_is_not_waited_for(fault: Any) -> None:
-    case = Case("perpetual")
+@pytest.mark.parametrize("kind", ["perpetual", "spot", "margin"])
+def test_a_stop_without_an_answer_is_not_waited_for(kind: str, fault: Any) -> None:
+    case = Case(kind).able(has_unique_ids=kind == "margin")
     case.order()
     case.faults.inject(fault, "place")
     case.stop()

@@ -22,7 +22,7 @@ MUTATIONS: dict[str, Callable[[pytest.MonkeyPatch], None]] = {
     "an unidentified trade is external": lambda p: p.setattr(trades, "_may_own", lambda *_: False),
     "fees in the coin are ignored": lambda p: p.setattr(trades, "_book_coin_fee", lambda *_: None),
     "funding is ignored": lambda p: p.setattr(trades, "on_funding", lambda *_: None),
-    "stops are only watched": lambda p: p.setattr(protection, "_rest", lambda *_: ()),
+    "stops are only watched": lambda p: p.setattr(protection, "rest", lambda *_: ()),
     "small lots are left alone": lambda p: p.setattr(protection, "_settle_small_lots", lambda *_: None),
     "the owner's trades are the book's": lambda p: p.setattr(trades, "_taken", lambda _, trade: trade.quantity),
     "the rules are read only once": lambda p: p.setattr(

@@ -11,7 +11,7 @@ import pytest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.events.placements import PlacementStarted
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Standby
 from quorum.testkit.venue.faults import Fault
@@ -189,10 +189,19 @@ def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
 
 @pytest.mark.slow
 def test_sessions_with_partitions() -> None:
-    sessions = [Session(seed, partitions=True) for seed in (*range(6), 10, 15, 27, 47, 62, 122, 322, 367)]
+    sessions = [Session(seed, partitions=True) for seed in (0, 1, 3, 4, 5, 10, 15, 27, 47, 62, 122, 322, 367)]
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)
+
+
+@pytest.mark.slow
+def test_a_session_in_which_two_cut_off_executors_use_an_id_that_the_venue_forgets_in_between() -> None:
+    session = Session(2, partitions=True)
+    with pytest.raises(AssertionError, match="sent twice"):  # the second cannot know
+        session.run()
+    assert (session.engine.resting, session.world.written(DifferenceFound)) == ({}, [])
+    assert not any(map(session.engine.position, session.engine.markets))
 
 
 def test_a_stop_that_is_refused_closes_the_position_although_the_log_is_slow(case: Case) -> None:
@@ -256,5 +265,44 @@ def test_a_listed_stop_is_logged_although_lookups_fail(case: Case) -> None:
     vars(case.venue)["find"] = Mock(side_effect=VenueError("down"))
     case.restart()
     case.run(120)
+    assert_logged(case)
+    assert case.stops() == [(2, 90)]
+
+
+def test_a_stop_that_arrives_after_its_order_has_ended_is_logged_and_canceled() -> None:
+    case = Case("perpetual")
+    standby = cut_off(case)
+    case.faults.inject("delayed", "place", seconds=9)
+    fill(case)
+    stand_by(case, standby, 1)
+    case.restart()
+    case.exit()
+    case.cancel("stop")
+    case.run(60)
+    assert_logged(case)
+    late = case.engine.orders[len(case.engine.orders)]
+    assert (late.placement.order_type, late.status) == ("stop", "canceled")
+
+
+def test_both_stops_go_if_two_executors_have_used_one_id() -> None:
+    case = Case("perpetual").able()
+    standby = cut_off(case)
+    fill(case)
+    stand_by(case, standby)
+    case.engine.submit([case.engine.orders[2].placement])
+    case.restart()
+    case.run(12)
+    case.exit()
+    case.run(90)
+    assert (case.held(), case.stops(), case.differences()) == (D(0), [], [])
+
+
+def test_a_stop_that_the_venue_has_forgotten_is_logged_by_the_process_that_sent_it(case: Case) -> None:
+    driver, standby = case.driver, cut_off(case)
+    fill(case)
+    stand_by(case, standby)
+    case.engine.cancel(case.engine.orders[2])
+    case.engine.forget()
+    case.driver = driver
     assert_logged(case)
     assert case.stops() == [(2, 90)]

@@ -62,6 +62,7 @@ NUMBERS = {
         TradeRequested.limit_price TradeRequested.stop_price TradeRequested.target_price""",
     "price paid": "OrderFilled.price TradeApproved.price",
     "level": """
+        PlacementStarted.stop_price PlacementChanged.trigger_price
         PlacementStarted.limit_price PlacementStarted.trigger_price ActionApplied.tick_size OrderRequested.trigger_pct
         OrderRequested.limit_price OrderRequested.trigger_price TradeProposed.stop_price TradeProposed.target_price
         TradeApproved.stop_price TradeApproved.target_price OrderRequested.trigger_distance
@@ -70,7 +71,7 @@ NUMBERS = {
         TradeApproved.trigger_price TradeProposed.stop_pct TradeProposed.target_pct TradeApproved.stop_pct
         TradeApproved.target_pct StopProposed.stop_price StopApproved.stop_price""",
     "size": """
-        PlacementStarted.quantity ActionApplied.lot_size
+        PlacementStarted.quantity PlacementChanged.quantity ActionApplied.lot_size
         TradeTicked.size OrderRequested.quantity OrderFilled.quantity TradeApproved.quantity
         ConfirmationRequested.quantity TradeRequested.max_quantity""",
     "size or zero": """
@@ -225,6 +226,7 @@ MAY_BE_EMPTY = """
     Passage.source Passage.title Passage.text PassagesRequested.query PassagesRetrieved.failure
     AccountPart.currency
     NoticeQueued.text NoticeQueued.incident PortfolioScaled.limit
+    PlacementStarted.stop PlacementChanged.order
     PlacementStarted.partner PlacementChanged.venue_order PlacementChanged.reason DifferenceFound.text
     DifferenceFound.advice OrderFilled.fee_currency FundingPaid.currency
     Checked.limit Checked.limit_value Checked.value Checked.reason

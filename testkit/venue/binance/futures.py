@@ -54,6 +54,8 @@ class BinanceFutures(Binance):
         return {
             **super().routes(),
             "GET /fapi/v1/fundingRate": ("public", self._rates),
+            "POST /fapi/v1/listenKey": ("public", lambda _: {"listenKey": "test-token"}),
+            "PUT /fapi/v1/listenKey": ("public", lambda _: {}),
             "POST /fapi/v1/order": ("place", self._place),
             "POST /fapi/v1/algoOrder": ("place", self._place_algo),
             "GET /fapi/v1/algoOrder": ("orders", lambda params: self._algo_row(self.existing(self._algo(params)))),

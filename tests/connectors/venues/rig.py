@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
+from functools import partial
+from threading import Semaphore
 from typing import Any
 
 from msgspec.structs import replace
@@ -19,12 +21,15 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account, IbContract
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
+from quorum.streams.supervision import Threads
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults
 from quorum.testkit.venue.metatrader import MetaTrader
+from quorum.testkit.venue.pushes import Pushes, pushes_at
 from quorum.testkit.venue.server import Dialect, serve
 from quorum.testkit.venue.tws import Gateway
+from tests.patience import wait_for
 
 PRICE = Decimal(5000)
 SPOT = Market(
@@ -64,7 +69,21 @@ class Rig:
     faults: Faults
     venue: Venue
     dialect: Any = None
+    pushes: Pushes | None = None
     placed: int = 0
+
+    @contextmanager
+    def listening(self) -> Iterator[bool]:
+        """Follow the venue's WebSocket for a block. Yield whether it has one."""
+        pushes = self.pushes if getattr(self.venue, "HAS_PUSHES", False) else None
+        with Threads() as threads:
+            threads.start("pushes", partial(self.venue.listen, Semaphore()))
+            wait_for(lambda: not pushes or bool(pushes.subscribers))
+            yield bool(pushes)
+
+    def await_push(self) -> None:
+        """Wait until a push has arrived, and leave it to the executor."""
+        wait_for(lambda: vars(self.venue)["_pushed"])
 
     @property
     def market(self) -> Market:
@@ -151,11 +170,12 @@ def ccxt_rig(
     if market.kind == "perpetual":
         instrument = replace(instrument, kind=market.kind, leverage=5, margin_mode="isolated")
     keys = Credentials(dialect.key, dialect.secret, "passphrase")
+    pushes = pushes_at(exchange, engine)
     with (
-        serve(lambda request: dialect.answer(request)) as url,  # noqa: PLW0108 - tests replace `answer`
+        serve(lambda request: dialect.answer(request), 0, pushes) as url,  # noqa: PLW0108 - tests replace `answer`
         closing(adapter(account_at(exchange), [instrument], keys, url, engine.clock)) as venue,
     ):
-        yield Rig(engine, dialect.faults, venue, dialect)
+        yield Rig(engine, dialect.faults, venue, dialect, pushes)
 
 
 @contextmanager

@@ -47,13 +47,15 @@ RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "any-ccxt": partial(ccxt_rig, "binance", CcxtVenue, BinanceSpot, SPOT),
     "kraken": partial(ccxt_rig, "kraken", KrakenVenue, Kraken, DOLLAR_SPOT),
     "coinbase": partial(ccxt_rig, "coinbase", CoinbaseVenue, Coinbase, DOLLAR_SPOT),
-    "bybit": partial(ccxt_rig, "bybit", BybitVenue, Bybit, PERPETUAL),
-    "bybit-spot": partial(ccxt_rig, "bybit", BybitVenue, Bybit, SPOT),
+    "bybit": partial(ccxt_rig, "bybit", BybitVenue, Bybit, PERPETUAL, unique_ids="all"),
+    "bybit-spot": partial(ccxt_rig, "bybit", BybitVenue, Bybit, SPOT, unique_ids="all"),
     "okx": partial(ccxt_rig, "okx", OkxVenue, Okx, PERPETUAL),
     "okx-spot": partial(ccxt_rig, "okx", OkxVenue, Okx, SPOT),
     "hyperliquid": partial(_hyperliquid, replace(PERPETUAL, instrument="BTC/USDC:USDC@test", **_USDC)),
     "hyperliquid-spot": partial(_hyperliquid, replace(SPOT, instrument="BTC/USDC@test", **_USDC)),
-    "alpaca": partial(ccxt_rig, "alpaca", AlpacaVenue, Alpaca, replace(STOCK, maker_bps=None, taker_bps=None)),
+    "alpaca": partial(
+        ccxt_rig, "alpaca", AlpacaVenue, Alpaca, replace(STOCK, maker_bps=None, taker_bps=None), unique_ids="all"
+    ),
     "ib": partial(ib_rig, FUTURE),
     "metatrader": partial(metatrader_rig, CFD),
 }

@@ -285,7 +285,7 @@ def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
 def test_bybits_calls_have_the_documented_parameters(opened: Open) -> None:
     pages = "order/create-order order/cancel-order order/open-order order/order-list order/execution market/tickers"
     documented = {}
-    for page in f"{pages} account/wallet-balance position/position position/leverage".split():
+    for page in f"{pages} order/amend-order account/wallet-balance position/position position/leverage".split():
         text = recorded("bybit-exchange/docs", f"docs/v5/{page}.mdx").split("### HTTP Request")[1]
         table = re.findall(r"(?m)^\| *\[?(\w+)[^|]*\| *\**(true|false)", text.split("### Response")[0])
         documented[re.sub(r"\W", "", re.findall(r"/v5/[\w/-]+", text)[0])] = dict(table)
@@ -397,3 +397,31 @@ def test_reported_states(opened: Open) -> None:
     rig.place(order := rig.order("sell"))
     assert rig.found(order).status == "open", "Petersoj/alpaca-java/101"
     assert rig.found(order).side == "sell", "alpacahq/alpaca-trade-api-csharp/96"
+
+
+@pytest.mark.parametrize("name", ["bybit", "okx", "kraken"])
+def test_an_amendment_has_the_path_and_the_parameters_that_ccxt_sends(name: str, opened: Open) -> None:
+    rig = opened(name)
+    rig.place(rig.order())
+    number = rig.place(stop := rig.order("sell", stop=4900)).venue_order
+    rig.venue.amend(stop)
+    ours = rig.dialect.answer.call_args.args[0]
+    kind, terms = {
+        "bybit": ("market", {"triggerPrice": "4900"}),
+        "okx": ("conditional", {"stopLossPrice": "4900", "newSlOrdPx": "-1"}),
+        "kraken": ("market", {"stopLossPrice": "4900"}),
+    }[name]
+    symbol = rig.instrument.partition("@")[0]
+    with suppress(ccxt.BaseError):
+        rig.venue.exchange.edit_order(number, symbol, kind, "sell", "2", None, terms | {"clientOrderId": stop.id})
+    theirs = rig.dialect.answer.call_args.args[0]
+    assert theirs is not ours
+    assert (ours.path, ours.params.keys() - theirs.params.keys()) == (theirs.path, set())
+
+
+def test_an_attached_stop_has_the_parameters_of_another_okx_client(opened: Open) -> None:
+    source = recorded("JKorf/OKX.Net", "OKX.Net/Objects/Trade/OKXAttachedAlgoOrder.cs")
+    rig = opened("okx")
+    rig.place(rig.order(limit=4950, stop_id="f" * 32, stop_price=D(4900)))
+    (sent,) = rig.dialect.answer.call_args_list[0].args[0].params["attachAlgoOrds"]
+    assert all(f'"{name}"' in source for name in sent)

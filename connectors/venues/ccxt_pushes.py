@@ -1,0 +1,63 @@
+"""Follows an account's trades by WebSocket, through ccxt.pro. Only their symbols are read: a push wakes the poll."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+from threading import Event, Semaphore
+from typing import Any
+
+from quorum.connectors.exchanges import ccxt
+from quorum.connectors.venues.ccxt_client import Client
+
+PAUSES_S = (1, 5, 30, 300)
+"""Time before a new connection after 1, 2, 3, … failures in a row."""
+STEADY_S = 60
+"""A connection that has lasted this long ends a row of failures."""
+_SHARED = ("apiKey", "secret", "password", "walletAddress", "options")
+_logger = logging.getLogger(__name__)
+
+
+async def follow(
+    client: Client, turn: Semaphore, stopping: Event, connect: Callable[[], Any], on_trade: Callable[[str], None]
+) -> None:
+    """Pass on the symbol of each trade until `stopping` is set. `connect` returns a new `streaming` exchange."""
+
+    async def watch() -> None:
+        with turn:
+            exchange = connect()
+        async with exchange:
+            while True:
+                for trade in await exchange.watch_my_trades():
+                    on_trade(trade["symbol"])
+
+    failures, now_s = 0, asyncio.get_running_loop().time
+    while not stopping.is_set():
+        task, started_s = asyncio.create_task(watch()), now_s()
+        while not (task.done() or stopping.is_set()):
+            await asyncio.wait([task], timeout=0.2)
+        task.cancel()
+        (error,) = await asyncio.gather(task, return_exceptions=True)
+        if error and not stopping.is_set():
+            _logger.warning("the WebSocket has failed, so fills are only polled for now: %s", client.describe(error))
+            failures = 1 if now_s() - started_s > STEADY_S else failures + 1
+            stopping.wait(PAUSES_S[:failures][-1])
+
+
+def streaming(client: Client, turn: Semaphore, listings: list[dict[str, Any]]) -> Any:  # noqa: ANN401 - ccxt's class
+    """Return the exchange in ccxt.pro. It asks for tokens through `client`, to share its nonces and rate limit."""
+    plain = client.exchange
+    exchange = getattr(ccxt.pro, plain.id)({name: getattr(plain, name) for name in _SHARED})
+    exchange.options["watchPositions"] = {"fetchPositionsSnapshot": False}
+    exchange.set_markets(listings)
+    connection = exchange.client
+
+    def request(*arguments: object) -> object:
+        with turn:
+            return plain.fetch2(*arguments)
+
+    exchange.fetch2 = lambda *arguments: asyncio.to_thread(request, *arguments)
+    exchange.client = lambda url: connection(client.address(url))
+    exchange.milliseconds, exchange.seconds = plain.milliseconds, plain.seconds
+    return exchange

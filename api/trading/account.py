@@ -52,7 +52,7 @@ def account_of(timeline: Timeline, id: str, status: str, now: int | None) -> Acc
         book=id,
         at=state.at,
         status=status,
-        real_money=bool(book.accounts) and now is not None,
+        real_money=any(not each.testnet for each in book.accounts.values()) and now is not None,
         currency=state.currency,
         cash=state.cash,
         equity=state.equity,

@@ -65,12 +65,14 @@ class Seller:
         self.fates: list[str] = []
         self.looks, self.refusal = Counter[int](), 0
         self.step: Callable[[], None] = lambda: None
+        self._billing = threading.Lock()
 
     def handle(self, request: httpx2.Request) -> httpx2.Response:
         self.step()
         if self.refusal and request.method == "POST" and request.url.path.endswith("batches"):
             return httpx2.Response(self.refusal, json={"error": {"message": "no batches here"}})
-        body = self._route(request.method, request.url.path.replace("/messages/", "/").split("/")[2:], request)
+        with self._billing:  # direct calls come in parallel, and `bill +=` would lose one
+            body = self._route(request.method, request.url.path.replace("/messages/", "/").split("/")[2:], request)
         self.step()
         if isinstance(body, list):
             return httpx2.Response(200, content="".join(f"{json.dumps(line)}\n" for line in reversed(body)))

@@ -6,11 +6,14 @@ Replays, sweeps, experiments, what-ifs, audits, voter earnings and Gymnasium dif
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+import numpy as np
+
 from quorum.agents.desk import Desk
-from quorum.agents.frame import QUOTE, Frame
+from quorum.agents.frame import BAR, QUOTE, TRADE, Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.loading import require_series
 from quorum.agents.series.quoted import QUOTED
@@ -20,7 +23,7 @@ from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Exchange, Gateway, Predictor
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.documents import PassagesRequested, PassagesRetrieved
@@ -47,9 +50,30 @@ class Data(NamedTuple):
     """A run whose journal stands in for the book's documents."""
 
     @classmethod
-    def streamed(cls, archive: Archive, past: Past) -> Data:
+    def streamed(cls, book: Book, archive: Archive, past: Past, passages: Path | None = None) -> Data:
         """Return an archive's data for one backtest, which reads it as it goes."""
-        return cls(archive.frames(), archived_inputs(archive), past)
+        return cls(_frames(archive, book.features.bar_s), archived_inputs(archive), past, passages)
+
+
+def _frames(archive: Archive, bar_s: int) -> Iterator[Frame]:
+    """Yield an archive's frames. Raises ArchiveError if it has only bars, and none that add up to `bar_s`."""
+    for n, frame in enumerate(archive.frames()):
+        if n == 0 and BAR in frame.kind:
+            _check_bars(archive, frame, bar_s)
+        yield frame
+
+
+def _check_bars(archive: Archive, first: Frame, bar_s: int) -> None:
+    lengths_s = np.empty(0)
+    for frame in chain((first,), archive.frames()):  # the first years may have only bars of other lengths
+        lengths_s = np.union1d(lengths_s, frame.values[frame.kind == BAR, 5] / NS_PER_S)
+        if (bar_s % lengths_s == 0).any() or TRADE in frame.kind:
+            return
+    found = ", ".join(f"{length:g} s" for length in lengths_s)
+    raise ArchiveError(
+        f"{archive.root}: its bars last {found}, but features.bar_s is {bar_s};"
+        " set it to the length of the bars, or a multiple of it"
+    )
 
 
 class Backtest(Engine):

@@ -9,19 +9,16 @@ import sys
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from functools import cached_property
 from importlib.metadata import version
-from itertools import chain
 from pathlib import Path
 from shutil import rmtree
 
 import msgspec
-import numpy as np
 import pyarrow as pa
 
 from quorum import jit
-from quorum.agents.frame import BAR, TRADE, Frame
 from quorum.collector import gc_paused
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
@@ -36,12 +33,11 @@ from quorum.reports.measures.prices import PriceSampler
 from quorum.reports.measures.watch import TradingWatch
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
-from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.operations import failure_of
-from quorum.storage.archive.sources import Archive, archived_inputs, open_archive
+from quorum.storage.archive.sources import Archive, open_archive
 from quorum.storage.log import DecisionLog, NoLog, open_log
 from quorum.storage.rundir import BOOK, LOG, new_run
 from quorum.storage.trials import record_trials
@@ -136,7 +132,7 @@ class Run:
         if not isinstance(log, NoLog):
             log.keep()
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
-        data = Data(self._frames(), archived_inputs(source), past, settings.passages)
+        data = Data.streamed(self.book, source, past, settings.passages)
         engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
         engine.stop = self._stopped.is_set()
 
@@ -179,25 +175,6 @@ class Run:
 
     def _compiled_s(self) -> float:
         return jit.process.compiled_s - self._compiled_before_s
-
-    def _frames(self) -> Iterator[Frame]:
-        """Yield the archive's frames. Raises ArchiveError if it has only bars, and none that add up to the book's."""
-        for n, frame in enumerate(self._source.frames()):
-            if n == 0 and BAR in frame.kind:
-                self._check_bars(frame)
-            yield frame
-
-    def _check_bars(self, first: Frame) -> None:
-        bar_s, lengths_s = self.book.features.bar_s, np.empty(0)
-        for frame in chain((first,), self._source.frames()):  # the first years may have only bars of other lengths
-            lengths_s = np.union1d(lengths_s, frame.values[frame.kind == BAR, 5] / NS_PER_S)
-            if (bar_s % lengths_s == 0).any() or TRADE in frame.kind:
-                return
-        found = ", ".join(f"{length:g} s" for length in lengths_s)
-        raise ArchiveError(
-            f"{self.settings.archive}: its bars last {found}, but features.bar_s is {bar_s};"
-            " set it to the length of the bars, or a multiple of it"
-        )
 
 
 def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[str, object]:

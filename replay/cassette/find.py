@@ -97,7 +97,7 @@ def missing(
     gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
     collector = Collector(gateway, book.analysts.screen, ask)
     past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
-    run = Backtest(wants, Data.streamed(source, past), collector, sink=known)
+    run = Backtest(wants, Data.streamed(wants, source, past), collector, sink=known)
     if known:
         for event in run.earlier_texts:
             known.journal(event)

@@ -109,7 +109,7 @@ def read_history(book: Book, span: Span, on_progress: Callable[[Progress], None]
         risk=replace(book.risk, code=None),
     )
     source, history = open_archive(span.archive, asks, span.start_ns, span.end_ns), History(book)
-    run = Backtest(asks, Data.streamed(source, Past(span.archive, asks, span.start_ns)), history)
+    run = Backtest(asks, Data.streamed(asks, source, Past(span.archive, asks, span.start_ns)), history)
     for _ in run:
         on_progress(Progress(*source.span, run.now, run.seq))
     return history

@@ -136,3 +136,13 @@ def test_hidden_thinking_counts_against_the_cap(tmp_path: Path, server: Server) 
     server.plays([made({"choices": [{"message": {"content": GOOD}}], "usage": usage})])
     assert run("models record", tmp_path, server, budget={"per_run_usd": 0.1}).code == 1
     assert [call.cost_usd for call in kept(tmp_path, ModelCallEnded)] == [Decimal("0.010625")] * 8
+
+
+@pytest.mark.parametrize("options", [(), ("--estimate",)])
+def test_nothing_is_paid_for_bars_that_a_replay_refuses(
+    options: tuple[str, ...], tmp_path: Path, server: Server
+) -> None:
+    server.plays([WIRE.votes(GOOD)])
+    result = run("models record", tmp_path, server, *options, features={"bar_s": 30})
+    assert (result.code, len(server.requests)) == (2, 0)
+    assert "its bars last 60 s" in result.err

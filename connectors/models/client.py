@@ -7,6 +7,7 @@ do not count. An invalid answer is never turned into an opinion.
 
 from __future__ import annotations
 
+import re
 import time
 from collections.abc import Callable, Sequence
 from decimal import Decimal
@@ -53,6 +54,8 @@ WAIT_S = 0.5
 """Pause before a retry, in seconds, if the provider does not suggest one."""
 CHAT_TOKENS = 4096
 """Limit of a reply in a conversation, if neither the request nor the book sets one."""
+MIN_CONTEXT_TOKENS = 1024
+"""No server cuts a prompt to fewer tokens. A lower count is a placeholder, or leaves out what was cached."""
 Emit = Callable[[CallEvent], None]
 _Ask = Callable[[float], tuple[Opinion | CallError | None, Reply]]
 
@@ -171,10 +174,10 @@ class ModelClient:
         self, request: VerdictRequested, rendered: Rendered, correction: str, attempt: int, until: float, step: Step
     ) -> Call:
         """Ask for a vote once."""
-        limit = self.reply_limit
+        limit, sent = self.reply_limit, rendered.system + rendered.user
 
         def ask(within_s: float) -> tuple[Opinion | CallError, Reply]:
-            reply = self._send(lambda left_s: self.provider.call(rendered, correction, left_s, limit), within_s)
+            reply = self._send(lambda left_s: self.provider.call(rendered, correction, left_s, limit), sent, within_s)
             if isinstance(reply, CallError):
                 self._room.fit(reply, limit)
                 return reply, reply.reply
@@ -187,9 +190,10 @@ class ModelClient:
         """Continue a conversation by one call. Raises OverBudgetError before anything is sent."""
         asked = chat.max_completion_tokens or chat.max_tokens or self._settings.max_reply_tokens or CHAT_TOKENS
         limit = min(asked, self._settings.most_reply_tokens)
+        sent = "\n".join(each.text for each in chat.messages)
 
         def ask(within_s: float) -> tuple[CallError | None, Reply]:
-            reply = self._send(lambda left_s: self.provider.chat(chat, left_s, limit), within_s)
+            reply = self._send(lambda left_s: self.provider.chat(chat, left_s, limit), sent, within_s)
             return (reply, reply.reply) if isinstance(reply, CallError) else (None, reply)
 
         started = self.start_event(request, Rendered("", json.encode(chat).decode()), attempt, limit)
@@ -246,13 +250,20 @@ class ModelClient:
         self._room.most_billed = max(self._room.most_billed, said)
         return Call(result, replace(reply, prompt_tokens=max(prompt, 0), reply_tokens=max(said, 0)), cost)
 
-    def _send(self, send: Callable[[float], Reply], within_s: float) -> Reply | CallError:
+    def _send(self, send: Callable[[float], Reply], sent: str, within_s: float) -> Reply | CallError:
+        """Make a call. Whatever a model says to only a part of the text `sent` is the server's failure."""
+        result: Reply | CallError
         try:
-            return self._calls.run(lambda: send(within_s), within_s)
+            result = self._calls.run(lambda: send(within_s), within_s)
         except CallError as error:
-            return error
+            result = error
         except Exception as error:  # noqa: BLE001 - the message may quote a header or an address with a secret
             return CallError("unavailable", f"the call failed by a {type(error).__name__}")
+        reply = result.reply if isinstance(result, CallError) else result
+        if self._settings.endpoint and _is_cut(sent, reply):
+            detail = f"the server read only {reply.prompt_tokens:,} tokens of the question; give it a larger context"
+            return CallError("unavailable", detail, replace(reply, arguments=""))
+        return result
 
     def _envelope(self, request: VerdictRequested, id: str, cause: str, at: int) -> dict[str, Any]:
         about = {"key": request.book, "book": request.book, "model": self._name}
@@ -275,6 +286,15 @@ class ModelClient:
             cost_usd=call.cost_usd,
             latency_ms=latency_ms,
         )
+
+
+def _is_cut(sent: str, reply: Reply) -> bool:
+    """Return whether a server counts fewer tokens than a prompt can have. Ollama cuts silently.
+
+    Each word and number takes a token. Some gateways guess one for four characters, or count cached tokens apart.
+    """
+    counted = reply.prompt_tokens + reply.cached.read + reply.cached.written
+    return MIN_CONTEXT_TOKENS <= counted < len(sent) // 5 and counted < len(re.findall(r"\d+|[^\d\s]+", sent))
 
 
 def _read(reply: Reply, request: VerdictRequested, looked_up: Sequence[str] = ()) -> Opinion | CallError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
@@ -11,7 +12,9 @@ import pytest
 
 from quorum.connectors.models import client, provider_of
 from quorum.connectors.models.answers import FORM, grammar_schema, strict_schema
-from quorum.connectors.models.provider import parameters_sha256, quotable
+from quorum.connectors.models.chat import Chat, Message
+from quorum.connectors.models.prompts import Rendered
+from quorum.connectors.models.provider import CallError, parameters_sha256, quotable
 from quorum.connectors.voters.protocol import Failure, Opinion
 from quorum.schemas.book.book import ModelSettings
 from quorum.schemas.book.parse import parse_book
@@ -353,3 +356,26 @@ def test_thinking_without_a_tag_gets_more_room(server: Server, first: Response) 
 @pytest.mark.parametrize("reply", [bad_generation("{"), made({}, 524), says(json.dumps(GOOD), completion_tokens=0)])
 def test_a_model_that_has_run_without_a_count_is_charged_the_worst_case(server: Server, reply: Response) -> None:
     assert desk_of(server, reply, reply).ask(PATIENCE_S).cost_usd > USED_USD
+
+
+CANDLES = "211.25,213.95,209.58,213.49,60.1\n" * 600
+COUNTS = {
+    "Ollama's default context": (CANDLES, says(GOOD, prompt_tokens=2050), True),
+    "and an empty reply": (CANDLES, says("", prompt_tokens=2050), True),
+    "a gateway's guess": (CANDLES, says(GOOD, prompt_tokens=len(CANDLES) // 4), False),
+    "a placeholder": (CANDLES, says(GOOD, prompt_tokens=1), False),
+    "cached apart": (CANDLES, says(GOOD, prompt_tokens=2050, prompt_tokens_details={"cached_tokens": 9000}), False),
+    "long tokens": (("-" * 64 + " " * 64) * 600, says(GOOD, prompt_tokens=2050), False),
+}
+
+
+@pytest.mark.parametrize("case", COUNTS)
+def test_a_reply_to_a_cut_prompt_is_paid_but_is_no_answer(case: str, server: Server) -> None:
+    text, response, is_cut = COUNTS[case]
+    model, until = desk_of(server, response).model_client, time.monotonic() + PATIENCE_S
+    answer = model.vote(question(), Rendered("Vote.", text), until, client.Step())
+    call = model.chat(question(), Chat(model="m", messages=[Message("user", text)]), client.Step(), 1, until)
+    assert isinstance(answer.said, Failure) == isinstance(call.result, CallError) == is_cut
+    if isinstance(answer.said, Failure):
+        assert (answer.said.reason, answer.cost_usd) == ("unavailable", Decimal("0.00305"))
+        assert "only 2,050 tokens" in answer.said.detail

@@ -159,7 +159,9 @@ class Contest:
         return [name for name, book in self._books.items() if models & set(book.asked) and not book.analysts.mask]
 
     def _caveats(self, results: Results) -> Iterator[str]:
-        yield from (f"{name}: {why}; repeat the command to ask what is missing." for name, why in self.missing.items())
+        yield from (f"{name}: {why}." for name, why in self.missing.items())
+        if self.missing:
+            yield "Repeat the command to ask what is missing. Refusals and invalid answers are not asked again."
         yield from self.field.caveats
         for name, samples in results.items():
             if stop := next((each.stopped for each in samples if each.stopped), None):

@@ -366,16 +366,22 @@ class View:
         return len(weights), fsum(scores) / whole if whole else 0.0
 
     def text_parts(self, instrument: str, now: int) -> list[TextPart]:
-        """Return the newest vetted texts about an instrument, newest first."""
+        """Return the newest vetted texts about an instrument, newest first.
+
+        Texts under keys that the book does not know get more than half of the places only if these would stay empty.
+        """
         clock, window = self.clocks[self.index_of[instrument]], self.book.text.window_min * NS_PER_MIN
         prompt = self.book.analysts.prompt
         most = 0 if prompt and "texts" not in prompt.shows else self.book.text.max_texts
         parts: list[TextPart] = []
+        others: list[TextPart] = []
         for t in reversed(self.voting.questions.texts):
-            if len(parts) == most:
+            if (is_full := len(parts) == most) and len(others) <= most // 2:
                 break
+            about = "" if t.key == MARKET or t.key in self._named else t.key
+            if is_full and about:
+                continue
             if t.vetted and instrument in self.concerned(t.key) and clock.age(t.observed_at, now) <= window:
-                about = "" if t.key == MARKET or t.key in self._named else t.key
                 part = TextPart(
                     cites=t.id,
                     observed_at=t.observed_at,
@@ -385,4 +391,8 @@ class View:
                     about=about,
                 )
                 parts.append(part)
+                if about:
+                    others.append(part)
+                elif is_full:
+                    parts.remove(others.pop())
         return parts

@@ -89,7 +89,8 @@ class TextSettings(Section, frozen=True, kw_only=True):
     window_min: Minutes = 60
     """How long a text appears in questions, in minutes."""
     max_texts: Annotated[int, within(0, 64)] = 8
-    """Maximum number of texts in a question; the newest are used."""
+    """Maximum number of texts in a question; the newest are used. The instrument's own and those under `market` have
+    first claim to half of the places."""
     max_chars: Annotated[int, within(40, 4_000)] = 400
     """Maximum length of each text in a question, in characters."""
     crash_move_pct: Percent = 0.5

@@ -69,7 +69,8 @@ def test_a_file_becomes_two_compared_runs_and_a_book(page: Page) -> None:
     expect(card(page, "Run")).to_contain_text("replay ./runs/first --set venue.slippage_bps=30 --out runs/first-2")
     press(page, "Replay")
     expect(card(page, "Settings that differ").get_by_role("cell")).to_have_text(["1", "30"])
-    page.go_back()
+    page.reload()
+    page.get_by_role("link", name="Change or save B").click()
     press(page, "Save as book")
     expect(page.get_by_label("Start from")).to_have_value("first-3.yaml")
     assert load_book(Path("first-3.yaml")).venue.slippage_bps == 30
@@ -89,6 +90,14 @@ def test_a_file_becomes_two_compared_runs_and_a_book(page: Page) -> None:
         page.reload()
     assert drawn(page) == clicked
     assert [curve[-1] for curve in overlay.value.json()["returns_pct"]] == pytest.approx(returns[::-1], abs=1e-3)
+
+
+def test_a_phone_shows_the_end_of_a_long_name(toy: Page) -> None:
+    name = "btc-perpetual-rsi-reversion-2"
+    assert quorum("replay", "toy.yaml", "--out", f"runs/{name}").code == 0
+    toy.set_viewport_size({"width": 390, "height": 800})
+    visit(toy, "books")
+    assert toy.get_by_role("link", name=name).evaluate("link => link.scrollWidth <= link.clientWidth")
 
 
 def test_the_heat_map_of_a_sweep_has_each_return_in_its_cell(toy: Page) -> None:

@@ -3,7 +3,6 @@
 // Controls, bidi overrides, zero-width and tag characters can hide or reorder text. Joiners stay: emoji need them.
 const INVISIBLE = /(?![\n\t\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 const SVG_TAGS = new Set(["svg", "line", "circle", "text"]);
-const SET_BY_READER = { details: "open", input: "value" };
 const propertiesOf = new WeakMap();
 const recipeOf = new WeakMap();
 
@@ -89,7 +88,8 @@ function update(node, wanted) {
   for (const name of new Set([...node.getAttributeNames(), ...wanted.getAttributeNames()])) {
     const value = wanted.getAttribute(name);
     if (name === "style") continue; // the policy allows it only as a property
-    if (name === SET_BY_READER[node.localName] || value === node.getAttribute(name)) continue;
+    const isSetByReader = name === "value" ? node === document.activeElement : name === "open" && node.matches("details");
+    if (isSetByReader || value === node.getAttribute(name)) continue;
     if (value === null) node.removeAttribute(name);
     else node.setAttribute(name, value);
   }

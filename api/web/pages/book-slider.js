@@ -50,7 +50,10 @@ export function slider(moment, isPast) {
 export function timeForm({ id, state, last_at }) {
   function onsubmit(event) {
     event.preventDefault();
-    moveTo(event.target.elements.at.valueAsNumber / 1000);
+    const { at } = event.target.elements;
+    moveTo(at.valueAsNumber / 1000);
+    at.defaultValue = at.value;
+    event.target.reset(); // an edited field would no longer follow the slider
   }
   const value = format.time(Math.min(state.at, last_at)).slice(0, 16);
   const limits = { required: true, min: "1970-01-01 00:00", max: "2099-12-31 23:59" };

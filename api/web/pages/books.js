@@ -27,7 +27,7 @@ export async function booksPage(route) {
   const drawn = (overlay) => equityCard(overlay, "Ticked runs", settingsTable(overlay));
   return [
     heading("Runs", [live.length > 0 && `${format.plural(live.length, "live book")} · `, format.plural(runs.length, "run")],
-      live.length > 1 && field("Live book", h("input", { type: "search", value: find, oninput })),
+      live.length > 1 && field("Live book", h("input", { type: "search", ".value": find, oninput })),
       server.has_workspace && h("a.button", { href: "#/new" }, "Start a run"),
     ),
     live.filter(isFound).map(liveBook),

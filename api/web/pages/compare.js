@@ -8,7 +8,7 @@ import { alarm, button, caption, card, caveats, empty, heading, name, prose, sel
 import { whyLink } from "../parts/events.js";
 import { server } from "../parts/frame.js";
 import { bookChoices } from "../parts/glance.js";
-import { equityCard, metricsTable, overlayOf, plain, runsIn, settingsTable } from "../parts/overlay.js";
+import { equityCard, letter, metricsTable, overlayOf, plain, runsIn, settingsTable } from "../parts/overlay.js";
 
 const PAGE = 15;
 const ROUNDED = new Intl.NumberFormat("en-US",
@@ -29,7 +29,8 @@ export async function comparePage(route) {
     heading("Compare", format.plural(ids.length, "run"),
       ids.map(remove),
       others.length > 0 && select("Add", [["", "a run…"], ...others], "", (id) => choose([...ids, id])),
-      h("a.button", { href: url({ page: "what-if", book: ids[0] }) }, "Try a change"),
+      [...new Set([0, ids.length - 1])].map((n) => h("a.button", { href: url({ page: "what-if", book: ids[n] }) },
+        `${server.has_workspace ? "Change or save" : "Change"} ${letter(n)}`)),
     ),
     h(ids.length > 2 ? "div.stack" : "div.columns.wide",
       h("div.stack",

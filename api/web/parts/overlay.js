@@ -13,7 +13,7 @@ const UNITS = { "%": format.percent, s: format.duration, count: format.count, da
 let last = {};
 
 /** Return a run's letter, as a spreadsheet names its columns. */
-const letter = (n) => (n >= 26 ? letter(Math.floor(n / 26) - 1) : "") + String.fromCharCode(65 + (n % 26));
+export const letter = (n) => (n >= 26 ? letter(Math.floor(n / 26) - 1) : "") + String.fromCharCode(65 + (n % 26));
 const colour = (n) => `c${n % 8}`;
 export const runsIn = ({ runs }) => [...new Set(runs?.split(",").filter(Boolean))];
 

@@ -14,9 +14,12 @@ from collections.abc import Iterator
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import BinaryIO, cast
+from typing import TYPE_CHECKING, BinaryIO, cast
 
 from quorum.schemas.errors import ArchiveError
+
+if TYPE_CHECKING:
+    from zipfile import ZipFile
 
 MAX_RATIO = 100
 """Maximum ratio of decompressed to compressed size. Bars without any movement reach 19 as gzipped CSV, and 55 as JSON.
@@ -25,6 +28,7 @@ FREE_BYTES = 256 << 20
 """Any file may expand to this size, regardless of its ratio."""
 MAX_LINE_BYTES = 16 << 20
 BLOCK_BYTES = 64 << 10
+_STORED, _DEFLATED = 0, 8
 
 
 def check_unpacked(place: object, size: int, packed: int) -> None:
@@ -34,6 +38,19 @@ def check_unpacked(place: object, size: int, packed: int) -> None:
             f"{place}: unpacks to more than {MAX_RATIO} times its {packed:,} bytes, so reading stopped; unpack it"
             " yourself if that is expected"
         )
+
+
+def unzipped(archive: ZipFile, name: str, place: object) -> bytes:
+    """Return a member of a zip, and unpack no more than its declared size, which the caller has checked.
+
+    `ZipFile.read` notices a false size only afterwards. Raises ArchiveError for bzip2 and LZMA, whose output `zipfile`
+    never limits, and what `ZipFile.read` raises.
+    """
+    member = archive.getinfo(name)
+    if member.compress_type not in (_STORED, _DEFLATED):
+        raise ArchiveError(f"{place}: cannot be read: its compression method is not deflate; unpack it yourself")
+    with archive.open(name) as stream:
+        return stream.read(member.file_size + 1)
 
 
 def unpacked(packed: BinaryIO, place: object, size: int) -> BinaryIO:

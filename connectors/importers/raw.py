@@ -31,7 +31,7 @@ import pyarrow.parquet as pq
 
 from quorum.connectors.extras import not_installed
 from quorum.connectors.files.parquet import read_parquet
-from quorum.connectors.files.unpacking import check_unpacked, lines
+from quorum.connectors.files.unpacking import check_unpacked, lines, unzipped
 from quorum.connectors.importers.names import KNOWN, plain
 from quorum.connectors.importers.report import Report, printable
 from quorum.schemas import codec
@@ -74,8 +74,8 @@ def members(path: Path) -> Iterator[tuple[str, bytes]]:
         for name in sorted(archive.namelist()):
             if not re.search(r"/$|(^|/)(\.|__|readme|licen[cs]e)|\.(pdf|html|md)$", name, re.IGNORECASE):
                 try:
-                    yield name, archive.read(name)
-                except RuntimeError as error:  # encrypted, or packed by an unknown method
+                    yield name, unzipped(archive, name, path)
+                except RuntimeError as error:  # encrypted
                     raise zipfile.BadZipFile(error) from None
 
 

@@ -150,7 +150,9 @@ def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
             error.args = (f"{path}: {error}",)
         raise
     except (*UNREADABLE, pa.ArrowException) as error:
-        raise ArchiveError(f"{path}: cannot be read: {printable(str(error))}") from None
+        is_long = "straddling object" in str(error)  # Arrow advises a block size, which no option sets
+        reason = "a row is too long; check its line breaks and quotes" if is_long else printable(str(error))
+        raise ArchiveError(f"{path}: cannot be read: {reason}") from None
     return batches
 
 

@@ -12,6 +12,7 @@ from zipfile import BadZipFile, ZipFile
 
 import msgspec
 
+from quorum.connectors.files.unpacking import unzipped
 from quorum.formats import price
 from quorum.research.imported.trades import Backtest, Trade, average_price, finite, time_ns
 from quorum.schemas.errors import ArchiveError
@@ -94,7 +95,7 @@ def _contents(path: Path) -> bytes:
         name = min((name for name in archive.namelist() if name.endswith(".json")), key=len, default="")
         if not name or archive.getinfo(name).file_size > MAX_UNPACKED_BYTES:
             raise ValueError("it has no JSON file of at most 1 GiB")
-        return archive.read(name)
+        return unzipped(archive, name, path)
 
 
 def _trade(trade: _Trade) -> Trade:

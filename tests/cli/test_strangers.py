@@ -6,6 +6,7 @@ import gzip
 import io
 import os
 import shutil
+import tracemalloc
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
@@ -86,6 +87,26 @@ def test_replay_rejects_a_decompression_bomb_in_the_archive(tmp_path: Path) -> N
     assert len(table) > 1
     error = refusal("replay", EXAMPLES / "btc.yaml", "--archive", archive, "--out", tmp_path / "run")
     assert error.startswith(f"{file}: unpacks to more than 100 times")
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_a_zip_that_understates_its_size_is_not_unpacked(tmp_path: Path, method: int) -> None:
+    with zipfile.ZipFile(file := tmp_path / "TOY.zip", "w", method) as archive:
+        archive.writestr("TOY.csv", bytes(16 * FREE))
+        archive.getinfo("TOY.csv").file_size = 100
+    command = "import", file, "--into", tmp_path / "archive"
+    assert refusal(*command).startswith(f"{file}: cannot be read")  # also loads the modules
+    tracemalloc.start()
+    try:
+        refusal(*command)
+        assert tracemalloc.get_traced_memory()[1] < 8 * FREE
+    finally:
+        tracemalloc.stop()
+
+
+def test_import_rejects_a_row_without_an_end(tmp_path: Path) -> None:
+    (file := tmp_path / "TOY.csv").write_text("date,open,high,low,close\n2024-01-02,1,1,1,1\n" + "0" * (4 << 20))
+    assert "a row is too long" in refusal("import", file, "--into", tmp_path / "archive")
 
 
 @pytest.fixture

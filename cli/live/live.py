@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from getpass import getuser
 from pathlib import Path
@@ -86,7 +86,6 @@ def live(
     """
     from quorum.cli.live.process import keys_of
     from quorum.cli.live.service import Service
-    from quorum.storage.book.files import load_book
     from quorum.streams.live import ROLES
     from quorum.streams.supervision import tune_interpreter
 
@@ -95,11 +94,7 @@ def live(
     if move:
         refuse_options(ctx, "--move", "shadow", "start")
     tune_interpreter()
-    read = [load_book(path, overrides) for path in books]
-    if shadow:
-        from quorum.testkit.shadow import shadow_of
-
-        read = [shadow_of(book) for book in read]
+    read = _read(books, overrides, as_shadows=shadow)
     service = Service(name, "live", port, host, keys_of(read))
     if alerts:
         service.add_alerts(alerts)
@@ -113,12 +108,21 @@ def live(
         service.add_warm_up(warm_up, running)
     if feeds:
         service.feed_books(running, None if feeds == "implied" else Path(feeds), moving.source if moving else None)
-    steps: list[Callable[[], None]] = [
-        partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
-    ]
-    steps += [service.add_page("127.0.0.1", None)] if serve else []
+    begin = partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
+    steps = [begin, service.add_page("127.0.0.1", None)] if serve else [begin]
     service.acts_as.append("operator")
     service.run([role for role in ROLES if role != "executor" or executor == "paper"], start, *steps)
+
+
+def _read(files: Sequence[Path], overrides: list[str] | None, *, as_shadows: bool) -> list[Book]:
+    from quorum.storage.book.files import load_book
+
+    books = [load_book(path, overrides) for path in files]
+    if as_shadows:
+        from quorum.testkit.shadow import shadow_of
+
+        return [shadow_of(book) for book in books]
+    return books
 
 
 def _starts(service: Service, files: Sequence[Book], move: Move | None) -> list[changes.Start]:

@@ -56,24 +56,25 @@ class Data(NamedTuple):
 
 
 def _frames(archive: Archive, bar_s: int) -> Iterator[Frame]:
-    """Yield an archive's frames. Raises ArchiveError if it has only bars, and none that add up to `bar_s`."""
+    """Yield an archive's frames. Raises as `check_bars` does."""
     for n, frame in enumerate(archive.frames()):
-        if n == 0 and BAR in frame.kind:
-            _check_bars(archive, frame, bar_s)
+        if n == 0:
+            check_bars(archive.root, chain((frame,), archive.frames()), bar_s)
         yield frame
 
 
-def _check_bars(archive: Archive, first: Frame, bar_s: int) -> None:
+def check_bars(place: object, frames: Iterable[Frame], bar_s: int) -> None:
+    """Raise ArchiveError if market data begins with bars, and has neither trades nor bars that add up to `bar_s`."""
     lengths_s = np.empty(0)
-    for frame in chain((first,), archive.frames()):  # the first years may have only bars of other lengths
+    for frame in frames:  # the first years may have only bars of other lengths
         lengths_s = np.union1d(lengths_s, frame.values[frame.kind == BAR, 5] / NS_PER_S)
-        if (bar_s % lengths_s == 0).any() or TRADE in frame.kind:
+        if not len(lengths_s) or (bar_s % lengths_s == 0).any() or TRADE in frame.kind:
             return
-    found = ", ".join(f"{length:g} s" for length in lengths_s)
-    raise ArchiveError(
-        f"{archive.root}: its bars last {found}, but features.bar_s is {bar_s};"
-        " set it to the length of the bars, or a multiple of it"
-    )
+    if found := ", ".join(f"{length:g} s" for length in lengths_s):
+        raise ArchiveError(
+            f"{place}: its bars last {found}, but features.bar_s is {bar_s};"
+            " set it to the length of the bars, or a multiple of it"
+        )
 
 
 class Backtest(Engine):

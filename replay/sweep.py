@@ -25,7 +25,7 @@ from quorum.agents.frame import Floats, Ints
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.voting.prompt import instruction_of
 from quorum.collector import gc_paused
-from quorum.replay.backtest import Backtest, Data
+from quorum.replay.backtest import Backtest, Data, check_bars
 from quorum.replay.cassette.gateway import parameters_of
 from quorum.replay.cassette.recorded import RecordedVerdicts
 from quorum.replay.cassette.shared import SharedAnswers
@@ -198,6 +198,7 @@ class SharedData:
         past = Past(sources.archive, book, sources.start_ns, warm_from_ns)
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
+        self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
         self._noted = source.unmodeled
         self._sampled: dict[tuple[int, int], Prices] = {}
         self._priced = Priced.at([frame.observed_at for frame in self.frames])
@@ -209,6 +210,7 @@ class SharedData:
 
     def _outcome(self, book: Book, setting: Setting, log: SweepLog) -> Outcome:
         try:
+            self._check_bars(book.features.bar_s)
             run = Backtest(book, self.data, self.answers.for_run(book), sink=log)
             run.on_marks = log.accounts.append
             run.complete()
@@ -236,6 +238,7 @@ class SharedData:
         if self.data.inputs or not self.frames or not is_plain(book):
             return None
         try:
+            self._check_bars(book.features.bar_s)
             run, log = Backtest(book, self.data), SweepLog()
             traded = self._shortcut.trade(run.desk)
         except QuorumError:

@@ -150,3 +150,8 @@ def test_rejects_a_missing_archive(data: dict[str, Any], tmp_path: Path) -> None
 def test_rejects_varying_how_runs_are_measured(path: str) -> None:
     with pytest.raises(BookError, match=f"{path} cannot be varied"):
         settings_of({path: [252, 365]})
+
+
+def test_a_bar_length_that_the_data_cannot_make_fails_as_in_a_replay(data: dict[str, Any]) -> None:
+    (outcome,) = sweep(data, [{"features.bar_s": 90}], SOURCES, workers=1)
+    assert "features.bar_s is 90" in outcome.failure

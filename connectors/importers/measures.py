@@ -41,7 +41,7 @@ def measure(batch: Batch) -> None:
     """Add the statistics of a batch to its report. It must not be empty."""
     report, table = batch.report, batch.table
     report.keys = sorted(pc.unique(table["key"]).to_pylist())
-    at: Ints = table["observed_at"].to_numpy()
+    at = shown_times(batch.kind, table)
     report.first, report.last = utc(at[0]), utc(at[-1])
     if len(at) > 1:
         pause = int(np.argmax(np.diff(at)))
@@ -49,6 +49,13 @@ def measure(batch: Batch) -> None:
         report.longest_pause_at = utc(at[pause])
     if batch.kind in MARKET_KINDS:
         _measure_instruments(batch)
+
+
+def shown_times(kind: str, table: pa.Table) -> Ints:
+    """Return the times by which a report names rows. A daily bar goes by its date, not by the midnight that ends it."""
+    is_dated = kind == "bars" and table["interval_ns"][0].as_py() == NS_PER_DAY
+    times: Ints = table["number" if is_dated else "observed_at"].to_numpy()
+    return times
 
 
 def _measure_instruments(batch: Batch) -> None:
@@ -121,7 +128,7 @@ def market_measures(kind: str, table: pa.Table) -> tuple[Gaps | None, Outliers |
     Gaps are counted for bars, and for trades whose numbers mostly increase by one.
     """
     columns = {name: table[name].to_numpy() for name in PRICED[kind]}
-    number, at_ns = columns["number"], table["observed_at"].to_numpy()
+    number, at_ns = columns["number"], shown_times(kind, table)
     if kind == "bars":
         interval_ns = int(columns["interval_ns"][0])
         places = _places(number, interval_ns)

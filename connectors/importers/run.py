@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.archive.folders import TEXT_KINDS, TOPIC_FOLDERS
 from quorum.connectors.files.plain import file_sha256, is_inside
+from quorum.connectors.files.unpacking import check_unpacked
 from quorum.connectors.importers.actions import actions_of, filled, listed_actions
 from quorum.connectors.importers.batch import Batch, clock_skew_ms, latencies_ns, shifted
 from quorum.connectors.importers.binance import is_recording, read_binance
@@ -137,10 +138,13 @@ def read_batches(path: Path, root: Path, settings: Settings) -> list[Batch]:
     whole = _new_report(path, root, settings)
     batches: list[Batch] = []
     try:
-        found = list(members(path))
+        found, size = list(members(path)), 0
         for name, data in found:
             report = whole.sibling(f"{path.name}/{printable(name)}" if len(found) > 1 else path.name)
-            batches += _batches(path, name, data, Batch(named, report))
+            new = list(_batches(path, name, data, Batch(named, report)))
+            batches += new
+            if len(found) > 1:  # each member may be packed itself, and stay just within the limit
+                check_unpacked(path, size := size + sum(batch.table.nbytes for batch in new), path.stat().st_size)
         for batch in batches:
             batch.used.add("clock_skew_ms" if batch.received else "delay_ms")
             if settings.kind not in ("auto", topic := TOPIC_FOLDERS[batch.kind]):

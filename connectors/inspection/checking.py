@@ -23,7 +23,7 @@ from quorum.connectors.archive.shared import SHARED
 from quorum.connectors.backfill.state import FOLDER as BACKFILLS
 from quorum.connectors.importers.batch import TIMES, clock_skew_ms
 from quorum.connectors.importers.earlier import REPORTS
-from quorum.connectors.importers.measures import PRICED, market_measures
+from quorum.connectors.importers.measures import PRICED, market_measures, shown_times
 from quorum.connectors.importers.raw import Progress, try_decode
 from quorum.connectors.importers.report import Gaps, Outliers, printable, utc
 from quorum.connectors.store.protocol import Store
@@ -196,7 +196,8 @@ def _read(
 
 def _measured(about: Mapping[str, Any], source: str, table: pa.Table) -> SeriesFound:
     occurred, at = (table[name].to_numpy() for name in TIMES)
-    found = SeriesFound(**about, source=source, rows=len(at), first=utc(at[0]), last=utc(at[-1]))
+    shown = shown_times(about["kind"], table)
+    found = SeriesFound(**about, source=source, rows=len(at), first=utc(shown[0]), last=utc(shown[-1]))
     found.doubles = len(at) - pc.count_distinct(table[_id(found.kind)]).as_py()
     found.early = int(np.count_nonzero(at < occurred))
     try:

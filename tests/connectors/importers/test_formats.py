@@ -4,11 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from zipfile import ZipFile
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 
 from quorum.connectors.importers.report import utc
-from quorum.connectors.importers.run import import_files
+from quorum.connectors.importers.run import import_files, read_batches
 from quorum.connectors.importers.settings import Settings, UntoldError
 from quorum.connectors.inspection.checking import check_archive
 from quorum.connectors.store.protocol import FolderStore
@@ -154,3 +157,31 @@ def test_tushare_counts_mainland_shares_in_lots(tmp_path: Path, code: str, volum
     lines = "".join(f"{n},{code},2024010{3 - n},2,4,1,3,12.34\n" for n in range(2))
     imported(text_file(tmp_path / "a.csv", f",ts_code,trade_date,{OHLC},vol\n{lines}".encode()), Settings())
     assert rows(tmp_path / "archive", "bars")[0]["volume"] == volume
+
+
+def test_a_report_names_daily_bars_by_their_date(tmp_path: Path) -> None:
+    (path := tmp_path / "X.csv").write_text(f"date,{OHLC}\n2025-06-05,2,4,1,3\n2025-06-06,2,4,1,4\n")
+    (report,) = imported(path, Settings(), tmp_path / "archive")
+    assert report.outliers
+    assert [each[5:10] for each in (report.first, report.last, report.outliers.largest_at)] == [
+        "06-05",
+        "06-06",
+        "06-06",
+    ]
+
+
+def test_the_members_of_a_zip_share_its_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.connectors.files.unpacking.FREE_BYTES", 300_000)
+    monkeypatch.setattr("quorum.connectors.files.unpacking.MAX_RATIO", 1)
+    times = {"time": range(1_700_000_040, 1_700_060_040, 60)}
+    pq.write_table(pa.table(times | {name: [2.0] * 1_000 for name in OHLC.split(",")}), tmp_path / "one")
+
+    def zipped(count: int) -> Path:
+        with ZipFile(path := tmp_path / f"{count}.zip", "w") as file:
+            for n in range(count):
+                file.write(tmp_path / "one", f"S{n}.parquet")
+        return path
+
+    assert len(read_batches(zipped(2), tmp_path, Settings(instrument="A/USD@x"))) == 2
+    with pytest.raises(ArchiveError, match="unpacks to more"):
+        read_batches(zipped(8), tmp_path, Settings(instrument="A/USD@x"))

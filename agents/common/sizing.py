@@ -118,6 +118,17 @@ def permitted(limits: RiskSettings, changes: Mapping[str, float]) -> dict[str, f
     }
 
 
+def surviving(before: RiskSettings, after: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:
+    """Return the changes that outlast new settings: those to a limit that stays, or is tightened less far."""
+
+    def survives(name: str, value: float) -> bool:
+        sign = -1 if is_lower_bound(name) else 1
+        old, new = (inf if each is None else sign * each for each in (getattr(before, name), getattr(after, name)))
+        return new == old or sign * value < new < old
+
+    return permitted(after, {name: value for name, value in changes.items() if survives(name, value)})
+
+
 def loosest(limits: RiskSettings, name: str) -> float:
     """Return the loosest value that a limit may be changed to. A limit that is off may be set to any."""
     value: float | None = getattr(limits, name)

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from math import inf
 
 import numpy as np
-from msgspec.structs import asdict
 
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.kernels import Specialized
@@ -14,7 +13,7 @@ from quorum.agents.common.limits import losses
 from quorum.agents.common.members import members_of
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import Limits
-from quorum.agents.common.sizing import limits_with, permitted
+from quorum.agents.common.sizing import limits_with, permitted, surviving
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.risk.breakers.windows import RING, Search
 from quorum.agents.risk.checks import CHECKS, Checks
@@ -99,9 +98,8 @@ class Risk(Agent[RiskState]):
         self.follow_contracts()
 
     def adapt(self, before: Book) -> None:
-        """Drop an operator's change to a limit if the new settings change that limit too. End every wait."""
-        now, then = asdict(self.book.risk), asdict(before.risk)
-        self.change_limits({name: value for name, value in self.state.changes.items() if now[name] == then[name]})
+        """Drop an operator's changes to the limits that the new settings replace. End every wait."""
+        self.change_limits(surviving(before.risk, self.book.risk, self.state.changes))
         self.lift_all("refusal")
         self.lift_all("confirmation")
         self.lift_all("recheck")

@@ -133,14 +133,14 @@ def _require_extra() -> None:
 
 
 def _take_waiting_changes(event_log: EmbeddedLog) -> None:
-    """Decide on the settings that were sent while the book was down. The file's edits and the executors need them."""
-    from quorum.schemas.events.control import BookChangeRequested
+    """Decide on the settings and limits sent while the book was down. The file's edits and executors need them."""
+    from quorum.schemas.events.control import BookChangeRequested, RulesChanged
     from quorum.schemas.topics import CONTROL
     from quorum.streams.embedded.host import Host
 
     store = event_log.store
     rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
-    if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested)]:
+    if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:
         host = Host(event_log)
         host.recover()
         while store.fact("inputs_read") < waiting[-1]:

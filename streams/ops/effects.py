@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from quorum.agents.common.changes import Held, change_refusal, differences
+from quorum.agents.common.sizing import surviving
 from quorum.agents.desk import Desk
 from quorum.agents.risk.checks import withdrawable
 from quorum.agents.running import bars_needed_by, continued, held_by
@@ -51,7 +52,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     refusal = change_refusal(before, after, held, withdrawable(desk.view))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
-    yield from _replaced_limits(desk, after)
+    yield from _commanded_limits(desk, after)
     for name, what in held.items():
         yield f"  keeps {what} in {name}"
     if after.cash != before.cash:
@@ -63,11 +64,12 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     yield from rule_effects(desk, after, host.now)
 
 
-def _replaced_limits(desk: Desk, after: Book) -> Iterator[str]:
-    """Yield the limits that a command has set and the new settings replace. A lower setting may well loosen one."""
+def _commanded_limits(desk: Desk, after: Book) -> Iterator[str]:
+    """Yield what becomes of each limit that a command has set."""
+    kept = surviving(desk.book.risk, after.risk, desk.view.risk.changes)
     for name, value in desk.view.risk.changes.items():
-        if (limit := getattr(after.risk, name)) != getattr(desk.book.risk, name):
-            yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and becomes {_shown(limit)}"
+        fate = "stays so" if name in kept else f"becomes {_shown(getattr(after.risk, name))}"
+        yield f"  risk.{name} is {value:g} now, by `quorum control limits`, and {fate}"
 
 
 def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:

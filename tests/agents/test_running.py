@@ -223,6 +223,27 @@ def test_an_operators_limit_is_kept_unless_new_settings_change_it() -> None:
     assert (limits().order_pct, limits().max_position_pct) == (4.0, 7.0)
 
 
+@pytest.mark.parametrize(
+    ("name", "old", "commanded", "new", "expected"),
+    [
+        ("order_pct", 20.0, 2.0, 15.0, 2.0),
+        ("order_pct", 20.0, 2.0, 1.0, 1.0),
+        ("max_orders_per_day", None, 2.0, 9, 2),
+        ("max_orders_per_day", 9, 2.0, None, None),
+        ("min_reward_to_risk", 1.0, 3.0, 2.0, 3.0),
+        ("min_reward_to_risk", 1.0, 3.0, 0.5, 0.5),
+    ],
+)
+def test_only_a_looser_setting_loosens_an_operators_limit(
+    name: str, old: float | None, commanded: float, new: float | None, expected: float | None
+) -> None:
+    stage, strategy = Stage(), {"stop_atr": 1.0, "target_atr": 4.0}
+    stage.change(1, risk={name: old}, strategy=strategy)
+    stage.send(rules(2, **{name: commanded}))
+    stage.change(3, risk={name: new}, strategy=strategy)
+    assert getattr(stage.desk.view.risk.limits, name) == expected
+
+
 def test_the_daily_entry_count_survives_a_settings_change() -> None:
     stage = Stage(BTC, ETH, risk=WIDE | {"max_orders_per_day": 2})
     stage.set_position()

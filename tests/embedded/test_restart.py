@@ -117,6 +117,13 @@ def test_paper_applies_its_edits_after_a_change_that_waits(rig: Rig) -> None:
     assert restart(rig, EDITED).book == replace(TIGHT, strategy=EDITED.strategy)
 
 
+def test_the_preview_knows_a_limit_that_waits(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
+    rig.command(RulesChanged, changes={"order_pct": 2.0})
+    _take_waiting_changes(rig.log)
+    restart(rig, TIGHT)
+    assert "is 2 now, by `quorum control limits`, and becomes 1.0" in capsys.readouterr().out
+
+
 def test_an_unreadable_file_hides_no_settings(rig: Rig) -> None:
     rig.command(BookChangeRequested, settings=settings_of(TIGHT), file=b"junk")
     rig.host.turn()
@@ -129,6 +136,6 @@ def test_applying_edits_keeps_other_changes_and_shows_limits_in_force(rig: Rig, 
     assert "# risk.order_pct is 0.5 now" in quorum("books", "show", BOOK.name).out
     (file := tmp_path / "book.yaml").write_text(settings_of(TIGHT), encoding="utf-8")
     shown = quorum("books", "apply", file, "--edits", "--yes", "--reason", "x", "--wait", "0").out
-    assert "is 0.5 now, by `quorum control limits`, and becomes 1.0" in shown
+    assert "is 0.5 now, by `quorum control limits`, and stays so" in shown
     _take_waiting_changes(rig.log)
     assert loaded_registry(rig.log).books == (replace(APPLIED, risk=TIGHT.risk),)

@@ -161,6 +161,7 @@ class Bybit(OneMarket):
                 lambda _: self.rates("fundingRateTimestamp", "fundingRate")[::-1],
             ),
             "GET /v5/user/query-api": ("account", lambda _: dict(readOnly=0, uta=1, permissions=rights)),
+            "GET /v5/asset/coin/query-info": ("account", lambda _: dict(rows=[])),
             "GET /v5/account/info": ("account", lambda _: dict(marginMode="ISOLATED_MARGIN")),
             "GET /v5/account/wallet-balance": ("account", self.wallet),
             "GET /v5/position/list": ("account", self.positions),
@@ -229,6 +230,7 @@ class Bybit(OneMarket):
                 side=o.placement.side.title(),
                 qty=o.placement.quantity,
                 cumExecQty=o.filled,
+                price=o.placement.limit_price or "",
                 triggerPrice=o.placement.trigger_price or "",
                 orderStatus={"open": "New", "filled": "Filled"}.get(o.status, "Cancelled"),
             )
@@ -285,6 +287,7 @@ class Okx(OneMarket):
             "GET public/time": ("public", lambda _: [dict(ts=self.ms)]),
             "GET public/instruments": ("public", self.listing),
             "GET market/ticker": ("public", lambda _: [dict(bidPx=self.quote.bid, askPx=self.quote.ask)]),
+            "GET asset/currencies": ("account", lambda _: []),
             "GET account/config": ("account", lambda _: [config]),
             "GET account/balance": ("account", self.wallet),
             "GET account/positions": ("account", lambda _: [dict(pos=self.position.quantity, posSide="net")]),
@@ -355,6 +358,7 @@ class Okx(OneMarket):
             raise _okx(51603)
         state = {"open": "live", "filled": "filled"}.get(o.status, "canceled")
         row: Row = dict(ordId=str(o.number), side=o.placement.side, sz=o.placement.quantity, accFillSz=o.filled)
+        row["px"] = o.placement.limit_price or ""
         return row | {"state": state, "algoClOrdId" if o.placement.trigger_price else "clOrdId": o.placement.id}
 
     def algo(self, o: Order | None) -> Row:
@@ -492,6 +496,8 @@ class Hyperliquid(OneMarket):
 
     def row(self, o: Order) -> Row:
         row: Row = dict(coin=self.coin, oid=o.number, cloid=f"0x{o.placement.id}", origSz=o.placement.quantity)
+        trigger = o.placement.trigger_price
+        row |= dict(limitPx=o.placement.limit_price, isTrigger=bool(trigger), triggerPx=trigger or "0.0")
         return row | dict(sz=o.left, side="AB"[o.placement.side == "buy"])
 
     def fill(self, t: TradeReport) -> Row:
@@ -583,6 +589,7 @@ class Alpaca(OneMarket):
             id=UUID(int=o.number), client_order_id=o.placement.id, symbol=self.m.base, side=o.placement.side
         )
         row |= dict(created_at=_iso(o.at), submitted_at=_iso(o.at), updated_at=_iso(o.updated_at))
+        row |= dict(limit_price=o.placement.limit_price, stop_price=o.placement.trigger_price)
         row |= dict(order_class="simple", time_in_force=o.placement.time_in_force, extended_hours=False)
         return row | dict(qty=o.placement.quantity, filled_qty=o.filled, status=o.status.replace("open", "new"))
 

@@ -116,6 +116,23 @@ def test_the_demo_books_own_feed_gets_quotes_bars_and_funding(name: str) -> None
         asyncio.run(read(*implied_feeds(book, {}, url).values()))
 
 
+@pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
+def test_plain_ccxt_sees_the_prices_of_resting_orders(name: str) -> None:
+    clock, symbol = Clock(), DIALECTS[name][1]
+    simulation = simulation_of(name, clock)
+    venue: Any = simulation.dialect
+    venue.submit("a", "buy", "0.01", "49000", None, "gtc", None)
+    venue.submit("b", "sell", "0.01", None, "48000", "gtc", None)
+    client = getattr(ccxt, name)({"apiKey": venue.key, "secret": venue.secret, "password": "any"})
+    client.walletAddress, client.enableRateLimit, client.milliseconds = venue.key, False, lambda: clock() // 10**6
+    with serve(simulation.answer) as url:
+        client.urls["api"] = dict.fromkeys(client.urls["api"], url)
+        orders = client.fetch_open_orders(symbol)
+        if name == "okx":
+            orders += client.fetch_open_orders(symbol, params={"ordType": "conditional"})
+    assert {each["triggerPrice"] or each["stopLossPrice"] or each["price"] for each in orders} == {48_000, 49_000}
+
+
 def test_prices_follow_from_the_seed() -> None:
     first, same, other = (simulation_of("binance", Clock(), seed) for seed in (1, 1, 2))
     for simulation in (first, same, other):

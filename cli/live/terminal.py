@@ -18,6 +18,7 @@ from rich.text import Text
 
 from quorum.api.routes.overview import health_of
 from quorum.api.sources import Sources
+from quorum.cli.cluster import money
 from quorum.cli.live.status_table import stops_of
 from quorum.cli.printing import say
 from quorum.console import Console
@@ -28,6 +29,7 @@ from quorum.reports.explain.why_not import Obstacle, Stage, why_not
 from quorum.reports.state import BookState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.events.decisions import (
     BreakerReset,
     BreakerTripped,
@@ -35,11 +37,11 @@ from quorum.schemas.events.decisions import (
     ConsensusFailed,
     ConsensusReached,
 )
-from quorum.schemas.events.execution import OrderFilled, OrderRejected
+from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 
 NOTABLE: tuple[type[Event], ...] = (
-    *(OrderFilled, OrderRejected, ConfirmationRequested),
+    *(OrderFilled, OrderRejected, CancelRequested, ConfirmationRequested),
     *(BreakerTripped, BreakerReset, AlertRaised, ProcessingFailed),
 )
 VOTES: tuple[type[Event], ...] = ConsensusReached, ConsensusFailed
@@ -93,10 +95,13 @@ class Terminal:
             seq, health = timeline.last_seq, health_of(sources, source)
             kinds = NOTABLE if self._console.is_terminal else NOTABLE + VOTES
             for event in timeline.after(self._seq, MAX_LINES, kinds):
-                self._print(_line(event))
+                if not isinstance(event, CancelRequested):
+                    self._print(_line(event))
+                elif isinstance(order := timeline.get(event.order), OrderRequested) and order.role == "entry":
+                    self._print(f"{moment(event.observed_at)}  Canceling the entry in {event.key}: {event.reason}")
             self._seq, state = max(seq, self._seq), timeline.state_at(seq)
             waits = why_not(timeline, seq, state.at + 1).instruments
-            title = _title(state, health.status if health else state.status, health.real_money_at if health else ())
+            title = _title(state, health.status if health else state.status, timeline.book)
             if self._console.is_terminal:
                 self._live.update(Group(Text(), title, *_panel(timeline, state, waits)), refresh=True)
             elif (stages := {name: [each.stage for each in found] for name, found in waits.items()}) != self._stages:
@@ -117,12 +122,13 @@ class Terminal:
             sys.stdout.flush()
 
 
-def _title(state: BookState, status: str, real_money_at: tuple[str, ...]) -> Text:
+def _title(state: BookState, status: str, book: Book) -> Text:
+    stake = money(is_testnet=all(account.testnet for account in book.accounts.values()))
     return Text.assemble(
         (f"{moment(state.at)} UTC  ", "dim"),
         (f"{state.book}  ", "bold"),
         (status, "green" if status == "running" else "bold red"),
-        (f"  REAL MONEY at {', '.join(real_money_at)}", "bold yellow") if real_money_at else "  on paper",
+        (f"  {stake} at {', '.join(book.accounts)}", "bold yellow") if book.accounts else "  on paper",
         f"  equity {state.equity:,.2f} {state.currency}  today ",
         (f"{state.pnl_today:+,.2f}", "red" if state.pnl_today < 0 else "green"),
     )

@@ -71,7 +71,7 @@ class Outcome(msgspec.Struct, frozen=True):
         kind, book, after = type(event).__name__, event.key, f"after {wait_s:g} s"
         entry = f"{kind} is journal entry {self.seq:,} of {book}"
         is_kill = isinstance(event, KillSwitchPulled)
-        direct = " (but a real account's executor closes what has a stop)" if is_kill else ""
+        direct = " (only an account's executor that still runs closes what has a stop)" if is_kill else ""
         match self.status:
             case "refused":
                 return f"{kind} for {book} was refused: {self.refused}"
@@ -79,6 +79,7 @@ class Outcome(msgspec.Struct, frozen=True):
                 return (
                     f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; it takes "
                     f"effect once `quorum paper` or a sequencer runs{direct}: check `quorum status`"
+                    + (", and if it is urgent, act at the venue" if is_kill else "")
                 )
             case "journaled":
                 why = f"has stopped ({self.stopped})" if self.stopped else f"is at entry {self.taken_seq:,} {after}"

@@ -11,7 +11,7 @@ from decimal import Decimal
 from functools import partial
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import msgspec
 import pytest
@@ -19,14 +19,14 @@ from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Pause
 from quorum.api.sources import Sources
-from quorum.cli.live.terminal import Terminal
+from quorum.cli.live.terminal import Terminal, _title
 from quorum.connectors.alerts.channels import open_channels
 from quorum.connectors.alerts.routes import load_routes
 from quorum.connectors.files.trust import trust
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.schemas.events.control import BookPaused, KillSwitchPulled
+from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeRequested
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import SeriesPublished, TradeTicked
 from quorum.schemas.events.notices import DeliveryChanged, NoticeQueued
@@ -185,6 +185,28 @@ def test_the_terminal_prints_plain_text_and_outlives_its_reader(capsys: pytest.C
         with patch("sys.stdout.flush", side_effect=BrokenPipeError) as flush:
             Terminal().show(sources)
         assert flush.called
+
+
+def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixture[str]) -> None:
+    book = replace(BOOK, strategy=replace(BOOK.strategy, rule="none"))
+    with running(book) as rig, closing(rig.log.follower(3_600)) as follower:
+        rig.trade(20)
+        rig.command(TradeRequested, instrument=BTC, target="long", limit_price=999.5, stop_price=900.0)
+        rig.settle()
+        rig.command(BookPaused)
+        rig.settle()
+        follower.catch_up()
+        sources = Sources(event_log=rig.log)
+        sources.follower = follower
+        Terminal().show(sources)
+    out = capsys.readouterr().out
+    assert out.count("Canceling") == out.count(f"Canceling the entry in {BTC}: paused") == out.count("on paper") == 1
+
+
+@pytest.mark.parametrize(("testnet", "words"), [(True, "play money at okx"), (False, "REAL MONEY at okx")])
+def test_the_terminal_names_the_account(testnet: bool, words: str) -> None:
+    book = Mock(accounts={"okx": Mock(testnet=testnet)})
+    assert words in _title(Mock(at=0, equity=1, pnl_today=0), "running", book).plain
 
 
 def test_status_has_the_equity_before_the_first_mark(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -74,10 +74,10 @@ def test_the_command_serves_the_markets_that_it_is_given() -> None:
 
 def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
     clock = Clock()
-    simulation = simulation_of("binance", clock)
+    simulation, until = simulation_of("binance", clock), clock.now + 3 * NS_PER_MIN
 
     def answer(request: Request) -> Any:
-        if request.path.endswith("klines"):
+        if request.path.endswith("klines") and clock.now < until:  # quotes wait until the bars have caught up
             clock.now += NS_PER_MIN
             simulation.step(60)
         return simulation.answer(request)

@@ -47,7 +47,7 @@ MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 OPTIONAL = (REPORT,)
 """Files that are checked if they exist: the report can be turned off."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
-IF_ANY = ("refused", "has_session", "unmodeled", "beyond_depth")
+IF_ANY = ("refused", "has_session", "unmodeled")
 """Facts that a summary leaves out if they are empty, in its order."""
 OF_ARCHIVE = ("archive", "doubles_dropped", *IF_ANY)
 """Facts that follow from the archive and not from the log. They can be proven only while it has the same files."""

@@ -31,7 +31,13 @@ from tests.system.kafka.broker import Broker
 from tests.system.kafka.consumer import Consumer
 from tests.system.kafka.producer import AdminClient, Producer
 
-PACKAGES = ("quorum.strategies.runtime", "quorum.streams.", "quorum.connectors.models", "quorum.connectors.lake.")
+PACKAGES = (
+    "quorum.envelope",
+    "quorum.strategies.runtime",
+    "quorum.streams.",
+    "quorum.connectors.models",
+    "quorum.connectors.lake.",
+)
 IMPORTED_LATE = ("quorum.streams.models.gateway",)
 
 

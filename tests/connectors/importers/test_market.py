@@ -160,13 +160,13 @@ def daily_lines(time: str) -> str:
 
 def test_a_date_is_that_day_in_utc(tmp_path: Path) -> None:
     (report,) = imported(text_file(tmp_path / "b.csv", daily_lines("")), BARS)
-    assert (report.first, report.last) == ("2012-09-05T00:00:00Z", "2012-09-11T00:00:00Z")
+    assert (report.first, report.last) == ("2012-09-04T00:00:00Z", "2012-09-10T00:00:00Z")
 
 
 def test_daily_bars_keep_their_exact_times_in_a_zone_that_was_set(tmp_path: Path) -> None:
     settings = msgspec.structs.replace(BARS, tz="America/New_York")
     (report,) = imported(text_file(tmp_path / "b.csv", daily_lines(" 00:00")), settings)
-    assert report.last == "2012-09-11T04:00:00Z"
+    assert report.last == "2012-09-10T04:00:00Z"
 
 
 def test_reads_times_in_a_custom_format(tmp_path: Path) -> None:
@@ -177,7 +177,7 @@ def test_reads_times_in_a_custom_format(tmp_path: Path) -> None:
     days = HEADER + "09/04/2012,10,12,9,11,5\n09/05/2012,10,12,9,11,5\n"
     settings = msgspec.structs.replace(settings, time_format="%m/%d/%Y", interval_ns=0, tz="")
     (report,) = imported(text_file(tmp_path / "d.csv", days), settings)
-    assert report.first == "2012-09-05T00:00:00Z"
+    assert report.first == "2012-09-04T00:00:00Z"
 
 
 def test_bars_without_volume_are_kept_and_noted_in_the_report(tmp_path: Path) -> None:

@@ -74,8 +74,12 @@ class Run:
         """Return the reasons known in advance why this run will not trade, or will be measured badly."""
         recorded = self.settings.verdicts is not None or self.settings.cassette is not None
         reasons = caveats.cautions(self.book, self._source, has_record=recorded, has_past=bool(self._past))
-        idle = [f"this book will not trade: {each}" for each in reasons]
-        return [*idle, *self._overruled, *caveats.of_intervals(self.book)]
+        found = [f"this book will not trade: {each}" for each in reasons]
+        if self.book.retrieves and not self.settings.passages:
+            from quorum.connectors.documents import undocumented  # noqa: PLC0415 - most books have none
+
+            found += undocumented(self.book)
+        return [*found, *self._overruled, *caveats.of_intervals(self.book)]
 
     def stop(self) -> None:
         """End the run before the next event. The results so far are kept and marked as partial."""

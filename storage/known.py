@@ -29,7 +29,7 @@ from quorum.agents.series.define import seconds_of
 from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter
 from quorum.agents.series.graph import Graph, table_graph
 from quorum.agents.text.disguise import cleaned
-from quorum.connectors.documents import library_of
+from quorum.connectors.documents import keys_of, library_of
 from quorum.connectors.models.agent import tools
 from quorum.connectors.models.agent.tools import Query, ToolError
 from quorum.connectors.models.chat import Json
@@ -259,7 +259,7 @@ class Known:
         return [rows[about] for _, rows in sorted(by_name.items()) for about in sorted(rows)[-query.count :]]
 
     def _documents(self, query: tools.Documents, instrument: str, until: int) -> list[Json]:
-        library, keys = library_of(self._book), (MARKET, base_of(instrument), instrument)
+        library, keys = library_of(self._book), keys_of(instrument)
         found = library.search(query.query, until, keys, query.count) if library and query.query.strip() else ()
         return [
             {"time": moment(x.observed_at), **{name: cleaned(getattr(x, name)) for name in ("source", "title", "text")}}

@@ -36,7 +36,7 @@ create table if not exists model (name text not null);
 create table if not exists passages (
     document text, place integer, key text, known_at integer, source text, title text, text text, vector blob,
     primary key (document, place));
-create index if not exists by_key on passages (key);
+create index if not exists by_key on passages (key collate nocase);
 create table if not exists queries (text text primary key, vector blob);
 create table if not exists spent (day text primary key, usd real);
 """
@@ -129,7 +129,7 @@ class Library:
             self._filed, self._version = {}, version
         if key not in self._filed:
             passages, vectors = [], []
-            rows = self._db.execute("select * from passages where key = ? order by known_at", (key,))
+            rows = self._db.execute("select * from passages where key = ? collate nocase order by known_at", (key,))
             for id, n, _, at, source, title, text, vector in rows:
                 if not self._sources or source.casefold() in self._sources:
                     passages.append(Passage(cites=f"{id}/{n}", observed_at=at, source=source, title=title, text=text))
@@ -164,7 +164,7 @@ def library_of(book: Book) -> Library | None:
     if not os.path.isfile(path := book.documents.library):  # noqa: PTH113 - Path's raises if access is denied
         raise ArchiveError(f"{path}: no such library; create it with `quorum import documents`")
     library = _opened(path, book.text.sources, book.documents.per_day_usd, Path(path).stat().st_ino, os.getpid())
-    if not library.holds(key for each in book.instruments for key in _keys(each.id)):
+    if not library.holds(key for each in book.instruments for key in keys_of(each.id)):
         raise ArchiveError(
             f"{path}: has no document for this book; import some with the --key of an instrument or `market`, and list"
             " their --source if the book has text.sources"
@@ -177,8 +177,21 @@ def _opened(path: str, sources: tuple[str, ...], per_day_usd: Decimal, *_file_an
     return Library(Path(path), sources, per_day_usd=per_day_usd)
 
 
-def _keys(instrument: str) -> tuple[str, ...]:
-    return MARKET, base_of(instrument), instrument
+def keys_of(instrument: str) -> tuple[str, ...]:
+    """Return the keys of an instrument's documents, the market's first. Their case does not matter."""
+    return MARKET, base_of(instrument), instrument.partition("@")[0], instrument
+
+
+def undocumented(book: Book) -> Iterator[str]:
+    """Yield a warning if some instruments have no document of their own. Raises as `library_of` does."""
+    library = library_of(book)
+    if bare := [
+        each.id for each in book.instruments if library and each.traded and not library.holds(keys_of(each.id)[1:])
+    ]:
+        yield (
+            f"Instruments without documents of their own: {len(bare):,}, such as {bare[0]}. If you imported some, check"
+            f" that their --key is {base_of(bare[0])}."
+        )
 
 
 def passages_for(book: Book, request: PassagesRequested) -> tuple[Passage, ...]:
@@ -188,7 +201,7 @@ def passages_for(book: Book, request: PassagesRequested) -> tuple[Passage, ...]:
     """
     if not (book.documents and (library := library_of(book))):
         return ()
-    limit, (market, *keys) = book.documents.passages, _keys(request.key)
+    limit, (market, *keys) = book.documents.passages, keys_of(request.key)
     own = library.search(request.query, request.observed_at, keys, limit)
     general = library.search(request.query.partition("\n")[0], request.observed_at, [market], limit)
     return tuple(each for pair in zip_longest(own, general) for each in pair if each)[:limit]

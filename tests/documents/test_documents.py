@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from benchmarks.stubmodel import stub_model
 from quorum.connectors.documents.embeddings import TITAN, _titan
 from quorum.connectors.documents.files import Stated, passages_of, read_documents
-from quorum.connectors.documents.library import Document, Library, library_of
+from quorum.connectors.documents.library import Document, Library, library_of, undocumented
 from quorum.connectors.models.prompts import render
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.documents import PassagesRequested
@@ -27,7 +27,7 @@ from quorum.schemas.events.verdicts import QuestionAsked, VerdictGiven
 from quorum.storage.rundir import RunDir
 from quorum.streams.embedded.gateway import Gateway
 from quorum.testkit.venue.server import Request, Response, serve
-from tests.agents.builders import ETH, at, bar, clock
+from tests.agents.builders import BTC, ETH, at, bar, clock
 from tests.agents.scene import Scene, all_of, only
 from tests.cli.commands import quorum, refusal
 from tests.documents.libraries import PLAYBOOK, imported, reading_book, word_counts
@@ -222,3 +222,11 @@ def test_titans_cap_holds_for_all_who_search_a_library(tmp_path: Path) -> None:
     with pytest.raises(QuorumError, match=r"raise documents\.per_day_usd"):
         texts(other, "wild " * 200, at(0))
     assert texts(other, "wild", at(0))
+
+
+@pytest.mark.parametrize("key", ["btc", BTC.partition("@")[0], BTC])
+def test_a_key_may_be_symbol_pair_or_id_and_instruments_without_one_are_named(tmp_path: Path, key: str) -> None:
+    book = reading_book(tmp_path)
+    imported(tmp_path, {"text": "Blocks were full all year.", "key": key})
+    (warning,) = undocumented(book)
+    assert f": 1, such as {ETH}." in warning

@@ -51,6 +51,7 @@ from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.verdicts import NOTHING
 from quorum.storage.archive.series import may_read_series
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.rundir import Prices
@@ -164,8 +165,8 @@ def ask_models(
     on_asked: Callable[[Reached], None],
     stopping: threading.Event,
     build: Build = parse_book,
-) -> None:
-    """Request all answers that a run of the sweep would miss, and add them to the cassette.
+) -> list[str]:
+    """Record all answers that a run of the sweep would miss in the cassette, and return the caveats about them.
 
     Settings that lead to the same questions ask them once, and `per_run_usd` caps all settings together. Raises the
     errors of `record_span`, and QuorumError if a question stays unanswered, because runs that miss some answers cannot
@@ -177,15 +178,21 @@ def ask_models(
     books = [book_with(data, setting, build) for setting in settings]
     asking = [book for book in books if book.on_unrecorded == "ask" and parameters_of(book)]
     if sources.cassette is None or not asking:
-        return
+        return []
     recorded = RecordedVerdicts.load(sources.verdicts) if sources.verdicts else RecordedVerdicts()
     span = Span(sources.archive, sources.start_ns, sources.end_ns)
     distinct = list({question_settings(book): book for book in asking}.values())
-    run = recorded_run(distinct[0], *span[:3])
+    run, usd = recorded_run(distinct[0], *span[:3]), NOTHING
     for book in distinct:
         ends = book is distinct[-1]
         asked = record_span(book, span, sources.cassette, recorded, on_progress, on_asked, stopping, run=run, ends=ends)
         check_answered(book, asked)
+        usd += sum(asked.cost_usd.values())
+    paid = f"Models cost ${usd:,.4f} in this sweep; returns are before these costs."
+    varied = (
+        f"The settings may change the questions in {len(distinct):,} ways, so rows can differ by their answers alone."
+    )
+    return [paid] * bool(usd) + [varied] * (len(distinct) > 1)
 
 
 class SharedData:

@@ -9,6 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from msgspec.structs import replace
+
 from quorum.console import fetch_progress
 from quorum.replay.progress import asking_progress, replay_progress
 from quorum.replay.settings import Sources
@@ -37,11 +39,11 @@ def run_sweep(
     `data` are the book's settings as the file `path` would contain them. After Ctrl-C, only finished outcomes count.
     """
     build = partial(build_book, path=path)
-    book = build(data)
+    book, of_models = build(data), []
     if sources.cassette is not None:
         stopping = threading.Event()
         with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked:
-            ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
+            of_models = ask_models(data, settings, sources, on_progress, on_asked, stopping, build)
     outcomes: list[Outcome] = []
     running = outcomes_of(data, settings, sources, min(workers, len(settings)), build)
     with closing(running), suppress(KeyboardInterrupt), fetch_progress("settings", len(settings)) as advance:
@@ -51,6 +53,7 @@ def run_sweep(
     record_trials(outcome.trial for outcome in outcomes)
     choice = choice_of_sweep(book, outcomes)
     verdict = choice.verdict() if choice else NO_RESULT
+    verdict = replace(verdict, caveats=(*verdict.caveats, *of_models))
     with NewFolder(folder, (TABLE, PAGE, RETURNS, CHOSEN, STUDY)) as new:
         write_choice(choice, new.path)
         write_csv(new.path / TABLE, outcome_columns(outcomes), outcomes)

@@ -36,6 +36,7 @@ def record(
 
     Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
+    from quorum.replay.cassette.batches import submitted
     from quorum.replay.cassette.find import Span, asked_outside, record_span
     from quorum.replay.cassette.find import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
@@ -50,6 +51,8 @@ def record(
         with gc_paused(), replay_progress() as on_progress:
             found = estimated(read, span, cassette, on_progress)
         print_estimate(read, found)
+        if count := submitted(cassette):
+            say(f"Questions that wait in a batch: {count:,}. They are priced here, but will not be sent again.")
         return
     stopping = threading.Event()
     with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():

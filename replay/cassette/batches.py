@@ -190,6 +190,11 @@ class Batches:
         return cast("HttpProvider", self._clients[batch.model].provider)  # no other kind may have `batch`
 
 
+def submitted(cassette: Path) -> int:
+    """Return the number of questions in the batches that have not been collected. Raises ArchiveError."""
+    return sum(len(batch.calls) for _, batch in _read(cassette))
+
+
 def _read(root: Path) -> Iterator[tuple[Path, Batch]]:
     for path in sorted(root.glob(f"*{SUFFIX}")):
         try:

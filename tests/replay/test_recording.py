@@ -310,7 +310,9 @@ def test_a_sweep_calls_models_once_for_all_settings(scene: Scene) -> None:
     }
     settings = settings_of({"risk.order_pct": (5, 10, 20)})
     sources = Sources(archive=scene.root / "archive", cassette=scene.root / "cassette")
-    ask_models(data, settings, sources, lambda _: None, lambda _: None, threading.Event())
+    (bill,) = ask_models(data, settings, sources, lambda _: None, lambda _: None, threading.Event())
+    assert bill.startswith("Models cost $0.")
+    assert ask_models(data, settings, sources, lambda _: None, lambda _: None, threading.Event()) == []
     calls = scene.calls()
     assert calls >= QUESTIONS
     shared_data = SharedData(sources, book_with(data, settings[0]))

@@ -95,6 +95,8 @@ def _terms(voting: Voting, index: int, price: PricePart) -> dict[str, Any]:
     if "horizon" in voting.slots:
         horizon_min = 0 if book.votes_on_weights else book.strategy.bias_ttl_min
         terms |= {"horizon_min": horizon_min, "every_min": book.analysts.every_min}
+        if features.bar_s > 60 * book.analysts.every_min:
+            terms["bar_s"] = features.bar_s
     if "costs" in voting.slots:
         bps = view.fee_bps(index, 1) + view.fee_bps(index, -1)  # no slippage: each seed of an experiment has its own
         shortable = any(book.instruments[k].shortable for k in view.listings[index])

@@ -52,16 +52,18 @@ def indicators(price: PricePart | None, terms: TermsPart) -> Iterator[str]:
 
 def horizon(terms: TermsPart) -> Iterator[str]:
     """Yield how long a vote counts, and how it is scored."""
+    slower = terms.bar_s > 60 * terms.every_min
+    unless = f", or {_length(terms.bar_s)} if no price arrives between two bars" if slower else ""
     if terms.horizon_min:
         days, minutes = divmod(terms.horizon_min, 1_440)  # seven trading days are no week
         span = _length(60 * terms.horizon_min) if minutes or days == 1 else f"{days} days"
         yield (
             f"Horizon: {span} of trading. Your vote is in force that long, or until the next one. Unless you name"
             f" another horizon, it is scored at the first question after {'that' if days < _SCORED_DAYS else '7 days'}."
-            f" Questions are {_length(60 * terms.every_min)} apart."
+            f" Questions are {_length(60 * terms.every_min)} apart{unless}."
         )
     elif terms.every_min:
-        yield f"Horizon: {_length(60 * terms.every_min)}, until the next question."
+        yield f"Horizon: {_length(60 * terms.every_min)}, until the next question{unless}."
 
 
 def costs(terms: TermsPart) -> Iterator[str]:

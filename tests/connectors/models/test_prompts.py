@@ -12,8 +12,10 @@ from hypothesis import strategies as st
 
 from quorum.agents.voting.prompt import instruction_of
 from quorum.connectors.models.prompts import ALL_TEXTS_CHARS, SOURCE_CHARS, TEXT_CHARS, quoted, render, sent_sha256
+from quorum.connectors.models.wording import horizon
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.events.parts import TermsPart
 from quorum.schemas.events.verdicts import InstructionPart, PricePart, PromptPart, TextPart, VerdictRequested
 
 NOW = 1_700_000_000 * NS_PER_S
@@ -139,3 +141,9 @@ def test_numbers_are_written_without_exponents() -> None:
     assert "Last price: 0.00000812," in user
     assert "ATR: 1000000000000" in user
     assert " 0.000 % since the last question" in user
+
+
+@pytest.mark.parametrize(("bar_s", "is_named"), [(900, False), (86_400, True)])
+def test_the_horizon_names_bars_that_are_slower_than_the_questions(bar_s: int, *, is_named: bool) -> None:
+    (line,) = horizon(TermsPart(cites="bar", observed_at=1, bar_s=bar_s, horizon_min=60, every_min=15))
+    assert ("between two bars" in line) == is_named

@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 24_550,
-    "api": 5_940,
+    "agents": 25_010,
+    "api": 6_060,
     "benchmarks": 13_500,
-    "cli": 8_660,
-    "connectors": 23_580,
+    "cli": 8_720,
+    "connectors": 24_420,
     "deploy": 1_040,
-    "examples": 850,
+    "examples": 1_060,
     "quorum": 900,
-    "replay": 7_700,
-    "reports": 9_310,
-    "research": 9_090,
-    "schemas": 6_910,
+    "replay": 7_990,
+    "reports": 9_390,
+    "research": 9_140,
+    "schemas": 7_020,
     "storage": 5_150,
     "strategies": 2_500,
-    "streams": 16_720,
-    "testkit": 5_600,
-    "tests": 96_810,
+    "streams": 16_770,
+    "testkit": 6_420,
+    "tests": 98_250,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -4,7 +4,8 @@ import { h, patch, visible } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import * as charts from "../vendor/lightweight-charts/charts.js";
 
-const DAY = new Intl.DateTimeFormat("en-US", { month: "short", day: "numeric", timeZone: "UTC" });
+/** Return a day such as "Mar 5". Intl would load its calendars and time zones first, on every page. */
+const dayOf = (seconds) => new Date(seconds * 1e3).toUTCString().replace(/^\w+, 0?(\d+) (\w+).*/, "$2 $1");
 const SETTLE_MS = 150;
 const MIN_POINTS = 5;
 const AXIS_PX = 76; // fits most labels: another width resizes every canvas, and lays out the page for each
@@ -190,7 +191,7 @@ class TimeChart extends HTMLElement {
         minBarSpacing: 0.01, lockVisibleTimeRangeOnResize: true, allowBoldLabels: false, borderColor: theme("line"),
         shiftVisibleRangeOnNewBar: false,
         tickMarkFormatter: (seconds, type) =>
-          (type === charts.TickMarkType.DayOfMonth ? DAY.format(seconds * 1e3) : null),
+          (type === charts.TickMarkType.DayOfMonth ? dayOf(seconds) : null),
       },
     });
     this.#series = this.#panes.map((pane, index) => pane.series.map((each) => this.#add(each, index)));

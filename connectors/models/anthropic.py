@@ -26,7 +26,7 @@ from quorum.connectors.models.provider import (
     supports_forced_tool_call,
     tokens_of,
 )
-from quorum.connectors.models.refusals import refusal_in
+from quorum.connectors.models.refusals import unanswered
 from quorum.schemas.book.book import ModelSettings
 
 _CACHED_TOKENS = ("cache_read_input_tokens", "cache_creation_input_tokens")
@@ -146,5 +146,5 @@ class Messages(HttpProvider):
 
     def _result(self, result: _Result) -> Reply | CallError:
         if result.type in ("errored", "canceled", "expired"):
-            return refusal_in(result.error or result.type, 400, secret=self._secret)
+            return unanswered(result.error or result.type, self._secret)
         return self._reply_or_error(bytes(result.message))

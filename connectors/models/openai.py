@@ -21,7 +21,7 @@ from quorum.connectors.models.http import OTHERS, HttpProvider
 from quorum.connectors.models.keys import Address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import UNKNOWN, CallError, Reply, as_dict, reply_of, tokens_of
-from quorum.connectors.models.refusals import refusal_in, unreadable
+from quorum.connectors.models.refusals import refusal_in, unanswered, unreadable
 from quorum.schemas.book.book import ModelSettings
 
 _PATH = "/v1/chat/completions"
@@ -166,7 +166,7 @@ class ChatCompletions(HttpProvider):
                 return None
             files = [each for each in (batch.error_file_id, batch.output_file_id) if each]
             if batch.status == "failed" and not files:
-                return {OTHERS: refusal_in(as_dict(batch.to_dict().get("errors")).get("data"), 400, None, self._secret)}
+                return {OTHERS: unanswered(as_dict(batch.to_dict().get("errors")).get("data"), self._secret)}
             if batch.status == "completed" and not files:
                 raise unreadable()
             content = b"\n".join(self._client.files.content(each).content for each in files)
@@ -174,7 +174,7 @@ class ChatCompletions(HttpProvider):
 
     def _result(self, line: _Line) -> Reply | CallError:
         if line.response is None:
-            return refusal_in(line.error, 400, secret=self._secret)
+            return unanswered(line.error, self._secret)
         if line.response.status_code != HTTPStatus.OK:
             return refusal_in(msgspec.json.decode(line.response.body), line.response.status_code, secret=self._secret)
         return self._reply_or_error(bytes(line.response.body))

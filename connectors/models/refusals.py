@@ -67,8 +67,7 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
 
     Gateways send errors with HTTP 200. The status is then the one in the body, or else that of a bad gateway.
     """
-    error = body[0] if isinstance(body, list) and body else body
-    error = error.get("error") or error if isinstance(error, dict) else error
+    error = _unwrapped(body)
     fields, message = as_dict(error), " ".join(_messages(error))
     if fields.get("code") == _BAD_OUTPUT:  # the model has run, so the call is not free
         is_cut_off = str(fields.get("failed_generation")).startswith("max completion tokens")
@@ -78,6 +77,19 @@ def refusal_in(body: object, status: int, headers: Mapping[str, str] | None = No
         implied = 429 if _RATE_LIMIT.search(f"{named} {fields.get('type')} {message}") else 502
         status = next((int(each) for each in named if re.fullmatch("[45][0-9][0-9]", each)), implied)
     return refusal(status, fields.get("code") or fields.get("type"), message, headers, secret)
+
+
+def unanswered(error: object, secret: str) -> CallError:
+    """Return the CallError for an error that a batch lists without an HTTP status. Such a request is not billed."""
+    error = _unwrapped(error)
+    code = error_code_of(as_dict(error).get("code") or as_dict(error).get("type"), secret)
+    detail = ["the batch has no answer", code, quotable(" ".join(_messages(error)), secret)]
+    return CallError("refused" if code in _FILTERED else "unavailable", ": ".join(filter(None, detail)), FREE)
+
+
+def _unwrapped(body: object) -> object:
+    error = body[0] if isinstance(body, list) and body else body
+    return error.get("error") or error if isinstance(error, dict) else error
 
 
 def _messages(error: object, depth: int = 0) -> Iterator[str]:

@@ -224,6 +224,8 @@ def test_an_invalid_answer_is_asked_directly_and_an_expired_question_next_time(s
     seller.fates = ["expired", "invalid"]
     asked = seller.record()
     assert (len(asked.recorded), len(asked.failed), seller.answers) == (5, 1, {"direct": 2, "batch": 4})
+    assert "expired" in str(asked.failed)
+    assert "HTTP" not in str(asked.failed)
     assert len(seller.record().recorded) == len(QUESTIONS)
     assert seller.booked()[-1] == seller.bill
 

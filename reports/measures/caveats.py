@@ -6,6 +6,7 @@ They say why a book will not trade or did not, who made its decisions, and what 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
 from typing import Any
 
 import msgspec
@@ -17,7 +18,7 @@ from quorum.reports.measures.answers import Coverage, in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.watch import TradingWatch
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.model import model_of
@@ -29,6 +30,7 @@ WARM_UP_SHARE = 0.05
 """Share of a run from which a rule's warm-up distorts its figures."""
 CREDIT_SHARE = 0.01
 """Share of the starting cash below which a negative balance is fees and slippage of a full-size order, not a loan."""
+SAMPLED_TEXTS = 1_000
 
 
 def of_trading(
@@ -38,7 +40,7 @@ def of_trading(
     start, end = span
     stop, at = watch.stop(start, end), watch.stopped_at(start, end)
     if not watch.has_traded:
-        yield why_untraded(book, watch, orders, questions, end - start)
+        yield why_untraded(book, watch, orders, questions, span)
     elif stop is not None and at is not None:
         idle = f" It was idle for the last {_span(end - at)} of {_span(end - start)}." if at < end else ""
         yield f"The book stopped trading at {stop.at[:16].replace('T', ' ')} UTC: {stop.why}.{idle}"
@@ -68,6 +70,18 @@ def of_intervals(book: Book) -> Iterator[str]:
         yield (
             f"mark_every_min {book.mark_every_min} does not divide a day, which distorts daily returns and the Sharpe"
             " ratio; use a divisor of 1440."
+        )
+
+
+def of_text_keys(book: Book, archive: Archive) -> Iterator[str]:
+    """Yield a warning if the archive's first texts have keys that the book does not know, such as other companies."""
+    if book.text.keys or not book.asked:
+        return
+    known = {MARKET, *archive.instruments, *map(base_of, archive.instruments)}
+    if others := {text.key for text in islice(archive.texts(), SAMPLED_TEXTS)} - known:
+        yield (
+            f"texts under keys such as {min(others)!r} name no instrument of this book, so they count for every one;"
+            " list the keys that you want in text.keys."
         )
 
 
@@ -221,8 +235,14 @@ def _span(ns: int) -> str:
 NO_TRADE = "No trade was made: "
 
 
-def why_untraded(book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span_ns: int) -> str:
-    """Return why a run of this length filled nothing. `questions` is None if the log does not contain them."""
+def why_untraded(
+    book: Book, watch: TradingWatch, orders: int, questions: QuestionRecord | None, span: tuple[int, int]
+) -> str:
+    """Return why a run filled nothing. `questions` is None if the log does not contain them; `span` is in ns."""
+    start, end = span
+    approved = [at for each in watch.holdings.values() for at in each.approved_at]
+    if approved and end - min(approved) < book.features.bar_s * NS_PER_S:
+        return f"{NO_TRADE}the data ended before the first order could fill; replay a longer span."
     if orders and not isinstance(book.strategy.rule, str):
         return f"{NO_TRADE}none of {orders:,} orders was filled; check the rule's limit and stop, and the volume."
     if orders:
@@ -232,7 +252,7 @@ def why_untraded(book: Book, watch: TradingWatch, orders: int, questions: Questi
         )
     if watch.refused:
         return f"{NO_TRADE}{watch.refusals()}{_remedy(limit for _, limit in watch.refused)}."
-    return f"{NO_TRADE}{_why_unasked(book, questions, span_ns)}."
+    return f"{NO_TRADE}{_why_unasked(book, questions, end - start)}."
 
 
 def _remedy(limits: Iterable[str]) -> str:

@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from quorum.replay.run import Run
+from quorum.replay.settings import Settings
 from quorum.schemas.currencies import currency_of
 from quorum.storage.book.files import load_book
 from tests.cli.commands import quorum, refusal
@@ -62,6 +64,21 @@ def with_text(folder: Path, name: str, days: list[str], at: str, tone: str, **ch
 def test_news_after_the_close_is_said_to_look_ahead(tmp_path: Path, tone: str) -> None:
     book = with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T22:00Z", tone)
     assert caveat(book, "can look ahead").startswith(f"{STOCK} (2024-03-07")
+
+
+def test_texts_about_another_company_cause_a_warning_until_keys_are_chosen(tmp_path: Path) -> None:
+    def warns(book: Path) -> bool:
+        return "'ELSE'" in str(Run(load_book(book), Settings(archive=tmp_path / "archive", out=tmp_path)).cautions())
+
+    assert not warns(with_text(tmp_path, OTHER, WEEKDAYS, "2024-03-07T12:00Z", "great"))
+    assert warns(with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T13:00Z", "poor"))
+    assert not warns(write_book(tmp_path, [STOCK], **VOTING, text={"keys": ["ACME"]}))
+
+
+def test_an_order_after_the_last_bar_is_not_blamed_on_the_volume(tmp_path: Path) -> None:
+    import_bars(tmp_path, COIN, EVERY_DAY, [*FLAT[1:], 101.0])
+    book = write_book(tmp_path, [COIN], "LONG if bar.close > 100 else FLAT")
+    assert "data ended before" in caveat(book, "No trade")
 
 
 def test_a_vote_that_takes_minutes_is_said_to_miss_the_open(tmp_path: Path) -> None:

@@ -112,11 +112,9 @@ def import_lean(folder: Path, path: Path, name: str, first: str, end: str, scale
 
 
 def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Callable[[str], Path]) -> None:
-    """SetAccountCurrencySecurityMarginModelRegressionAlgorithm at Lean 0027ab1e: 6 orders, -0.458 %, fees of 12.97.
+    """SetAccountCurrencySecurityMarginModelRegressionAlgorithm at Lean 24863901, the commit of the data.
 
-    Our fees per share are 13.70, as they would be if the factor file of that time had adjusted prices 5 % less.
-    Each position is within a share of the one that the algorithm checks for. We end 11 euros higher; without the data
-    of that time, the cause is unknown.
+    Each position is within a share of the one that the algorithm checks for, and a share moves the result by a euro.
     """
     with shared_data("lean/equity/usa/factor_files/spy.csv").open() as file:
         factor = next(float(row[1]) for row in csv.reader(file) if row[0] > "20131015")
@@ -139,14 +137,14 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
     summary = summary_of(book)
     last = logged(tmp_path, "portfolio", PositionChanged)[-1]
     assert (len(logged(tmp_path, "journal", OrderFilled)), last.balances["EUR"]) == (6, 100_000)
-    assert summary["end_equity"] == pytest.approx(100_000 - 458, abs=12)
+    assert summary["end_equity"] == pytest.approx(99_551.92, abs=1)
     dollars = held = 0.0
     for day, fill in zip(spy, logged(tmp_path, "journal", OrderFilled), strict=False):
         equity = (100_000 - 250) * euro[day][3] + dollars + held * spy[day][3]
         change = float(fill.quantity) * (1 if fill.side == "buy" else -1)
         dollars, held = dollars - change * float(fill.price) - float(fill.fee), held + change
         assert held == pytest.approx(steps.get(int(day[-2:]), 0) * equity / spy[day][3], abs=1)
-    assert float(last.total_fees) == pytest.approx(12.97, rel=0.1)
+    assert float(last.total_fees) == pytest.approx(13.70, abs=0.005)
 
 
 @pytest.mark.slow

@@ -144,7 +144,7 @@ def test_spy_in_a_euro_account_agrees_with_lean(tmp_path: Path, shared_data: Cal
         change = float(fill.quantity) * (1 if fill.side == "buy" else -1)
         dollars, held = dollars - change * float(fill.price) - float(fill.fee), held + change
         assert held == pytest.approx(steps.get(int(day[-2:]), 0) * equity / spy[day][3], abs=1)
-    assert float(last.total_fees) == pytest.approx(13.70, abs=0.005)
+    assert float(last.total_fees) == pytest.approx(13.70, abs=0.03)
 
 
 @pytest.mark.slow

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequence
 from itertools import chain
-from typing import Generic, TypeVar
+from typing import TYPE_CHECKING, Generic, TypeVar
 from weakref import WeakKeyDictionary
 
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
+
+if TYPE_CHECKING:
+    from quorum.reports.timeline.timeline import Timeline
 
 T = TypeVar("T")
 

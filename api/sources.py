@@ -19,15 +19,14 @@ from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
-from quorum.reports.pages.results import Ended
-from quorum.reports.timeline.reading import read_timeline
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError, LogError, NotFoundError, QuorumError
+from quorum.storage.log import LogMode
 from quorum.storage.rundir import BOOK, SUMMARY, RunDir
 from quorum.storage.study import STUDY, Study
 
 if TYPE_CHECKING:
+    from quorum.reports.timeline.timeline import Timeline
     from quorum.streams.eventlog import EventLog
     from quorum.streams.ops.following import Follower
 
@@ -39,9 +38,19 @@ HISTORY_S = 86_400.0
 log = logging.getLogger(__name__)
 
 
-class RunSummary(Ended, kw_only=True):
+class RunSummary(msgspec.Struct, kw_only=True):
     """The headline figures of `summary.json`."""
 
+    currency: str
+    instruments: tuple[str, ...]
+    start: str
+    end: str
+    days: float
+    interrupted: bool
+    log: LogMode
+    end_equity: float
+    caveats: tuple[str, ...] = ()
+    stopped: dict[str, str | float] | None = None
     metrics: dict[str, float | None] = msgspec.field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -170,6 +179,8 @@ class Sources:
 
     async def open(self, id: str) -> Timeline:
         """Return a book's timeline. A run that was replaced since it was loaded is read again. Raises QuorumError."""
+        from quorum.reports.timeline.reading import read_timeline  # noqa: PLC0415 - the first page does without
+
         source = self.find(id)
         if source.folder is None:
             return self.live()[source]

@@ -14,7 +14,6 @@ from starlette.responses import JSONResponse
 from quorum.api.commanding import Commander
 from quorum.api.security.credentials import Credential, Scope
 from quorum.api.sources import Sources
-from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.fields import LATEST_NS
 
 RETURNED: list[object] = []
@@ -55,13 +54,6 @@ BookId = Annotated[str, Path(description="An id from /api/v1/books, such as `liv
 Time = Annotated[int | None, Query(ge=0, le=LATEST_NS, description="Nanoseconds since 1970.")]
 Reason = Annotated[str, Field(pattern=r"\S", max_length=1_000, description="Recorded in the log.")]
 RetryKey = Annotated[str, Header(description="A retry with the same key and body is not sent again.")]
-
-
-async def _timeline(book: BookId, sources: Served) -> Timeline:
-    return await sources.open(book)
-
-
-Opened = Annotated[Timeline, Depends(_timeline)]
 
 
 def require(caller: Credential, scope: Scope) -> None:

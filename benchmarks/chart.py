@@ -67,7 +67,7 @@ def _steps(page: Page, run: Path, rounds: int) -> Iterator[tuple[str, tuple[floa
             url = next(found[0] for line in server.stdout or () if (found := re.search(r"http://[\d.]+:\d+", line)))
             yield "the server listens", tuple(used())
             page.goto(f"{url}/#/book")
-            for name, selector in (("first chart, of samples", "canvas"), ("candles and trades", ".beside")):
+            for name, selector in (("first chart", "canvas"), ("slider and trades", ".beside")):
                 page.wait_for_selector(selector, state="attached")
                 yield name, tuple(used())
             wait_until_drawn(page)

@@ -132,7 +132,7 @@ class Run:
         predictor = predictor_of(self.book)  # may fail, so before writing
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
-        watch, prices = TradingWatch(), PriceSampler(self.book)
+        watch, prices = TradingWatch(), PriceSampler(self.book, has_candles=settings.report and settings.log != "none")
         log = open_log(out, settings.log, watch.apply)
         if not isinstance(log, NoLog):
             log.keep()
@@ -168,11 +168,12 @@ class Run:
             write_summary(summary, out)
             return summary
         prices.write(out / "prices.parquet")
+        candles = prices.candles()
         del prices
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
-        return finish(out, facts, report=settings.report, written=log)
+        return finish(out, facts, report=settings.report, written=log, candles=candles)
 
     def _clock_s(self) -> float:
         """Return the time on a clock that stands still while kernels compile."""

@@ -50,6 +50,22 @@ class Shares(msgspec.Struct, frozen=True):
         return np.asarray(prod(np.where(at > since, ratio, 1.0) for since, ratio in self.splits) / self.unit)
 
 
+def joined(bars: Floats, time_s: Ints, factor: Floats) -> Candles:
+    """Join neighbors with the same time, with prices times `factor`. `bars` are open, high, low, close and volume."""
+    if not len(time_s):
+        return Candles()
+    opens, highs, lows, closes, volumes = (*(bars[:4] * factor), bars[4] / factor) if factor.ndim else bars[:5]
+    firsts = np.append(0, np.flatnonzero(time_s[1:] != time_s[:-1]) + 1)
+    return Candles(
+        time_s=time_s[firsts].tolist(),
+        open=opens[firsts].tolist(),
+        high=np.maximum.reduceat(highs, firsts).tolist(),
+        low=np.minimum.reduceat(lows, firsts).tolist(),
+        close=closes[np.append(firsts[1:], len(time_s)) - 1].tolist(),
+        volume=np.add.reduceat(volumes, firsts).tolist(),
+    )
+
+
 def candle_of(at: T, interval_s: int) -> T:
     """Return the start, in s, of the candle of a time in ns. What a bar's close causes belongs to that bar."""
     origin_s = 0 if interval_s % WEEK_S else FIRST_MONDAY_S

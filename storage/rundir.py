@@ -14,14 +14,10 @@ from functools import reduce
 from itertools import chain, pairwise
 from operator import or_
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import msgspec
-import numpy as np
-import numpy.typing as npt
-import pyarrow as pa
 
-from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.files.unpacking import file_lines
 from quorum.schemas.base import Event
@@ -31,9 +27,14 @@ from quorum.schemas.errors import ArchiveError
 from quorum.storage.log import DECISION_INPUTS, JOURNAL, SUMS, FileLog, LogMode
 from quorum.storage.newfolder import WRITING, NewFolder
 
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+    from quorum.agents.frame import Floats, Ints
+
 E = TypeVar("E", bound=Event)
 S = TypeVar("S", bound=msgspec.Struct)
-Prices = dict[str, tuple[npt.NDArray[np.int64], npt.NDArray[np.float64]]]
+Prices = dict[str, tuple["Ints", "Floats"]]
 """Times (ns, ascending) and prices by instrument."""
 
 BOOK = "book.json"
@@ -46,10 +47,10 @@ SUMMARY = "summary.json"
 FAILED = "failed"
 """Subfolder for the log of a failed run, if the folder already has a completed run."""
 TRIPS, WEIGHTS = "round_trips.csv", "weights.csv"
-REPORT = "report.html"
+REPORT, PREVIEW = "report.html", "preview.json"
 EARNINGS = "earnings.json"
 """Added by `quorum explain --voters`."""
-FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, EARNINGS)
+FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEIGHTS, REPORT, PREVIEW, EARNINGS)
 """Files that are computed from a completed run."""
 
 _TYPE = b'{"type":"'
@@ -160,27 +161,32 @@ class RunDir:
         )
         return dict(sorted(counts.items()))
 
-    def curve(self, column: str) -> tuple[npt.NDArray[np.int64], npt.NDArray[np.float64]]:
-        """Return the times of the marks, in ns, and a column of `equity.parquet`."""
-        path = self.root / "equity.parquet"
+    @contextmanager
+    def _table(self, name: str, what: str, columns: list[str], coded: Sequence[str] = ()) -> Iterator[pa.Table]:
+        import pyarrow as pa  # noqa: PLC0415 - the server lists runs before it imports pyarrow and numpy
+
+        from quorum.connectors.files.parquet import read_parquet  # noqa: PLC0415
+
+        path = self.root / name
         try:
-            table = read_parquet(path.read_bytes(), path, ["time", column])
-            times, values = table["time"].to_numpy().astype(np.int64), table[column].to_numpy().astype(np.float64)
+            yield read_parquet(path.read_bytes(), path, columns, coded)
         except (OSError, KeyError, TypeError, ValueError, pa.ArrowException) as error:
-            raise ArchiveError(f"{path}: not a valid equity file: {error}") from None
-        if not len(times):
-            raise ArchiveError(f"{path}: has no rows")
-        return times, values
+            raise ArchiveError(f"{path}: not a valid {what} file: {error}") from None
+
+    def curve(self, column: str) -> tuple[Ints, Floats]:
+        """Return the times of the marks, in ns, and a column of `equity.parquet`."""
+        with self._table("equity.parquet", "equity", ["time", column]) as table:
+            if not len(table):
+                raise ValueError("it has no rows")
+            return table["time"].to_numpy().astype("int64"), table[column].to_numpy().astype("float64")
 
     def prices(self) -> Prices:
         """Return the last price of each instrument in each mark interval."""
-        path = self.root / "prices.parquet"
-        try:
-            table = read_parquet(path.read_bytes(), path, ["instrument", "time", "price"], ["instrument"])
-        except (OSError, KeyError, pa.ArrowException) as error:
-            raise ArchiveError(f"{path}: not a valid price file: {error}") from None
-        names = table["instrument"].dictionary_encode().combine_chunks()
-        codes, times, values = names.indices.to_numpy(), table["time"].to_numpy(), table["price"].to_numpy()
+        import numpy as np  # noqa: PLC0415
+
+        with self._table("prices.parquet", "price", ["instrument", "time", "price"], ["instrument"]) as table:
+            names = table["instrument"].dictionary_encode().combine_chunks()
+            codes, times, values = names.indices.to_numpy(), table["time"].to_numpy(), table["price"].to_numpy()
         if ((codes[1:] < codes[:-1]) | ((codes[1:] == codes[:-1]) & (times[1:] < times[:-1]))).any():
             order = np.lexsort((times, codes))
             codes, times, values = codes[order], times[order], values[order]

@@ -8,10 +8,11 @@ import msgspec
 from fastapi import APIRouter, Depends, Query
 
 from quorum.api.routes.overview import Health, health_of
-from quorum.api.wire import BookId, Json, Opened, Served, Time, returns
+from quorum.api.wire import BookId, Json, Served, Time, returns
 from quorum.reports.explain.causes import Chain, Entry, chain_of, entry_of
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.state import BookState
+from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
@@ -46,6 +47,13 @@ GROUPS: dict[Group, tuple[type[Event], ...]] = {
     "all": EVENT_TYPES,
 }
 Seq = Annotated[int | None, Query(ge=0, le=2**53, description="A position in the book's journal.")]
+
+
+async def _timeline(book: BookId, sources: Served) -> Timeline:
+    return await sources.open(book)
+
+
+Opened = Annotated[Timeline, Depends(_timeline)]
 
 
 async def _position(timeline: Opened, seq: Seq = None, at: Time = None) -> int:

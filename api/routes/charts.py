@@ -1,7 +1,9 @@
-"""What the page of one book draws: its chart and its round trips."""
+"""What the page of one book draws: its figures, its chart and its round trips."""
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
 from typing import Annotated
 from weakref import WeakKeyDictionary
 
@@ -11,11 +13,15 @@ from fastapi import APIRouter, Query
 from quorum.api.chart.indicators import Indicators
 from quorum.api.chart.trades import Trades
 from quorum.api.chart.view import chart_of
-from quorum.api.wire import BookId, Json, Opened, Served, Time, returns
+from quorum.api.routes.books import Opened
+from quorum.api.wire import BookId, Json, Served, Time, returns
 from quorum.reports.pages.chart import Chart
+from quorum.reports.pages.figures import Figures, figures_of
+from quorum.reports.pages.results import Summary
 from quorum.reports.timeline.timeline import Timeline
-from quorum.schemas.errors import BookError, NotFoundError
-from quorum.storage.rundir import TRIPS, RunDir
+from quorum.schemas.codec import UNREADABLE
+from quorum.schemas.errors import ArchiveError, BookError, NotFoundError
+from quorum.storage.rundir import SUMMARY, TRIPS, RunDir
 
 router = APIRouter(prefix="/api/v1/books/{book}", tags=["books"])
 _indicators = WeakKeyDictionary[Timeline, dict[str, Indicators]]()
@@ -27,6 +33,21 @@ class RoundTrips(msgspec.Struct, frozen=True):
 
     csv: str
     """In the format of `round_trips.csv`."""
+
+
+@router.get("/figures", **returns(Figures | None))
+async def get_figures(book: BookId, sources: Served) -> Json:
+    """Return the figures of a run as its report shows them, or null unless it has completed. No log is read."""
+    folder = sources.find(book).folder
+    return Json(folder and await asyncio.to_thread(_figures, folder))
+
+
+def _figures(folder: Path) -> Figures | None:
+    try:
+        marks = RunDir(folder).curve("equity")
+        return figures_of(msgspec.json.decode((folder / SUMMARY).read_bytes(), type=Summary), marks)
+    except (ArchiveError, OSError, LookupError, *UNREADABLE):  # the caveats of its state say what is wrong
+        return None
 
 
 @router.get("/chart", **returns(Chart))

@@ -7,7 +7,6 @@ from typing import Literal
 
 from fastapi import APIRouter, HTTPException
 from pydantic import BaseModel, Field
-from starlette.types import Scope
 
 from quorum.api.commanding import Receipt
 from quorum.api.wire import Caller, Commands, Json, Reason, RetryKey, needs, returns
@@ -47,11 +46,6 @@ class CommandRequest(BaseModel, extra="forbid"):
     )
     changes: dict[str, float] = Field({}, description="For limits, the new values of limits in `risk`, by name.")
     wait_s: float = Field(10, ge=0, le=300, description="Maximum seconds to wait for the effect.")
-
-
-def is_command(scope: Scope) -> bool:
-    """Return whether a request may be a kill, which no rate limit must stop."""
-    return scope.get("method") == "POST" and scope["path"].endswith("/commands")
 
 
 @router.post(

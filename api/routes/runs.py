@@ -8,18 +8,17 @@ from typing import Annotated, NamedTuple
 
 import msgspec
 import numpy as np
-import pyarrow as pa
 from fastapi import APIRouter, Query
 
 from quorum.agents.frame import Floats, Ints
 from quorum.api.routes.whatif import run_folder
 from quorum.api.wire import Json, Served, returns
-from quorum.connectors.files.parquet import read_parquet
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.errors import ArchiveError, NotFoundError
+from quorum.schemas.errors import NotFoundError
+from quorum.storage.rundir import RunDir
 from quorum.storage.study import Study
 
 MAX_RUNS, MAX_POINTS = 100, 1_000
@@ -81,15 +80,10 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
 
 @lru_cache(maxsize=MAX_RUNS)
 def _curve(folder: Path, _written_at: int) -> _Curve:
-    run, path = Finished.read(folder), folder / "equity.parquet"
-    try:
-        table = read_parquet(path.read_bytes(), path, ["time", "equity"])
-        seconds = table["time"].cast(pa.int64()).to_numpy() // NS_PER_S
-        growth = table["equity"].cast(pa.float64()).to_numpy() * (100 / run.summary.start_equity) - 100
-        kept = [*range(0, len(seconds), len(seconds) // (10 * MAX_POINTS) + 1), -1]
-        return _Curve(run, seconds[kept], growth[kept].round(4))
-    except (OSError, LookupError, ZeroDivisionError, pa.ArrowException) as error:
-        raise ArchiveError(f"{path}: not a valid equity curve: {error}") from None
+    run, (times, equity) = Finished.read(folder), RunDir(folder).curve("equity")
+    kept = [*range(0, len(times), len(times) // (10 * MAX_POINTS) + 1), -1]
+    growth = equity[kept] * (100 / (run.summary.start_equity or np.nan)) - 100
+    return _Curve(run, times[kept] // NS_PER_S, growth.round(4))
 
 
 def _sampled(curve: _Curve, times: Ints) -> list[float | None]:

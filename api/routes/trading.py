@@ -12,11 +12,12 @@ from fastapi import APIRouter, HTTPException, Query
 from pydantic import BaseModel, Field
 
 from quorum.api.commanding import Receipt
+from quorum.api.routes.books import Opened
 from quorum.api.routes.overview import health_of
 from quorum.api.sources import Sources
 from quorum.api.trading.account import DETAILS, account_of, order_of
 from quorum.api.trading.views import Account, Order
-from quorum.api.wire import BookId, Caller, Commands, Json, Opened, Reason, RetryKey, Served, needs, returns
+from quorum.api.wire import BookId, Caller, Commands, Json, Reason, RetryKey, Served, needs, returns
 from quorum.reports.candles import Candles, Shares
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_S

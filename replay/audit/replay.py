@@ -40,11 +40,11 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Input, archived_inputs, open_archive
 from quorum.storage.log import DERIVED_TOPICS, JOURNAL, SUMS, FileLog
 from quorum.storage.replayed import Replayed, WarmUp
-from quorum.storage.rundir import BOOK, EARNINGS, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
+from quorum.storage.rundir import BOOK, EARNINGS, PREVIEW, REPORT, SUMMARY, TRIPS, WEIGHTS, RunDir
 
 MADE = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet")
 """Files that every run with a summary has beside its log."""
-OPTIONAL = (REPORT,)
+OPTIONAL = (REPORT, PREVIEW)
 """Files that are checked if they exist: the report can be turned off."""
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
 IF_ANY = ("refused", "has_session", "unmodeled")
@@ -104,7 +104,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         except OSError:  # on Windows, links need a privilege
             shutil.copytree(run_dir / "log", again / "log")
         prices.write(again / "prices.parquet")
-        summary = finish(again, facts, report=REPORT in made)
+        summary = finish(again, facts, report=REPORT in made, candles=prices.candles())
         if REPORT in made and (run_dir / EARNINGS).is_file():
             page = again / REPORT
             page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
@@ -114,13 +114,15 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")
             difference = _difference(run_dir / name, again / name)
             if difference:
-                advice = _OTHER_VERSION if name == REPORT else ""
+                advice = _OTHER_VERSION if name in OPTIONAL else ""
                 raise DivergedError(f"{run_dir / name} does not match the log: {difference}{advice}")
     return made
 
 
 def _difference(recorded: Path, rebuilt: Path) -> str:
     """Describe the first difference between two files. Return an empty string if they are equal."""
+    if not rebuilt.exists():
+        return "this run has no such file"
     actual, expected = recorded.read_bytes(), rebuilt.read_bytes()
     if actual == expected:
         return ""
@@ -172,7 +174,7 @@ class Repeated:
         self._engine = Backtest(
             book, data, self._gateway, sink=self._log, runtime=runtime, predictor=lambda _: predictor
         )
-        self._prices = PriceSampler(book)
+        self._prices = PriceSampler(book, has_candles=True)
         self._last_seq = _last_seq(run.root / "log" / f"{JOURNAL}.jsonl")
         self._rows = self._last_seq - sum(counts.values())
         """Number of market events before the last journal entry; all of them if the run has a summary."""

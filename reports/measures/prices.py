@@ -4,17 +4,19 @@ from __future__ import annotations
 
 from itertools import pairwise
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.agents.common.bars import Forming, build_bar, forming_of, price_of, store_forming
-from quorum.agents.common.kernels import in_place
+from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.periods import Periods, bar_periods, rows_of
 from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
+from quorum.schemas.zones import HOUR_S
 
 State = tuple[Ints, Ints, Floats, Floats]
 """By instrument: end of the current interval (0 before the first row), last time, last price, and latest bar."""
@@ -22,15 +24,27 @@ Samples = tuple[Ints, Ints, Floats]
 """Instrument, time and price of each sample."""
 
 
+class FirstCandles(NamedTuple):
+    """The closed bars of a book's first instrument, joined into hours if they fit."""
+
+    interval_s: int
+    """0 if none are kept."""
+    rows: Floats
+    """Open, high, low, close and volume; when the first bar opened, in s; and when it was observed, in ns."""
+
+
 class PriceSampler:
     """Collects price samples frame by frame. Memory grows with the number of intervals, not of events."""
 
-    def __init__(self, book: Book) -> None:
+    def __init__(self, book: Book, *, has_candles: bool = False) -> None:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
         self._every = book.mark_every_min * NS_PER_MIN
         self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
         self._samples: list[tuple[np.ndarray, Ints, Floats]] = []
+        self._candle_s = has_candles * (self._bar_s if HOUR_S % self._bar_s else HOUR_S)
+        self._candles = [np.zeros((1, 7))]
+        """The first row is a placeholder, and the last part is the candle that may still grow."""
         self._rows = 0
         count = len(self._instruments)
         bars = np.zeros((count, len(Forming._fields)))
@@ -41,7 +55,12 @@ class PriceSampler:
         rows, self._rows = total_rows - self._rows, total_rows
         instruments, times, prices = np.empty(rows, np.int64), np.empty(rows, np.int64), np.empty(rows)
         samples = instruments, times, prices
-        found = sample(frame.columns, rows, self._every, self._bar_s, self._periods, self._state, samples)
+        candles = FirstCandles(self._candle_s, np.empty((rows + 2 if self._candle_s else 1, 7)))
+        candles.rows[:1] = self._candles.pop()
+        found, last = sample(
+            frame.columns, rows, self._every, self._bar_s, self._periods, self._state, samples, candles
+        )
+        self._candles += (part.copy() for part in (candles.rows[:last], candles.rows[last : last + 1]) if len(part))
         if found:
             self._samples.append((instruments[:found].astype(np.int16), times[:found].copy(), prices[:found].copy()))
 
@@ -63,6 +82,10 @@ class PriceSampler:
         spans = zip(self._instruments, pairwise(k.searchsorted(np.arange(len(self._instruments) + 1))), strict=True)
         return {name: (times[lo:hi], prices[lo:hi]) for name, (lo, hi) in spans}
 
+    def candles(self) -> FirstCandles:
+        """Return the candles so far."""
+        return FirstCandles(self._candle_s, np.concatenate(self._candles)[1:])
+
     def write(self, path: Path) -> None:
         """Write the samples as Parquet: instrument, time (ns), price."""
         k, times, prices = self._sorted()
@@ -71,16 +94,38 @@ class PriceSampler:
         pq.write_table(table, path, compression="zstd", use_dictionary=["instrument", "time"], store_schema=False)
 
 
+@inlined
+def _join(rows: Floats, last: int, interval_s: int, bar: Forming, observed_at: int) -> int:
+    """Add a bar to the candle in row `last`, or begin the next one with it. Return the row."""
+    if int(bar.time) // interval_s > int(rows[last, 5]) // interval_s:
+        last += 1
+        rows[last, 0], rows[last, 1], rows[last, 2], rows[last, 4] = bar.open, bar.high, bar.low, 0.0
+        rows[last, 5], rows[last, 6] = bar.time, observed_at
+    rows[last, 1], rows[last, 2] = max(rows[last, 1], bar.high), min(rows[last, 2], bar.low)
+    rows[last, 3], rows[last, 4] = bar.close, rows[last, 4] + bar.volume
+    return last
+
+
 @in_place
-def sample(frame: Columns, rows: int, every: int, bar_s: int, periods: Periods, state: State, samples: Samples) -> int:
+def sample(
+    frame: Columns,
+    rows: int,
+    every: int,
+    bar_s: int,
+    periods: Periods,
+    state: State,
+    samples: Samples,
+    candles: FirstCandles,
+) -> tuple[int, int]:
     """Sample the first price of each instrument, and the last of each interval that ends within the first `rows` rows.
 
-    Returns the number of samples. As for the agents, a mark sees the prices of its moment, and a late bar sets none.
+    Returns the number of samples, and the last row of `candles`. As for the agents, a mark sees the prices of its
+    moment, and a late bar sets none.
     """
     kind, instrument, number, occurred_at, observed_at, values = frame
     ends, times, prices, bars = state
     sampled, sampled_times, sampled_prices = samples
-    found = 0
+    (candle_s, joined), found, last = candles, 0, 0
     for i in range(rows):
         k, now, price = instrument[i], observed_at[i], price_of(kind[i], values, i)
         if now > ends[k]:
@@ -88,11 +133,15 @@ def sample(frame: Columns, rows: int, every: int, bar_s: int, periods: Periods, 
             sampled_times[found], sampled_prices[found] = (times[k], prices[k]) if ends[k] else (now, price)
             ends[k], found = (now + every - 1) // every * every, found + 1
         sessions = periods.sessions[rows_of(periods, k)]
-        latest, _, is_new = build_bar(
-            forming_of(bars[k]), kind[i], number[i], occurred_at[i], values, i, bar_s, sessions
-        )
+        before = forming_of(bars[k])
+        latest, is_over, is_new = build_bar(before, kind[i], number[i], occurred_at[i], values, i, bar_s, sessions)
+        if candle_s and k == 0:
+            if is_over:
+                last = _join(joined, last, candle_s, before, times[k])
+            if is_new:
+                last = _join(joined, last, candle_s, latest, now)
         store_forming(bars[k], latest)
         times[k] = now
         if is_new or kind[i] != BAR or values[i, 5] != bar_s * NS_PER_S:
             prices[k] = price
-    return found
+    return found, last

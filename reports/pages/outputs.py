@@ -15,7 +15,9 @@ import pyarrow.parquet as pq
 
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
+from quorum.reports.measures.prices import FirstCandles
 from quorum.reports.pages.page import write_report
+from quorum.reports.pages.preview import write_preview
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
 from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, numbered_trades, write_csv
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, read_weights
@@ -24,7 +26,14 @@ from quorum.storage.log import FileLog
 from quorum.storage.rundir import TRIPS, WEIGHTS, RunDir
 
 
-def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True, written: FileLog | None = None) -> Summary:
+def finish(
+    run_dir: Path,
+    facts: dict[str, object],
+    *,
+    report: bool = True,
+    written: FileLog | None = None,
+    candles: FirstCandles | None = None,
+) -> Summary:
     """Write the outputs of a run and return its summary.
 
     `facts` come from the host: `interrupted`, `log_sha256`, `timing` (a dict of everything that depends on wall time),
@@ -40,6 +49,8 @@ def finish(run_dir: Path, facts: dict[str, object], *, report: bool = True, writ
         write_summary(results.summary, run_dir)
         if report:
             write_report(results, run_dir / "report.html")
+        if candles and candles.interval_s:
+            write_preview(results, candles)
     return results.summary
 
 

@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
 from quorum.priority import give_way
-from quorum.reports.candles import Candles, Shares, candle_of
+from quorum.reports.candles import Candles, Shares, candle_of, joined
 from quorum.schemas.base import Event
 
 SEQ, OBSERVED_AT, OCCURRED_AT, KIND, NUMBER = range(5)
@@ -125,21 +125,7 @@ class Prices:
             volume = np.where(ints[KIND, rows] == TRADE, floats[TRADE_SIZE, rows], floats[VOLUME, rows])
             floats = np.vstack([np.where(is_bar[rows], floats[:VOLUME, rows], floats[PRICE, rows]), volume])
             began = began[rows]
-        if not len(began):
-            return Candles()
-        if shares.splits:
-            factor = shares.factor(began)
-            floats = np.vstack([floats[:VOLUME] * factor, floats[VOLUME] / factor])
-        bucket = candle_of(began + 1, interval_s)
-        firsts = np.append(0, np.flatnonzero(bucket[1:] != bucket[:-1]) + 1)
-        return Candles(
-            time_s=bucket[firsts].tolist(),
-            open=floats[OPEN, firsts].tolist(),
-            high=np.maximum.reduceat(floats[HIGH], firsts).tolist(),
-            low=np.minimum.reduceat(floats[LOW], firsts).tolist(),
-            close=floats[CLOSE, np.append(firsts[1:], len(bucket)) - 1].tolist(),
-            volume=np.add.reduceat(floats[VOLUME], firsts).tolist(),
-        )
+        return joined(floats, candle_of(began + 1, interval_s), shares.factor(began))
 
 
 class Exposure(NamedTuple):

@@ -5,12 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import suppress
 from decimal import Decimal
-from typing import Literal
 
 import msgspec
 
 from quorum.reports.projection import Mark, Projection
-from quorum.reports.state import Status
+from quorum.reports.state import State
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
@@ -27,7 +26,6 @@ ANSWERED_NS = NS_PER_MIN
 """A desk that has come this far beyond a command, in ns, has processed it."""
 SILENT_NS = 30 * NS_PER_S
 """Age in ns of an executor's last report above which it counts as missing."""
-State = Literal[Status, "behind", "no worker", "no venue"]
 
 
 class _Instrument(msgspec.Struct):

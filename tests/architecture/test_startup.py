@@ -74,7 +74,8 @@ def test_detects_slow_packages_that_are_loaded() -> None:
 
 @pytest.mark.slow
 def test_the_server_starts_without_what_only_its_jobs_need() -> None:
-    probe = "import sys, quorum.api.app as app; [__import__(f'quorum.api.{name}') for name in app.LATER]; "
+    probe = "import sys, quorum.api.app as app; assert not {'numpy', 'pyarrow'} & sys.modules.keys(); "
+    probe += "[__import__(f'quorum.api.{name}') for name in app.LATER]; "
     probe += "assert not {'jinja2', 'numba', 'rich'} & sys.modules.keys()"
     subprocess.run([sys.executable, "-c", probe], cwd=ROOT, check=True)
 

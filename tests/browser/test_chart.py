@@ -13,9 +13,9 @@ from threading import Event
 import pytest
 from playwright.sync_api import Page, expect
 
-from quorum.api import sources
-from quorum.api.routes import figures
+from quorum.reports.pages import preview
 from quorum.reports.pages.outputs import finish
+from quorum.reports.timeline import reading
 from quorum.reports.timeline.reading import read_timeline
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
@@ -93,16 +93,21 @@ def test_arrows_stay_on_their_bars_whatever_was_drawn_before(tab: Page, toy: Ser
     assert_arrows(tab, 25, BARS)
 
 
-def test_a_long_run_shows_samples_until_its_log_is_read(
-    tab: Page, toy: Server, monkeypatch: pytest.MonkeyPatch
+def test_a_long_run_shows_candles_and_fills_before_its_log_is_read(
+    tab: Page, toy: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     may_read = Event()
-    monkeypatch.setattr(figures, "LONG_LOG", BARS)
-    monkeypatch.setattr(sources, "read_timeline", lambda folder: may_read.wait(PATIENCE_S) and read_timeline(folder))
-    with serving(Path(str(toy.sources.all()[0].folder))) as server:
+    monkeypatch.setattr(preview, "LONG_LOG", BARS)
+    assert (
+        quorum("replay", *Path(str(toy.sources.all()[0].folder)).parent.glob("*.yaml"), "--out", tmp_path / "run").code
+        == 0
+    )
+    monkeypatch.setattr(reading, "read_timeline", lambda folder: may_read.wait(PATIENCE_S) and read_timeline(folder))
+    with serving(tmp_path / "run") as server:
         server.log_in(tab)
         tab.get_by_role("link", name="Timeline").click()
-        expect(tab.locator("main")).to_contain_text(re.compile("Reading the log.*Equity at the last mark"))
+        expect(tab.locator("main")).to_contain_text(re.compile("Reading the log.*Volume.*Equity at the last mark"))
+        assert tab.evaluate(PATCHES, "long") == pytest.approx([n / BARS for n in range(11, BARS, 48)], abs=0.015)
         may_read.set()
         assert_arrows(tab, 20, BARS)
         tab.goto("about:blank")

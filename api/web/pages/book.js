@@ -11,7 +11,7 @@ import {
   bookChoices, bookPicker, figures, haltButtons, haltNote, healthAlarm, moneyBadge, statusBadge,
 } from "../parts/glance.js";
 import { resultCards, resultTiles } from "../parts/results.js";
-import { tradingChart } from "../parts/trading-chart.js";
+import { tradingChart, viewOf } from "../parts/trading-chart.js";
 import { isReady, pending, tradingCards } from "./book-chart.js";
 import { slider, timeForm } from "./book-slider.js";
 import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.js";
@@ -24,24 +24,24 @@ export async function bookPage(route) {
   const { book, group = "decisions" } = route;
   if (!book) return heading("Timeline", "No book is running.");
   const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
-  const { figures: results, preview } = isLive(book) ? {} : await recent(bookPath(book, "figures"), {}, Infinity);
-  if (preview && !await isReady(`log ${book}`, () => read("state"), 0)) {
-    return [
-      heading([name(bookName(book)), badge("run")], pending("Reading the log…")), caveats(results.caveats),
-      resultTiles(results), tradingChart({ data: preview, period: [0, 0], instruments: [] }),
-    ];
-  }
-  const moment = await read("state", { seq: route.seq });
-  const { state, health } = moment;
-  const isPast = route.seq !== undefined && (health !== null || state.seq < moment.last_seq);
-  const isFew = state.instruments.length <= FEW_INSTRUMENTS;
-  const readWhyNot = () =>
-    read("why-not", { seq: state.seq, instrument: isFew ? null : route.instrument ?? state.instruments[0].instrument });
-  const [whyNot, { entries }, { chart, trade, tables, instrument }] = await Promise.all([
+  const once = (what) => !isLive(book) && recent(bookPath(book, what), {}, Infinity);
+  const preview = await once("preview");
+  if (preview && !await isReady(`log ${book}`, () => read("state"), 0)) return previewOf(route, preview);
+  // A run's moment is known in advance, so all that belongs to it is requested at once.
+  const [results, known] = await Promise.all([once("figures"), read("state", { seq: isLive(book) ? route.seq : null })]);
+  const { health, first_seq, last_seq, state: { instruments } } = known;
+  const seq = Math.min(Math.max(route.seq || last_seq, first_seq), last_seq);
+  const isPast = route.seq !== undefined && (health !== null || seq < last_seq);
+  const isFew = instruments.length <= FEW_INSTRUMENTS;
+  const readWhyNot = () => read("why-not", { seq, instrument: isFew ? null : route.instrument ?? instruments[0].instrument });
+  const reading = seq === known.state.seq ? Promise.resolve(known) : read("state", { seq });
+  const [moment, whyNot, { entries }, { chart, trade, tables, instrument }] = await Promise.all([
+    reading,
     !route.trade && readWhyNot(),
-    read("events", { until: state.seq, group, limit: LISTED }),
-    tradingCards(route, moment, isPast),
+    read("events", { until: seq, group, limit: LISTED }),
+    reading.then((found) => tradingCards(route, found, isPast)),
   ]);
+  const { state } = moment;
   const badges = health ? [badge("live", "info"), moneyBadge(health), statusBadge(health.status)] : badge("run");
   const period = `${format.time(moment.first_at)} to ${health ? "now" : format.time(moment.last_at)}`;
   const happened = entries.filter(({ event }) => event.seq === state.seq);
@@ -74,6 +74,16 @@ export async function bookPage(route) {
       h("div.part", logCard(entries, group, moment)),
     ),
     results && part("results", [results], () => resultCards(results)),
+  ];
+}
+
+/** Show what reports/pages/preview.py has written. A view that is chosen here stays once the log has been read. */
+function previewOf(route, { figures: results, chart: data }) {
+  const [{ book, instrument = data.instrument }, period] = [route, data.view];
+  return [
+    heading([name(bookName(book)), badge("run")], pending("Reading the log…")), caveats(results.caveats), resultTiles(results),
+    instrument === data.instrument &&
+      tradingChart({ data, view: viewOf(route, ...period, period[1]) ?? period, period, instruments: [] }),
   ];
 }
 

@@ -77,7 +77,7 @@ def chart_of(timeline: Timeline, instrument: str, start: int, end: int, most: in
         view=view,
         shares=shares,
         candles=candles,
-        markers=markers_of(events, interval_s),
+        markers=markers_of(events, interval_s, view),
         boxes=[
             *_levels(timeline, orders, interval_s, shares),
             *_closures(timeline, instrument, start, end, interval_s),

@@ -46,6 +46,7 @@ class Marker(msgspec.Struct):
     event: str
     seq: int
     sentence: str
+    """Empty in the margins, which are only seen while the chart is dragged."""
     order: str
     """Of a fill."""
     count: int = 1
@@ -128,7 +129,7 @@ def interval_for(span_ns: int, most: int, bar_s: int) -> int:
     return next(lengths, -(-needed_s // bar_s) * bar_s)
 
 
-def markers_of(events: Iterable[Event], interval_s: int) -> list[Marker]:
+def markers_of(events: Iterable[Event], interval_s: int, view: tuple[float, float] = (0, np.inf)) -> list[Marker]:
     """Return a marker for each kind of event in each candle."""
     markers: dict[tuple[int, str], Marker] = {}
     for event in events:
@@ -140,7 +141,8 @@ def markers_of(events: Iterable[Event], interval_s: int) -> list[Marker]:
         if marker := markers.get((time_s, kind)):
             marker.count += 1
         elif kind != "HOLD":
-            markers[time_s, kind] = Marker(time_s, kind, event.id, event.seq, _sentence(event), order)
+            sentence = _sentence(event) if view[0] <= time_s < view[1] else ""
+            markers[time_s, kind] = Marker(time_s, kind, event.id, event.seq, sentence, order)
     return list(markers.values())
 
 

@@ -178,7 +178,7 @@ class Valuation:
             equity=plain(equity),
             pnl=plain(pnl),
             pnl_today=projection.profit_today(pnl) or ZERO,
-            drawdown_pct=max(0.0, fall_pct(float(equity), self._peak)),
+            drawdown_pct=max(0.0, fall_pct.plain(float(equity), self._peak)),  # not worth loading numba
             max_drawdown_pct=book.breakers.max_drawdown_pct,
             model_cost_today_usd=self._cost_usd,
             model_budget_today_usd=book.budget.per_day_usd,

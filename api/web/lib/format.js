@@ -4,10 +4,16 @@ export const NS_PER_S = 1e9;
 const MISSING = "–";
 const THIN = "\u202f";
 
+/** Return a function that formats numbers. Intl is slow to set each one up, and a page needs few of them. */
+function lazily(options) {
+  let format;
+  return (value) => (format ??= new Intl.NumberFormat("en-US", options)).format(value);
+}
+
 /** Return a formatter. It takes decimal strings as they are, so money never passes through a float. */
 function formatter(minimumFractionDigits, maximumFractionDigits, { signDisplay = "negative", unit = "" } = {}) {
-  const format = new Intl.NumberFormat("en-US", { minimumFractionDigits, maximumFractionDigits, signDisplay });
-  return (value) => (value == null ? MISSING : format.format(value).replace("-", "−") + unit);
+  const format = lazily({ minimumFractionDigits, maximumFractionDigits, signDisplay });
+  return (value) => (value == null ? MISSING : format(value).replace("-", "−") + unit);
 }
 
 export const count = formatter(0, 0);
@@ -27,11 +33,11 @@ export function price(value) {
   return Math.abs(value) >= 0.1 ? small(value) : tiny(value);
 }
 
-const digits = new Intl.NumberFormat("en-US", { maximumSignificantDigits: 5, maximumFractionDigits: 0, roundingPriority: "morePrecision" });
+const digits = lazily({ maximumSignificantDigits: 5, maximumFractionDigits: 0, roundingPriority: "morePrecision" });
 
 /** Format a number of any size with five digits, or as a whole one. */
-export const figure = (value) => (value == null ? MISSING : digits.format(+value.toFixed(12) || 0).replace("-", "−"));
-export const compact = new Intl.NumberFormat("en-US", { notation: "compact", maximumSignificantDigits: 3 }).format;
+export const figure = (value) => (value == null ? MISSING : digits(+value.toFixed(12) || 0).replace("-", "−"));
+export const compact = lazily({ notation: "compact", maximumSignificantDigits: 3 });
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
 
 export function time(ns) {

@@ -1,27 +1,32 @@
 // The state of a book at one moment: positions and orders, what was pending, the votes, and why it did not trade.
 
-import { h, memo } from "../lib/dom.js";
+import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
-import { go } from "../lib/route.js";
+import { adjust, current, go } from "../lib/route.js";
 import { badge, button, caption, card, empty, facts, gain, name, prose, side, table, time } from "../parts/basics.js";
 import { whyLink } from "../parts/events.js";
 import { vote } from "../parts/evidence.js";
 
 const BLOCKING = new Set(["halt", "breaker", "data", "risk", "venue"]);
 const MAX_MISSES = 3;
+const MAX_OTHERS = 5;
 const MAX_PENDING = 8;
 
-/** Show the `listed` instruments with their orders, and any other open position as a row. */
+/** Show the `listed` instruments with their orders, and the other open positions as rows, the largest result first. */
 export function positionsCard({ instruments, orders, cash, changed_limits }, listed) {
-  const others = instruments.filter((held) => Number(held.quantity) && !listed.includes(held));
+  const others = instruments.filter((held) => Number(held.quantity) && !listed.includes(held))
+    .sort((a, b) => Math.abs(b.unrealised_pnl) - Math.abs(a.unrealised_pnl));
+  const isAll = current().held === "all";
   const changed = Object.entries(changed_limits).map(([limit, value]) => `${limit} ${value}`).join(", ");
   return card(["Positions and orders", caption("Cash ", format.fixed(cash))],
     listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument))),
-    others.length > 0 && memo(h("div.others"), [instruments, String(listed.map((held) => held.instrument))], () => table("Other positions", others, {
+    others.length > 0 && h("div.others", table("Other positions", isAll ? others : others.slice(0, MAX_OTHERS), {
       "Also held": ({ instrument }) => button(name(instrument), () => go({ instrument })),
       Quantity: (held) => format.exact(held.quantity),
       Unrealized: (held) => gain(held.unrealised_pnl),
     })),
+    others.length > MAX_OTHERS &&
+      button(isAll ? "Show the largest results" : `Show all ${others.length}`, () => adjust({ held: isAll ? null : "all" })),
     changed && caption("Limits changed by operators: ", changed),
   );
 }

@@ -126,7 +126,7 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
   const marks = markers.map(({ time_s: time, kind, event, seq, order, sentence, count }) => {
     const { layer, shape, colour, offset, letter, at } = markOf({ kind });
     const price = at && (candles[at][rowAt(time)] ?? close[rowAt(time)]);
-    const text = sentence + (count > 1 ? ` (and ${count - 1} more)` : "");
+    const text = sentence + (sentence && count > 1 ? ` (and ${count - 1} more)` : "");
     return { layer, shape, colour, offset, letter, time, price, text, event, seq, order };
   });
   const areas = boxes.map(({ kind, name, start_s: from, end_s: to, top, bottom }) => {

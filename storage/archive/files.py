@@ -18,6 +18,7 @@ from typing import BinaryIO, TypeAlias
 
 import numpy as np
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.csv as pa_csv
 import pyarrow.json as pa_json
 import pyarrow.parquet as pq
@@ -128,7 +129,8 @@ def keys(file: SourceFile) -> set[str]:
     if file.form == "parquet" and not (file.mirror or file.refused):
         with suppress(OSError, KeyError, ValueError, pa.ArrowException):  # reading all columns says what is wrong
             batches = pq.ParquetFile(file.path, read_dictionary=["key"]).iter_batches(READ_ROWS, columns=["key"])
-            found = {key for each in batches for key in each["key"].unique().to_pylist()}
+            distinct = (pc.dictionary_decode(each["key"].unique()) for each in batches)
+            found = {key for each in distinct for key in each.to_pylist()}
             if all(type(key) is str for key in found):
                 return found
     return {key for table in tables(file) for key in table["key"].unique().to_pylist()}

@@ -6,8 +6,9 @@ The sequence of rows does not depend on the batch size of the streams or on the 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from heapq import heapify, heappop, heapreplace
+from itertools import islice
 from typing import NamedTuple
 
 import msgspec
@@ -15,12 +16,14 @@ import numpy as np
 
 from quorum.agents.frame import BAR, Ints, row_id
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.archive.rows import Rows, concat, in_order, series
+from quorum.storage.archive.rows import Rows, concat, in_order, pop_before, series
 
 NEIGHBOURHOOD_ROWS = 8192
 """Maximum distance, in rows of one instrument and kind, at which a repeated id is recognized as a duplicate."""
 REMEMBERED_ROWS = 256 * NEIGHBOURHOOD_ROWS
 """Rows kept for that over all instruments, at 88 bytes each. In a larger book, the distance is shorter."""
+MANY_INSTRUMENTS = 64
+"""Size of a book from which remembering its rows costs about as much as reading them."""
 
 
 class Stream(NamedTuple):
@@ -48,16 +51,9 @@ def merge(streams: Iterable[Stream]) -> Iterator[Rows]:
                 heapreplace(behind, (rows.observed_at.item(0), n, batches))
             else:
                 heappop(behind)
-        ready = [_pop_before(parts, behind[0][0]) if behind else parts for parts in buffered.values()]
+        ready = [pop_before(parts, behind[0][0]) if behind else parts for parts in buffered.values()]
         buffered = {n: parts for n, parts in buffered.items() if parts}
         yield from _sorted([parts for parts in ready if parts])
-
-
-def _pop_before(parts: list[Rows], bound: int) -> list[Rows]:
-    """Take the rows observed before `bound` from a stream's batches."""
-    cuts = [(rows, int(rows.observed_at.searchsorted(bound))) for rows in parts]
-    parts[:] = [rows.at(slice(cut, None)) for rows, cut in cuts if cut < len(rows)]
-    return [rows.at(slice(cut)) for rows, cut in cuts if cut]
 
 
 def _sorted(groups: list[list[Rows]]) -> Iterator[Rows]:
@@ -111,6 +107,24 @@ class Deduplicator:
         self.dropped = self.contradicting = 0
         self._distance = min(NEIGHBOURHOOD_ROWS, REMEMBERED_ROWS // len(instruments))
         self._recent: dict[int, _Recent] = defaultdict(_Recent)
+
+    def read(self, batches: Callable[[], Iterator[Rows]]) -> Iterator[Rows]:
+        """Yield the `distinct` rows of each batch. Every call of `batches` must return the same ones.
+
+        No id can repeat while rows ascend by number and then by instrument, as the bars of a universe do. A large book
+        remembers nothing until that ends, and then reads the earlier batches once more.
+        """
+        remaining, last = batches(), (-1, -1)
+        for passed, rows in enumerate(remaining if len(self.instruments) >= MANY_INSTRUMENTS else ()):
+            steps = np.diff(rows.number, prepend=last[0])
+            if not ((steps > 0) | ((steps == 0) & (np.diff(rows.instrument, prepend=last[1]) > 0))).all():
+                for earlier in islice(batches(), passed):
+                    self.distinct(earlier)
+                yield self.distinct(rows)
+                break
+            last = rows.number[-1], rows.instrument[-1]
+            yield rows
+        yield from map(self.distinct, remaining)
 
     def distinct(self, rows: Rows) -> Rows:
         """Return the rows without duplicates. Raises ArchiveError if two rows with the same id differ."""

@@ -5,7 +5,7 @@ Sources read rows, the merge sorts them, and a frame is a slice of them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from typing import Any, TypeVar
@@ -67,6 +67,13 @@ def concat(parts: Sequence[Rows]) -> Rows:
     return Rows(*arrays)
 
 
+def pop_before(parts: list[Rows], bound: int) -> list[Rows]:
+    """Take the rows observed before `bound` from a stream's batches."""
+    cuts = [(rows, int(rows.observed_at.searchsorted(bound))) for rows in parts]
+    parts[:] = [rows.at(slice(cut, None)) for rows, cut in cuts if cut < len(rows)]
+    return [rows.at(slice(cut)) for rows, cut in cuts if cut]
+
+
 def constant(value: int, rows: int) -> Ints:
     """Return a column that repeats one value. It is a slice of a shared array, which stays in the CPU cache."""
     return _repeated(value, 1 << (rows - 1).bit_length())[:rows]
@@ -85,14 +92,9 @@ def in_order(rows: Rows) -> Rows:
     """
     if rows.run >= 0:
         return rows
-    steps = np.diff(rows.observed_at)
-    if (steps < 0).any():
+    if (rows.observed_at[1:] < rows.observed_at[:-1]).any():
         rows = rows.at(np.argsort(rows.observed_at, kind="stable"))
-        steps = np.diff(rows.observed_at)
-    ties = np.flatnonzero(steps == 0)
-    if not len(ties) or _are_in_order(_keys(rows), ties):
-        return rows
-    return rows.at(np.lexsort((*reversed(_keys(rows)), rows.observed_at)))
+    return rows if _is_in_order(rows) else rows.at(np.lexsort([*_keys(rows)][::-1]))
 
 
 def series(rows: Rows) -> Ints:
@@ -106,18 +108,21 @@ def series_code(kind: IntOrInts, instrument: IntOrInts, interval_ns: IntOrInts) 
     return (interval_ns // NS_PER_S * MAX_INSTRUMENTS + instrument) * 4 + kind
 
 
-def _keys(rows: Rows) -> tuple[Ints, Ints, Ints]:
-    """Return the sort keys after the time. With the same number, trades precede quotes, and short bars long ones."""
+def _keys(rows: Rows) -> Iterator[Ints]:
+    """Yield the sort keys. With the same number, trades precede quotes, and short bars long ones."""
+    yield rows.observed_at
     is_bar = rows.kind == BAR
-    place = is_bar * MAX_INSTRUMENTS + rows.instrument
-    return place, rows.number, np.where(is_bar, rows.values[:, 5].astype(np.int64), rows.kind)
+    yield is_bar * MAX_INSTRUMENTS + rows.instrument
+    yield rows.number
+    yield np.where(is_bar, rows.values[:, 5].astype(np.int64), rows.kind)
 
 
-def _are_in_order(keys: Sequence[Ints], ties: Ints) -> bool:
-    """Return whether each row of `ties` is correctly placed before the next one, which has the same time."""
-    for key in keys:
-        steps = key[1:].take(ties) - key.take(ties)
-        if (steps < 0).any():
+def _is_in_order(rows: Rows) -> bool:
+    is_tied = np.ones(len(rows), np.bool_)[1:]
+    for key in _keys(rows):
+        if (is_tied & (key[1:] < key[:-1])).any():
             return False
-        ties = ties[steps == 0]
+        is_tied &= key[1:] == key[:-1]
+        if not is_tied.any():
+            break
     return True

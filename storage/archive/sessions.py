@@ -15,7 +15,7 @@ from quorum.agents.frame import BAR
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.storage.archive.listing import ALWAYS
-from quorum.storage.archive.rows import Rows, concat, in_order
+from quorum.storage.archive.rows import Rows, concat, in_order, pop_before
 
 
 class SessionCloses:
@@ -42,12 +42,11 @@ class SessionCloses:
             if not self._members or rows.kind[0] != BAR:
                 yield rows
                 continue
-            moved = concat([*held, self._moved(rows)])
-            if (moved.observed_at[1:] < moved.observed_at[:-1]).any():  # the merge sorts the rows of one time
-                moved = in_order(moved)
-            settled = moved.observed_at.searchsorted(rows.observed_at[-1] - self.reach_ns)  # no later bar can precede
-            held = [moved.at(slice(settled, None))]
-            yield moved.at(slice(settled))
+            held.append(self._moved(rows))
+            times = np.concatenate([each.observed_at for each in held])
+            if (times[1:] < times[:-1]).any():  # the merge sorts the rows of one time
+                held = [in_order(concat(held))]
+            yield from pop_before(held, rows.observed_at[-1] - self.reach_ns)  # no later bar can precede these
         yield from held
 
     def _moved(self, bars: Rows) -> Rows:

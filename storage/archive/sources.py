@@ -152,13 +152,11 @@ class Archive:
         )
         read = 0
         with ThreadPoolExecutor(2, "archive") as pool:
-            for merged in merge(self._streams(pool)):
+            for merged in dedup.read(lambda: merge(self._streams(pool))):
                 read += len(merged)
                 if read >= SAMPLE_ROWS and len(merged):
                     jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
-                rows = dedup.distinct(merged)
-                if self._places is not None:
-                    rows = rows.of(self._places[rows.instrument])
+                rows = merged if self._places is None else merged.of(self._places[merged.instrument])
                 self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
                 passed = min(skip_rows, len(rows))
                 skip_rows -= passed

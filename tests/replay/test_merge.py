@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -11,7 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorum.agents.frame import TRADE
-from quorum.storage.archive.merge import Deduplicator, Stream, merge
+from quorum.schemas.errors import ArchiveError
+from quorum.storage.archive.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
 from quorum.storage.archive.rows import Rows, series_code
 from tests.replay.archives import BTC, ETH
 
@@ -89,3 +91,19 @@ def test_keeps_only_the_first_of_duplicate_ticks(sources: list[list[Tick]], cuts
     )
     assert found == list(expected)
     assert deduplicator.dropped == sum(len(ticks) for ticks in timeless) - len(expected)
+
+
+@pytest.mark.parametrize("repeated", [(0, 0, 0), (1, 7, 1), (2, MANY_INSTRUMENTS - 1, 2)])
+def test_a_universe_is_read_again_only_once_a_row_may_be_a_duplicate(repeated: Tick) -> None:
+    batches = [rows([(day, k, day) for k in range(MANY_INSTRUMENTS)]) for day in range(4)]
+
+    def counts() -> tuple[int, int, int]:
+        deduplicator, source = Deduplicator((BTC,) * MANY_INSTRUMENTS), Mock(side_effect=batches.__iter__)
+        return sum(map(len, deduplicator.read(source))), deduplicator.dropped, source.call_count
+
+    assert counts() == (4 * MANY_INSTRUMENTS, 0, 1)
+    batches[3:3] = rows([repeated]), rows([repeated])
+    assert counts() == (4 * MANY_INSTRUMENTS, 2, 2)
+    batches[3].values[0, 0] += 1.0
+    with pytest.raises(ArchiveError, match="two rows with the id"):
+        counts()

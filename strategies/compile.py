@@ -77,8 +77,7 @@ class Compiled:
 
     def __init__(self, graph: Graph) -> None:
         """Write the loop. Nothing is compiled yet."""
-        self._graph, self._interpreter = graph, Interpreter(graph)
-        writer = _Writer(graph)
+        self._graph, writer = graph, _Writer(graph)
         self._text, self._numbers = writer.text, np.array(writer.numbers, np.float64)
         self._plan, self._steps = writer.plan, writer.steps
         functions = [(node.function and node.function.__module__, node.name) for node in graph.nodes]
@@ -120,6 +119,10 @@ class Compiled:
                 _loops[self._digest] = "numba cannot give each variable one numeric type, or lacks an operation"
         found = _loops[self._digest]
         return found if isinstance(found, str) else ""
+
+    @cached_property
+    def _interpreter(self) -> Interpreter:
+        return Interpreter(self._graph)
 
     @cached_property
     def _is_cached(self) -> bool:
@@ -231,8 +234,9 @@ class _Writer:
             case "member":
                 yield f"{self._cell(own)} = float('nan') if bars[i, {b.ABSENT}] else {self._cell(node.arguments[0])}"
             case "window":
-                yield f"for j in range({self._start(n)} + 1, {self._end(n)}): state[k, j - 1] = state[k, j]"
-                yield f"state[k, {self._end(n)} - 1] = {self._cell(node.arguments[0])}"
+                yield f"window = {self._read(own)}"  # indices that cannot be negative let LLVM move it as a block
+                yield "for j in range(len(window) - 1): window[j] = window[j + 1]"
+                yield f"window[-1] = {self._cell(node.arguments[0])}"
             case "field" | "indicator":
                 value = self._cell(*node.arguments) if node.kind == "field" else self._call(node, self._read(own))
                 yield f"value = {value}{' * 1.0' if node.is_number else ''}"

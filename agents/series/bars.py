@@ -63,7 +63,7 @@ def extend(forming: Floats, k: int, prices: Prices, start: float) -> None:
     forming[k, HIGH], forming[k, LOW], forming[k, CLOSE], forming[k, VOLUME] = high, low, last, volume
 
 
-@kernel
+@inlined
 def finish(forming: Floats, k: int, table: Floats, n: int, row: float, step: float) -> int:
     """Close an instrument's forming bar as row `n` of a table, and return the next row."""
     for column in range(WIDTH):

@@ -21,6 +21,8 @@ from quorum.schemas.fields import LATEST_NS
 
 EDITION = "2025c"
 HOUR_S, DAY_S, DAY_H = 3_600, 86_400, 24
+STEADY_S = 6 * DAY_S
+"""No zone of this edition has changed twice within this time since 1970."""
 
 
 @cache
@@ -56,8 +58,8 @@ def transitions(zone: str) -> tuple[tuple[int, ...], tuple[int, ...]]:
         return int(offset.total_seconds()) if offset else 0
 
     starts, offsets = [0], [offset_at(0)]
-    for day in range(0, LATEST_NS // NS_PER_S, DAY_S) if rules.utcoffset(None) is None else ():
-        if offset_at(day + DAY_S) != offsets[-1]:  # no zone has changed twice in a day
-            starts.append(day + bisect_left(range(day, day + DAY_S), 1, key=lambda at: offset_at(at) != offsets[-1]))
+    for lo in range(0, LATEST_NS // NS_PER_S, STEADY_S) if rules.utcoffset(None) is None else ():
+        if offset_at(lo + STEADY_S) != offsets[-1]:
+            starts.append(lo + bisect_left(range(lo, lo + STEADY_S), 1, key=lambda at: offset_at(at) != offsets[-1]))
             offsets.append(offset_at(starts[-1]))
     return tuple(starts), tuple(offsets)

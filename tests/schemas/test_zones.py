@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 import pytest
 
 from quorum.schemas import zones
@@ -23,3 +25,7 @@ def test_another_edition_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zones, "IANA_VERSION", "2099a")
     with pytest.raises(QuorumError, match="2099a"):
         zones.zone_of.__wrapped__("UTC")
+
+
+def test_changes_less_than_a_week_apart_are_both_found() -> None:
+    assert 601_200 in [after - before for before, after in pairwise(zones.transitions("America/Boa_Vista")[0])]

@@ -43,7 +43,8 @@ def bottom(values: Numbers, count: int) -> list[str]:
     """Return the symbols with the lowest values, lowest first."""
     if count < 0:
         raise ValueError(f"cannot choose {count} symbols")
-    return [symbol for _, symbol in sorted((x, symbol) for symbol, x in values.items() if not isnan(x))[:count]]
+    by_alphabet = sorted([symbol for symbol, x in values.items() if not isnan(x)])
+    return sorted(by_alphabet, key=values.__getitem__)[:count]
 
 
 def ranks(values: Numbers) -> dict[str, float]:

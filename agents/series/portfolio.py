@@ -13,6 +13,7 @@ from math import fsum, isfinite, isnan
 from typing import Any, NamedTuple, cast, overload
 
 import numpy as np
+from numpy.typing import NDArray
 
 from quorum.agents.frame import Floats
 from quorum.agents.series.define import Definition, Function
@@ -104,13 +105,13 @@ class Allocation:
             each.instrument == ALL for each in self._inputs
         )
 
-    def with_values(self, values: Floats) -> list[int]:
-        """Return the instruments for which all inputs have a value, in alphabetical order."""
-        is_known = np.ones(len(values), np.bool_)
+    def with_values(self, values: Floats, among: NDArray[np.bool_]) -> list[int]:
+        """Return those of some instruments for which all inputs have a value, in alphabetical order."""
+        is_known = among.copy()
         for each in self._inputs:
             column = values[:, self._graph.offsets[each.node]]
             is_known &= ~np.isnan(column) if each.instrument == ALL else not isnan(column[each.instrument])
-        return [k for k in self.order if is_known[k]]
+        return [*filter(is_known.tolist().__getitem__, self.order)]
 
     def weights(self, day: Day, members: list[int], values: Floats) -> dict[str, float] | None:
         """Call the function. Return its weights by id and without zeros, or None if it keeps what the book holds.
@@ -135,7 +136,8 @@ class Allocation:
         own = values[:, offsets[each.node] : offsets[each.node + 1]] + 0.0  # never -0.0, which a snapshot drops
         if each.instrument != ALL:
             return _value(node, own[each.instrument].tolist())
-        return {self.symbols[k]: _value(node, row) for k, row in zip(members, own[members].tolist(), strict=True)}
+        found = own[members, 0].tolist() if node.is_number else [_value(node, row) for row in own[members].tolist()]
+        return dict(zip(map(self.symbols.__getitem__, members), found, strict=True))
 
     def _by_index(self, answer: object) -> dict[int, Any]:
         if isinstance(answer, dict):

@@ -10,8 +10,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
+from functools import cache
 from typing import cast
 
 import numpy as np
@@ -138,7 +139,8 @@ def _plan(strategy: Strategy, now: int) -> None:
 
 
 def _is_member(view: View, k: int) -> bool:
-    return all(each.effect != "flat" or each.source in _PASSING for each in view.constraints_on(k))
+    constraints = view.constraints_on(k)
+    return not constraints or all(each.effect != "flat" or each.source in _PASSING for each in constraints)
 
 
 def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
@@ -148,14 +150,16 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
         state.skips, state.period_ends_at = max(state.skips - 1, 0), timetable.next_end(timetable.period_s)
         return []
     values, is_alive = cast("Ahead", strategy.ahead).rewind()[0], timetable.is_alive(state.bars_at)
-    members = [k for k in allocation.with_values(values) if is_alive[k] and _is_member(view, k)]
+    members = [k for k in allocation.with_values(values, is_alive) if _is_member(view, k)]
     if not members:
         return []
     state.skips, state.period_ends_at = timetable.skipped, timetable.next_end(timetable.period_s)
     equity, days = float(view.equity()), timetable.closed_at // NS_PER_DAY
-    held = {k: float(view.value(k)) / (abs(equity) or 1.0) for k in allocation.order if k in view.portfolio.held}
     date, symbols = np.array(days, "datetime64[D]").item(), allocation.symbols
-    shown = tuple(symbols[k] for k in members), {symbols[k]: weight for k, weight in held.items()}
+    held = {
+        k: float(view.value(k)) / (abs(equity) or 1.0) for k in sorted(view.portfolio.held, key=symbols.__getitem__)
+    }
+    shown = tuple(map(symbols.__getitem__, members)), {symbols[k]: weight for k, weight in held.items()}
     last = dict(sorted((symbols[strategy.index_of[key]], weight) for key, weight in state.wanted.items()))
     try:
         day = Day(date.year, date.month, date.day, weekday_of(days), *shown, equity, last)
@@ -197,9 +201,9 @@ def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[
 def _advance(strategy: Strategy, cause: Event) -> list[Event]:
     """Propose the reductions that are due, and then all increases as a whole."""
     state, view, index_of = strategy.state.weights, strategy.view, strategy.index_of
-    equity = max(view.equity(), ZERO)
+    equity = cache(lambda: max(view.equity(), ZERO))  # it values every position, and often nothing is left to size
     state.reducing = {key: None for key in state.reducing if view.orders.under_way(index_of[key])}
-    answers = [proposal for key in list(state.unchecked) for proposal in _compare(strategy, cause, key, equity)]
+    answers = [proposal for key in list(state.unchecked) for proposal in _compare(strategy, cause, key, equity())]
     can_wait = bool(state.expects_room and state.bars_to_wait)
     state.increases = {} if state.is_waiting and can_wait else dict(_increases(strategy, equity))
     if state.increases:
@@ -238,7 +242,7 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
     return _propose(strategy, k, cause, weight, Size(side, wanted, {"exit_kind": "rebalance" if wanted else None}))
 
 
-def _increases(strategy: Strategy, equity: Decimal) -> Iterator[tuple[str, Decimal]]:
+def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tuple[str, Decimal]]:
     """Yield the signed quantity of each increase that can go out now, and forget those that are complete."""
     state, view = strategy.state.weights, strategy.view
     for key, goal in sorted(state.goals.items()):
@@ -250,7 +254,7 @@ def _increases(strategy: Strategy, equity: Decimal) -> Iterator[tuple[str, Decim
         if UNSIZED < goal <= held or view.is_manual(k) or not _is_member(view, k):
             del state.goals[key]
         elif (unit := view.unit(k)) > ZERO and not _is_held_up(strategy, k, side):
-            more = subtract(_quantity(view, k, weight, equity, unit), held)
+            more = subtract(_quantity(view, k, weight, equity(), unit), held)
             if _is_dust(view, k, more):
                 del state.goals[key]
             else:

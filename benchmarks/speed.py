@@ -110,16 +110,19 @@ class Cases:
         return Timed(ours, theirs.seconds)
 
     def stocks(self) -> Timed:
-        """Hold the tenth of the stocks that has risen most. Zipline is stopped at a third more than bt's time."""
-        universe.write_market(small := self._folder / "few", 100, 8)
+        """Hold the tenth of the stocks that has risen most.
+
+        Zipline is stopped at a third more than bt's time, so its fills are also compared on a smaller market.
+        """
+        universe.write_market(small := self._folder / "few", 400, 2)
         universe.write_market(folder := self._folder / "stocks", 500, 20)
         universe.replayed(small, "tenth")
         measured(PEERS, "-c", "import bt")
         ours, bt = universe.replayed(folder, "tenth"), universe.in_bt(folder, "tenth")
-        measured(*(zipline := (PEERS, HERE / "peers/zipline_universe.py", folder)), "ingest")
-        other = measured(*zipline, "run", limit_s=ceil(WORSE * bt.seconds))
-        if other.printed and int(other.printed[0]) != len(universe.fills_of(folder / "tenth")):
-            sys.exit(f"zipline has another number of fills: {other.printed[0]}")
+        for market, limit_s in ((small, 0), (folder, ceil(WORSE * bt.seconds))):
+            measured(*(zipline := (PEERS, HERE / "peers/zipline_universe.py", market)), "ingest")
+            if (other := measured(*zipline, "run", limit_s=limit_s)).printed:
+                universe.check_fills(market, "tenth", "zipline")
         beside = f"bt {bt.seconds:.3g} s, zipline {'' if other.printed else 'stopped at '}{other.seconds:.3g} s"
         return Timed(ours, (min(bt, other) if other.printed else bt).seconds, beside)
 

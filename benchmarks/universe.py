@@ -119,10 +119,15 @@ def replayed(folder: Path, case: str) -> Used:
 def in_bt(folder: Path, case: str) -> Used:
     """Measure bt. Exit if its fills differ from the replay's."""
     used = measured(PEERS, HERE / "peers/ports_universe.py", folder, case)
-    found = pq.read_table(folder / "bt.parquet").to_pylist()
-    if other := fills_of(folder / case) ^ {(str(x["date"])[:10], x["symbol"], x["quantity"]) for x in found}:
-        sys.exit(f"{len(other):,} fills differ from bt's")
+    check_fills(folder, case, "bt")
     return used
+
+
+def check_fills(folder: Path, case: str, peer: str) -> None:
+    """Exit if the fills that a peer has written differ from the replay's."""
+    found = pq.read_table(folder / f"{peer}.parquet").to_pylist()
+    if other := fills_of(folder / case) ^ {(str(x["date"])[:10], x["symbol"], x["quantity"]) for x in found}:
+        sys.exit(f"{len(other):,} fills differ from {peer}'s")
 
 
 def fills_of(run: Path) -> set[tuple[str, str, float]]:

@@ -1,6 +1,6 @@
 """The case `tenth` of benchmarks/universe.py in zipline: `python zipline_universe.py FOLDER ingest|run`.
 
-`run` prints the number of fills.
+`run` writes FOLDER/zipline.parquet. Zipline stores three decimals and the prices have four, so money counts in dimes.
 """
 
 import os
@@ -14,7 +14,7 @@ from zipline import api, run_algorithm  # noqa: E402
 from zipline.data import bundles  # noqa: E402
 from zipline.finance import commission, slippage  # noqa: E402
 
-closes = pd.read_parquet(f"{folder}/closes.parquet").set_index("date")
+closes = 10 * pd.read_parquet(f"{folder}/closes.parquet").set_index("date")
 first, last = closes.index[[0, -1]]
 
 
@@ -41,14 +41,23 @@ def initialize(context):
     api.schedule_function(rebalance, api.date_rules.month_end())
 
 
+def begin(context, data):
+    if not context.portfolio.positions:
+        rebalance(context, data)
+
+
 def rebalance(context, data):
     past = data.history(context.stocks, "close", 127, "1d")
     chosen = set((past.iloc[-1] / past.iloc[0]).nlargest(len(context.stocks) // 10).index)
+    each, prices = context.portfolio.portfolio_value / len(chosen), past.iloc[-1].to_dict()
     for stock in sorted(chosen.union(context.portfolio.positions)):
-        api.order_target_percent(stock, (stock in chosen) / len(chosen))
+        api.order_target(stock, (stock in chosen) * (each // prices[stock]))
 
 
 if step == "ingest":
     bundles.ingest("universe")
 else:
-    print(run_algorithm(closes.index[126], last, initialize, 1e9, bundle="universe").transactions.map(len).sum())
+    days = run_algorithm(closes.index[126], last, initialize, 1e10, begin, bundle="universe").transactions
+    fills = [(x["dt"].date(), x["sid"].symbol, x["amount"]) for day in days for x in day]
+    pd.DataFrame(fills, columns=["date", "symbol", "quantity"]).to_parquet(f"{folder}/zipline.parquet")
+    print(len(fills))

@@ -12,12 +12,15 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Any, ClassVar, Literal, Protocol
 
+from msgspec.structs import replace
+
 from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
 from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged, PredictionsScored
-from quorum.schemas.events.decisions import TradeProposed
+from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved, TradeProposed
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
+from quorum.schemas.events.weights import PortfolioScaled
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
@@ -25,8 +28,9 @@ SUMS = "SHA256SUMS"
 BATCH_EVENTS = 256
 """Number of events per topic to encode, hash and write at once. Each batch takes a system call."""
 
-KEPT = frozenset((TradeProposed, OrderRequested, OrderFilled, PositionChanged, EquityMarked, OutcomeMeasured))
-"""Events that a run's outputs hold in memory anyway. Approvals are too large, with their checks."""
+KEPT: set[type[Event]] = {TradeProposed, OrderRequested, OrderFilled, PositionChanged, EquityMarked, OutcomeMeasured}
+KEPT |= {TradeApproved, PortfolioScaled, BreakerTripped, BreakerReset}
+"""Events that a run's outputs read. Approvals are kept without their `checks`, which are most of their size."""
 MAX_KEPT = 150_000
 """Number of them in one topic from which they are read from the file instead."""
 
@@ -139,7 +143,8 @@ class FileLog:
         lines = memoryview(encode_lines(events))
         if topic in self._kept:
             self._types[topic].update(map(type, events))
-            self._kept[topic] += [each for each in events if type(each) in KEPT]
+            kept = [each for each in events if type(each) in KEPT]
+            self._kept[topic] += [replace(x, checks=()) if type(x) is TradeApproved and x.checks else x for x in kept]
             if len(self._kept[topic]) > MAX_KEPT:
                 del self._kept[topic]
         events.clear()

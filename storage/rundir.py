@@ -98,7 +98,7 @@ class RunDir:
     def __init__(self, root: Path, *, is_trusted: bool = False, written: FileLog | None = None) -> None:
         """Open a run. `is_trusted`: this program has just written the folder, which may then contain links.
 
-        Events that the `written` log recalls are not decoded again.
+        Events that the `written` log recalls are not decoded again. Its approvals have no `checks`.
         """
         if not is_trusted:
             check_plain(root)

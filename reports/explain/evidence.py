@@ -128,7 +128,8 @@ class Reasons(NamedTuple):
     def trail(self, run: RunDir, order_ids: Iterable[str]) -> Trail:
         """Read the whole events behind some of the orders, back to the questions."""
         orders = [self.orders[id] for id in dict.fromkeys(order_ids) if id in self.orders]
-        approvals = run.pick("risk-decisions", {each.approval for each in orders}, TradeApproved).values()
+        files = RunDir(run.root, is_trusted=True)  # only they are sure to have the checks
+        approvals = files.pick("risk-decisions", {each.approval for each in orders}, TradeApproved).values()
         proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
         signals = {x.consensus: self.signals[x.consensus] for x in proposals if x.consensus in self.signals}.values()
         answers = [found for each in signals for vote in each.votes if (found := self.answers.get(vote.verdict))]
@@ -170,7 +171,7 @@ class Reasons(NamedTuple):
 
     def votes(self, order_id: str) -> tuple[Vote, ...]:
         """Return the votes behind an order."""
-        signal = self.chain(order_id)[2]
+        signal = self.chain(order_id)[2] if self.signals else None
         return signal.votes if signal else ()
 
     def why_and_who(self, order_id: str) -> str:

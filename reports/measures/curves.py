@@ -152,6 +152,7 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
     bought = [(k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start)]
     share, rates = cash / max(len(bought), 1), Rates(book)
     worth = np.full(len(times), 0.0 if bought else cash)
+    searched = index = times[:0]
     for k, instrument in bought:
         at, price = prices.get(instrument.id, (np.empty(0, np.int64), np.empty(0)))
         first = at.searchsorted(instrument.member_times[0] * NS_PER_S)
@@ -159,7 +160,8 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
         if len(at) == 0 or price[0] <= 0:
             worth += share
             continue
-        index = np.searchsorted(at, times, side="right") - 1
+        if not np.array_equal(at, searched):  # the instruments of a universe mostly share their times
+            searched, index = at, np.searchsorted(at, times, side="right") - 1
         fee = book.venue.at(instrument.id).in_bps(instrument, price[0], 1) / 1e4
         held = share / (1 + fee) * price[np.maximum(index, 0)] / price[0]
         for place, is_inverse in rates.legs.get(rates.currency(k), ()):

@@ -68,13 +68,14 @@ class PriceSampler:
         """Return all samples by instrument. A first price that is also the last of its interval is there once."""
         ends, last_times, last_prices, _ = self._state
         seen = np.flatnonzero(ends).astype(np.int16)
-        k, times, prices = map(
-            np.concatenate, zip(*self._samples, (seen, last_times[seen], last_prices[seen]), strict=True)
-        )
+        columns = map(np.concatenate, zip(*self._samples, (seen, last_times[seen], last_prices[seen]), strict=True))
+        k, times, prices = columns
         order = k.argsort(kind="stable")
-        k, times, prices, is_new = k[order], times[order], prices[order], np.ones(len(k), np.bool_)
-        is_new[1:] = (k[1:] != k[:-1]) | (times[1:] != times[:-1]) | (prices[1:] != prices[:-1])
-        return k[is_new], times[is_new], prices[is_new]
+        starts = k.searchsorted(seen, sorter=order)
+        first, second = order[starts], order[starts + 1]
+        order = np.delete(order, starts[(times[first] == times[second]) & (prices[first] == prices[second])])
+        times = times.take(order)  # one by one, so that only one column is there twice
+        return k.take(order), times, prices.take(order)
 
     def prices(self) -> dict[str, tuple[Ints, Floats]]:
         """Return the times and prices of the samples, by instrument."""

@@ -232,22 +232,22 @@ class Trading:
 
     def _by_time(self, booked: list[tuple[Booking | ActionApplied, PositionChanged]], prices: Prices) -> Iterator[Fill]:
         """A book learns of a fill when its bar closes, so with several exchanges the log has another order."""
-        balances = [self._cash, *(each.balances or {self._rates.home: each.cash} for _, each in booked)]
-        times, reached = [], dict[str, int]()
+        times, reached, home = [], dict[str, int](), self._rates.home
         for event, position in booked:  # each instrument keeps its order, on which its positions depend
             reached[position.instrument] = max(event.occurred_at, reached.get(position.instrument, 0))
             times.append(reached[position.instrument])
         cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, tuple[int, Decimal]]()
         values, worth, valued_at = dict[str, Decimal](), ZERO, 0
         for n in sorted(range(len(booked)), key=times.__getitem__):
-            (event, position), before, after, at = booked[n], balances[n], balances[n + 1], times[n]
-            name = position.instrument
+            (event, position), (_, last), at = booked[n], booked[n - 1], times[n]
+            name, after = position.instrument, position.balances or {home: position.cash}
+            before = (last.balances or {home: last.cash}) if n else self._cash
             for currency in before | after:
                 cash[currency] += after.get(currency, ZERO) - before.get(currency, ZERO)
             if position.reason != "interest":
                 held[name] = position.quantity
                 priced.setdefault(name, (0, position.average_price))
-            if isinstance(event, OrderFilled | ActionApplied):
+            if isinstance(event, (OrderFilled, ActionApplied)):
                 priced[name] = at, event.price
             if at == valued_at and name in held:  # a rebalance has thousands of fills at one time
                 value = self._value(name, at, held[name], priced[name], prices)
@@ -256,7 +256,7 @@ class Trading:
                 if at != valued_at:
                     values = {each: self._value(each, at, x, priced[each], prices) for each, x in held.items() if x}
                     worth, valued_at = sum(values.values(), ZERO), at
-                money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[self._rates.home]
+                money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[home]
                 yield Fill(event, position, (money + worth).quantize(EQUITY_STEP))
 
     def add(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
@@ -327,6 +327,8 @@ class Trading:
 
     def trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
         """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
+        if order.trigger_price is None and not order.counts_from_fill:
+            return None
         entered = self._entered.get(order.protects)
         for split in self._splits(order.seq, fill):
             order, _ = restated(order, ZERO, split)
@@ -336,7 +338,7 @@ class Trading:
 
     def carried(self, price: Decimal, since: int, fill: OrderFilled) -> Decimal:
         """Return a price from the journal entry `since`, per share of a later fill."""
-        return reduce(per_new_share, self._splits(since, fill), price)
+        return reduce(per_new_share, self._splits(since, fill), price) if fill.key in self.actions else price
 
     def _splits(self, since: int, fill: OrderFilled) -> list[ActionApplied]:
         return [e for e in self.actions.get(fill.key, ()) if e.action == "split" and since < e.seq < fill.seq]

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from decimal import Decimal
 from heapq import merge
+from operator import attrgetter
 from typing import NamedTuple
 
 import msgspec
@@ -195,7 +196,7 @@ class TradingWatch:
             topics += run.events("proposals", WeightsWanted), run.events("risk-decisions", PortfolioScaled)
         elif run.log_mode() == "full" and not isinstance(book.strategy.rule, str):
             topics += (run.events("signals", PositionWanted),)
-        for event in merge(*topics, key=lambda event: event.seq):
+        for event in merge(*topics, key=attrgetter("seq")):
             watch.apply(event)
         return watch
 
@@ -257,8 +258,9 @@ class TradingWatch:
         self.holdings[event.instrument].approve(event)
         if not event.reduce_only:
             self.refused.clear()
-            self.crowded_out += any(clamp.limit == "max_exposure_pct" for clamp in event.clamps)
-            self.capped += any(clamp.limit == "max_position_pct" for clamp in event.clamps)
+            limits = [clamp.limit for clamp in event.clamps]
+            self.crowded_out += "max_exposure_pct" in limits
+            self.capped += "max_position_pct" in limits
 
     def on_trade_rejected(self, event: TradeRejected) -> None:
         when = proposed_again(event.reason)

@@ -6,7 +6,7 @@ A round trip, with its adds and partial exits, belongs to the group of its first
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from decimal import Decimal, localcontext
 from math import ceil, floor
@@ -82,14 +82,13 @@ def unrealised(results: Results, trip: RoundTrip) -> Decimal:
 def _grouped(
     trips: Sequence[RoundTrip], pnls: Sequence[Decimal], grouping: Grouping, cash: dict[str, Decimal], profit: Decimal
 ) -> list[Part]:
-    sums: dict[str, Decimal] = defaultdict(Decimal)
-    counts = Counter[str]()
+    shares = defaultdict[str, list[Decimal]](list)
     for trip, pnl in zip(trips, pnls, strict=True):
         groups = grouping(trip)
         for group in groups:
-            sums[group] += pnl / len(groups)
-            counts[group] += 1
-    return _rounded({group: sums[group] for group in sorted(sums, key=_rank)} | cash, counts, profit)
+            shares[group].append(pnl / len(groups) if len(groups) > 1 else pnl)
+    sums = {group: sum(shares[group], ZERO) for group in sorted(shares, key=_rank)}
+    return _rounded(sums | cash, {group: len(own) for group, own in shares.items()}, profit)
 
 
 def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[Part]:
@@ -205,15 +204,16 @@ def _sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> d
     average size (market). The second makes them at the real times (timing). The third has the real sizes (sizing).
     """
     intended: dict[str, Decimal] = {}
-    shortfall = slippage = ZERO
+    shortfall, slippage, slip = ZERO, ZERO, exact(results.book.venue.slippage_bps) / 10_000
     for fill, position, _ in results.fills:
         if not isinstance(fill, OrderFilled):
             continue
-        price = _intended_price(results, fill)
+        price, point_value = _intended_price(results, fill), results.trading.point_value(position)
         intended.setdefault(fill.order, price)
         bought = fill.quantity if fill.side == "buy" else -fill.quantity
-        shortfall += bought * (price - fill.price) * results.trading.point_value(position)
-        slippage += bought * (_market_price(results, fill) - fill.price) * results.trading.point_value(position)
+        shortfall += bought * (price - fill.price) * point_value
+        if slip:
+            slippage += bought * (_market_price(results, fill, slip) - fill.price) * point_value
     costs = {
         "fees": -results.trading.fees,
         "slippage": slippage,
@@ -264,12 +264,11 @@ def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
     return fill.price
 
 
-def _market_price(results: Results, fill: OrderFilled) -> Decimal:
-    """Return a fill's price without `venue.slippage_bps`. Limit orders have no slippage."""
+def _market_price(results: Results, fill: OrderFilled, slip: Decimal) -> Decimal:
+    """Return a fill's price without the venue's slippage, which is this fraction. Limit orders have none."""
     order = results.reasons.orders.get(fill.order)
     if order is None or order.limit_price or fill.liquidity == "maker":
         return fill.price
-    slip = exact(results.book.venue.slippage_bps) / 10_000
     return fill.price / (1 + slip if (fill.side == "buy") == (fill.price > 0) else 1 - slip)
 
 
@@ -296,5 +295,5 @@ class _Drift:
     def _mean(self, steps: int) -> float:
         if steps not in self._means:
             starts, ends = self._twice[: self._steps], self._twice[steps : steps + self._steps]
-            self._means[steps] = float(np.mean(ends / starts - 1))
+            self._means[steps] = float((ends / starts - 1).sum()) / self._steps
         return self._means[steps]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 from collections.abc import Callable, Collection, Iterable, Mapping
-from decimal import Decimal, localcontext
+from decimal import Context, Decimal, localcontext
 from itertools import islice
 from operator import attrgetter
 from pathlib import Path
@@ -46,6 +46,7 @@ def numbered_trades(trading: Trading, reasons: Reasons) -> list[Listed]:
 
 BATCH_ROWS = 256
 """Number of rows that are formatted at once, column by column."""
+_SPREADSHEET = Context(prec=15, rounding=CONTEXT.rounding)
 T = TypeVar("T")
 Columns = Mapping[str, tuple[pa.DataType, Callable[[T], Any]]]
 """The type of each column, and how to get its value from an item: a time in ns, a number, a text, or None."""
@@ -85,7 +86,7 @@ def fill_columns(reasons: Reasons) -> Columns[Fill]:
         "pnl": (AMOUNT, lambda x: x.position.realised_pnl),
         "equity": (AMOUNT, lambda x: x.equity),
         "reasoning": (TEXT, lambda x: reasons.why_and_who(x.order) if x.order else DELISTED),
-        "verdict_ids": (TEXT, lambda x: " ".join(v.verdict for v in reasons.votes(x.order) if v.verdict)),
+        "verdict_ids": (TEXT, lambda x: " ".join([v.verdict for v in reasons.votes(x.order) if v.verdict])),
         "order_id": (TEXT, lambda x: x.order),
     }
 
@@ -97,7 +98,7 @@ def attributes(**types: pa.DataType) -> Columns[Any]:
 
 def _rounded(quotient: Decimal | None) -> Decimal | None:
     """Round to the 15 significant digits that a spreadsheet keeps."""
-    return quotient and Decimal(f"{quotient:.15g}")
+    return quotient and _SPREADSHEET.plus(quotient)
 
 
 def inert(text: str) -> str:
@@ -115,10 +116,10 @@ def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
 def write_rows(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
     """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
 
-    def cells(kind: pa.DataType, values: Iterable[Any]) -> list[object]:
+    def cells(kind: pa.DataType, values: Iterable[Any]) -> Iterable[object]:
         if kind is TIME:
             return [each and iso(each) for each in values]
-        return [plain(each) if type(each) is Decimal else each for each in values]
+        return values if kind is TEXT else [plain(each) if type(each) is Decimal else each for each in values]
 
     writer, remaining = csv.writer(file, lineterminator="\n"), iter(items)
     writer.writerow(columns)

@@ -7,10 +7,12 @@ from hashlib import sha256
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage import log as log_module
@@ -55,7 +57,9 @@ def test_recalled_events_are_those_of_the_files(most: int, tmp_path: Path, monke
     assert (log.recall("orders", [OrderRequested]) is None) == (most == 1)
     recalling, reading = RunDir(tmp_path, written=log), RunDir(tmp_path)
     for topic, kind in {(topic, type(event)) for topic, event in EVENTS}:
-        assert [*recalling.events(topic, kind, OrderFilled)] == [*reading.events(topic, kind, OrderFilled)]
+        read = reading.events(topic, kind, OrderFilled)
+        is_cut = kind is TradeApproved and log.recall(topic, [kind])
+        assert [*recalling.events(topic, kind, OrderFilled)] == [replace(x, checks=()) if is_cut else x for x in read]
 
 
 def test_a_full_disk_raises_and_stops_all_further_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

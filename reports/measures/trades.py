@@ -66,7 +66,7 @@ class _Leg:
     orders: tuple[str, ...] = ()
 
     def add(self, fill: OrderFilled, quantity: Decimal) -> None:
-        self.quantity += quantity
+        self.quantity = self.quantity + quantity if self.quantity else quantity  # a new Decimal takes 100 bytes
         self.value += quantity * fill.price
         self.orders += () if fill.order in self.orders else (fill.order,)
 
@@ -299,7 +299,7 @@ class Trading:
     def _add_fill(self, fill: OrderFilled, position: PositionChanged, trip: RoundTrip) -> None:
         """Add a fill to `trip`, and what it leaves beyond flat to the next round trip."""
         way, size = 1 if fill.side == "buy" else -1, fill.quantity * self.point_value(position)
-        closing = min(max(ZERO, fill.quantity - way * position.quantity), fill.quantity)
+        closing = min(fill.quantity, max(ZERO, fill.quantity - way * position.quantity))
         trip.fees += position.fee
         if closing:
             trip.fills += 1
@@ -307,7 +307,7 @@ class Trading:
         if closing < fill.quantity:
             trip = self._open[trip.instrument]
             trip.fills, trip.quantity = trip.fills + 1, max(trip.quantity, abs(position.quantity))
-            trip.entries.add(fill, fill.quantity - closing)
+            trip.entries.add(fill, fill.quantity - closing if closing else fill.quantity)
         self.fills += 1
         self.maker_fills += fill.liquidity == "maker"
         self.fees += position.fee

@@ -46,6 +46,7 @@ def finish(
         if results.book.has_portfolio:
             write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(read_weights(results)))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
+        pa.default_memory_pool().release_unused()  # the report is the peak of a run's memory
         write_summary(results.summary, run_dir)
         if report:
             write_report(results, run_dir / "report.html")

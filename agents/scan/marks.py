@@ -7,10 +7,12 @@ from decimal import Decimal
 from itertools import repeat
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, add, all_exact, multiply
 from quorum.agents.frame import Floats
 from quorum.agents.state.portfolio import Accounts
+from quorum.schemas.base import derived_id
 from quorum.schemas.events.accounting import EquityMarked
 from quorum.schemas.events.control import ClockTicked, clock_tick
 
@@ -34,10 +36,15 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
         return map(clock_tick, repeat(self.accounts.book), self.times, self.seqs)
 
     def events(self) -> Iterator[tuple[ClockTicked, EquityMarked]]:
-        """Yield each tick with its mark."""
-        marked = self.accounts.marked
+        """Yield each tick with its mark. While no price moves, as over a weekend, the book is valued once."""
+        accounts, mark, valued_at = self.accounts, None, b""
         for tick, prices in zip(self.journaled(), self.prices, strict=True):
-            yield tick, marked(tick, prices.data)
+            if mark is None or prices.tobytes() != valued_at:
+                mark, valued_at = accounts.marked(tick, prices.data), prices.tobytes()
+            else:
+                id, at = derived_id(tick.id, accounts.author, 0), tick.observed_at
+                mark = replace(mark, id=id, occurred_at=at, observed_at=at, seq=tick.seq, cause=tick.id)
+            yield tick, mark
 
     def equities(self) -> Iterator[Decimal]:
         """Return the equity of each mark, without building its event."""

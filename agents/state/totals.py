@@ -26,14 +26,14 @@ class RunningTotal:
         The function returns None for an instrument without a position or orders, whose price then does not matter.
         """
         self._amount_of, self._amounts, self._sum = amount_of, [ZERO] * count, ZERO
-        self._prices, self._in_use = np.zeros(count), set[int]()
+        self._prices, self._in_use = np.zeros(count).tobytes(), set[int]()
         self.stale = set(range(count))
         """Instruments whose amount has to be worked out again."""
 
     def follow(self, prices: Floats, converted_by: Mapping[int, Collection[int]]) -> None:
         """Mark the instruments whose price or rate has moved since the last call."""
-        if moved := (prices != self._prices).nonzero()[0].tolist():
-            self._prices[:] = prices
+        if (latest := prices.tobytes()) != self._prices:  # all orders of a rebalance see the same ones
+            moved, self._prices = (prices != np.frombuffer(self._prices)).nonzero()[0].tolist(), latest
             self.stale.update(self._in_use.intersection(moved))
             for k in moved if converted_by else ():
                 self.stale.update(converted_by.get(k, ()))
@@ -41,11 +41,11 @@ class RunningTotal:
     def value(self, but: Collection[int] = ()) -> Decimal:
         """Return the sum over all instruments but these."""
         amounts, total = self._amounts, self._sum
-        for k in sorted(self.stale.difference(but)):
+        for k in sorted(self.stale.difference(but)) if self.stale else ():
             found = self._amount_of(k)
             (self._in_use.discard if found is None else self._in_use.add)(k)
-            amount = found or ZERO
-            total, amounts[k] = _add(_subtract(total, amounts[k]), amount), amount
+            if (amount := found or ZERO) != amounts[k]:
+                total, amounts[k] = _add(_subtract(total, amounts[k]), amount), amount
         self.stale.intersection_update(but)
         self._sum = total
         for k in but:

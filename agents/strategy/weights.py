@@ -317,7 +317,7 @@ def _propose(strategy: Strategy, k: int, cause: Event, weight: float, size: Size
         said = {each.model: each.weights for each in vote.votes if each.weights is not None and key not in each.keeps}
         wishes = (f"{model} {100 * weights.get(key, 0.0):.4g} %" for model, weights in said.items())
         reason = f"{reason} ({', '.join(wishes) or 'all abstain'})"[:MAX_NOTE_CHARS]
-    return close_gap(strategy, k, cause, reason, size._replace(terms=terms))
+    return close_gap(strategy, k, cause, reason, Size(size.side, size.quantity, terms))
 
 
 # What becomes of the proposals

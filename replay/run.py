@@ -167,13 +167,12 @@ class Run:
             )
             write_summary(summary, out)
             return summary
-        prices.write(out / "prices.parquet")
-        candles = prices.candles()
+        sampled, candles = prices.write(out / "prices.parquet"), prices.candles()
         del prices
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
-        return finish(out, facts, report=settings.report, written=log, candles=candles)
+        return finish(out, facts, report=settings.report, written=log, prices=sampled, candles=candles)
 
     def _clock_s(self) -> float:
         """Return the time on a clock that stands still while kernels compile."""

@@ -79,20 +79,27 @@ class PriceSampler:
 
     def prices(self) -> dict[str, tuple[Ints, Floats]]:
         """Return the times and prices of the samples, by instrument."""
-        k, times, prices = self._sorted()
-        spans = zip(self._instruments, pairwise(k.searchsorted(np.arange(len(self._instruments) + 1))), strict=True)
+        return self._by_instrument(*self._sorted())
+
+    def _by_instrument(self, k: Ints, times: Ints, prices: Floats) -> dict[str, tuple[Ints, Floats]]:
+        starts = k.searchsorted(np.arange(len(self._instruments) + 1, dtype=k.dtype))
+        spans = zip(self._instruments, pairwise(starts), strict=True)
         return {name: (times[lo:hi], prices[lo:hi]) for name, (lo, hi) in spans}
 
     def candles(self) -> FirstCandles:
         """Return the candles so far."""
         return FirstCandles(self._candle_s, np.concatenate(self._candles)[1:])
 
-    def write(self, path: Path) -> None:
-        """Write the samples as Parquet: instrument, time (ns), price."""
+    def write(self, path: Path) -> dict[str, tuple[Ints, Floats]]:
+        """Write the samples as Parquet: instrument, time (ns), price. Return what `RunDir.prices` would read."""
         k, times, prices = self._sorted()
         names = pa.DictionaryArray.from_arrays(k, self._instruments)  # without the stored schema, they are read as text
         table = pa.table({"instrument": names, "time": times, "price": prices})
-        pq.write_table(table, path, compression="zstd", use_dictionary=["instrument", "time"], store_schema=False)
+        coded = ["instrument", "time"]
+        pq.write_table(
+            table, path, compression="zstd", use_dictionary=coded, write_statistics=False, store_schema=False
+        )
+        return {name: own for name, own in sorted(self._by_instrument(k, times, prices).items()) if len(own[0])}
 
 
 @inlined

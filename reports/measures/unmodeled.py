@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -314,9 +315,10 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
     """Yield the signs of splits, and long positions about whose dividends the import knew nothing."""
     moves = market.prices[1:] / market.prices[:-1]
     ratios = np.maximum(moves, 1 / moves)
+    is_large = ratios > (1 + SPLIT_TOLERANCE if closes else LARGEST_USUAL_MOVE)
+    at, ratios = market.at[1:][is_large], ratios[is_large]
     nearest = np.maximum(np.where(ratios < 3, np.round(2 * ratios) / 2, np.round(ratios)), 1.5)  # noqa: PLR2004
-    least = 1 if closes else LARGEST_USUAL_MOVE
-    jumps = market.at[1:][(np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE) & (ratios > least)].tolist()
+    jumps = at[np.abs(ratios / nearest - 1) < SPLIT_TOLERANCE].tolist()
     gaps = [each for each in market.noted.get("splits", ()) if market.at[0] < each]
     for action in market.actions:  # it explains the gap before the next price, and a delisting all later ones
         following = market.at[market.at > action.observed_at][: None if action.action == "delisting" else 1]
@@ -331,10 +333,16 @@ def _of_actions(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
         yield "carry", f"held for {held_ns // NS_PER_DAY:,} days"
 
 
+@lru_cache(1)
+def _outside(calendar: Calendar, times: bytes) -> list[int]:
+    """Return the times that lie in no session. The instruments of a universe mostly have the same ones."""
+    at = np.frombuffer(times, np.int64)
+    return [*at[at < calendar.opens[calendar.closes.searchsorted(at - LATE_BAR_S * NS_PER_S)]].tolist()]
+
+
 def _of_calendar(market: _Market, calendar: Calendar) -> Iterator[tuple[str, str]]:
     """Yield prices that the calendar rules out, and closes at which a day trader was not flat."""
-    closes = calendar.closes.searchsorted(market.at - LATE_BAR_S * NS_PER_S)
-    if outside := market.at[market.at < calendar.opens[closes]].tolist():
+    if outside := _outside(calendar, market.at.tobytes()):
         yield "outside", _days(outside)
     if market.book.strategy.flat_before_close_min:
         ends = calendar.day_closes[(market.at[0] < calendar.day_closes) & (calendar.day_closes < market.at[-1])]

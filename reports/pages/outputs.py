@@ -23,7 +23,7 @@ from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, numbered_trad
 from quorum.reports.pages.weights import WEIGHT_COLUMNS, read_weights
 from quorum.schemas.codec import encode
 from quorum.storage.log import FileLog
-from quorum.storage.rundir import TRIPS, WEIGHTS, RunDir
+from quorum.storage.rundir import TRIPS, WEIGHTS, Prices, RunDir
 
 
 def finish(
@@ -32,24 +32,27 @@ def finish(
     *,
     report: bool = True,
     written: FileLog | None = None,
+    prices: Prices | None = None,
     candles: FirstCandles | None = None,
 ) -> Summary:
     """Write the outputs of a run and return its summary.
 
     `facts` come from the host: `interrupted`, `log_sha256`, `timing` (a dict of everything that depends on wall time),
     and anything else that belongs under `run` in `summary.json`. Raises ArchiveError if the folder is not a run's.
+    A host that still has the `written` log or the `prices` saves reading them.
     """
     with localcontext(CONTEXT):
-        results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts)
+        results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices)
         write_csv(run_dir / "trades.csv", fill_columns(results.reasons), results.fills)
         write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results.trading, results.reasons))
+        rebalances = read_weights(results) if results.book.has_portfolio else []
         if results.book.has_portfolio:
-            write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(read_weights(results)))
+            write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(rebalances))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
         pa.default_memory_pool().release_unused()  # the report is the peak of a run's memory
         write_summary(results.summary, run_dir)
         if report:
-            write_report(results, run_dir / "report.html")
+            write_report(results, rebalances, run_dir / "report.html")
         if candles and candles.interval_s:
             write_preview(results, candles)
     return results.summary

@@ -37,7 +37,7 @@ from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
 from quorum.reports.pages.scripts import WEB, bundle
-from quorum.reports.pages.weights import weights_section
+from quorum.reports.pages.weights import Weight, weights_section
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.costs import Fees
 from quorum.schemas.events.accounting import PositionChanged
@@ -64,9 +64,9 @@ CONFIDENT = 1.96
 Text = TweetPosted | NewsPublished
 
 
-def write_report(results: Results, path: Path) -> None:
+def write_report(results: Results, rebalances: list[list[Weight]], path: Path) -> None:
     """Write the report of a run whose `round_trips.csv` has been written."""
-    run, book, summary, context = results.run, results.book, results.summary, _context(results)
+    run, book, summary, context = results.run, results.book, results.summary, _context(results, rebalances)
     marks, held = (results.marks.times, results.marks.equity), (results.marks.times, results.held)
     charts = sampled_charts(run, summary.instruments, results.prices, marks, held, MAX_POINTS)
     interval_s, halts = charts[0].interval_s, defaultdict[str, list[Event]](list)
@@ -202,7 +202,7 @@ def _evidence(results: Results) -> list[dict[str, object]]:
     return [{"event": each, "sentence": describe(each)} for each in chain[Event](*trail, fills)]
 
 
-def _context(results: Results) -> dict[str, Any]:
+def _context(results: Results, rebalances: list[list[Weight]]) -> dict[str, Any]:
     summary, run = results.summary, results.run
     texts: dict[str, Text] = run.pick(
         JOURNAL, {event.cause for event in results.decisions.kept_out}, TweetPosted, NewsPublished
@@ -224,7 +224,7 @@ def _context(results: Results) -> dict[str, Any]:
         "lessons": lessons_section(run, results.book),
         "candidates": rollout_section(run, results.book),
         "attribution": (attribution := attribute(results)),
-        "weights": weights_section(results, attribution),
+        "weights": weights_section(results, rebalances, attribution),
         "attribution_titles": TITLES,
         "alerts": read_alerts(run),
         "commands": read_commands(run),

@@ -129,12 +129,12 @@ class Results(NamedTuple):
     summary: Summary
 
 
-def read_results(run: RunDir, facts: dict[str, object]) -> Results:
+def read_results(run: RunDir, facts: dict[str, object], prices: Prices | None = None) -> Results:
     """Read and measure a run.
 
     For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
     """
-    book, prices, facts, is_full = run.book(), run.prices(), dict(facts), run.log_mode() == "full"
+    book, prices, facts, is_full = run.book(), prices or run.prices(), dict(facts), run.log_mode() == "full"
     priced, watch = priced_of(prices), TradingWatch.read(run)
     marks = _read_marks(run, book, prices, priced, facts.pop("started_at", None))
     start, end = int(marks.times[0]), int(marks.times[-1])

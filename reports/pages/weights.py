@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 from math import fsum
-from typing import Any, NamedTuple
+from typing import Any
+
+import msgspec
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.reports.pages.attribution import Attribution
@@ -17,7 +19,7 @@ LISTED = 30
 WEIGHT_COLUMNS = attributes(time=TIME, instrument=TEXT, before=AMOUNT, wanted=AMOUNT, allowed=AMOUNT, held=AMOUNT)
 
 
-class Weight(NamedTuple):
+class Weight(msgspec.Struct, frozen=True, gc=False):
     """An instrument's shares of equity around one rebalance."""
 
     time: int
@@ -53,9 +55,10 @@ def _held_at_end(results: Results) -> dict[str, float]:
     return held
 
 
-def weights_section(results: Results, attribution: Attribution) -> dict[str, Any] | None:
+def weights_section(
+    results: Results, rebalances: list[list[Weight]], attribution: Attribution
+) -> dict[str, Any] | None:
     """Return the means over all rebalances, in percent of equity; None if there was none."""
-    rebalances = read_weights(results) if results.book.has_portfolio else []
     if not rebalances:
         return None
     own, traded, per_rebalance = defaultdict(list), defaultdict[str, float](float), 100 / len(rebalances)

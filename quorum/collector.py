@@ -9,16 +9,20 @@ from contextlib import contextmanager
 
 
 @contextmanager
-def gc_paused() -> Iterator[None]:
+def gc_paused(*, is_lasting: bool = False) -> Iterator[None]:
     """Disable garbage collection within the context.
 
-    For work that creates few reference cycles: imports, replays, audits.
+    For work that creates few reference cycles: imports, replays, audits. If what it creates `is_lasting`, that goes to
+    the oldest generation, which saves the pass over all of it when the pause ends.
     """
     was_on = gc.isenabled()
     gc.disable()
     try:
         yield
     finally:
+        if is_lasting and not gc.get_freeze_count():
+            gc.freeze()
+            gc.unfreeze()
         if was_on:
             gc.enable()
 

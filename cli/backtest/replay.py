@@ -72,7 +72,7 @@ def replay(
         what_if(book, overrides or [], without or [], added or [], rule, archive, out, as_json, force=force)
         return
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
-    with gc_paused():
+    with gc_paused(is_lasting=True):
         from quorum.cli.backtest.running import run_replay
         from quorum.connectors.store.protocol import place_of
         from quorum.replay.settings import Settings

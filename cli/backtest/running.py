@@ -31,7 +31,7 @@ FULLY_INVESTED_PCT = 100.0
 """Exposure of buy and hold. A book that invests a tenth as much should expect a tenth of its return and drawdown."""
 
 
-@gc_paused()
+@gc_paused(is_lasting=True)
 def run_replay(book: Book, settings: Settings, as_json: bool = False) -> None:
     """Replay a book with a progress bar and print the result. Exits if Ctrl-C interrupted it."""
     run = Run(book, settings)

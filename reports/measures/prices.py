@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,10 +16,11 @@ from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.zones import HOUR_S
+from quorum.storage.rundir import Prices
 
 State = tuple[Ints, Ints, Floats, Floats]
 """By instrument: end of the current interval (0 before the first row), last time, last price, and latest bar."""
-Samples = tuple[Ints, Ints, Floats]
+Samples = tuple[np.ndarray, Ints, Floats]
 """Instrument, time and price of each sample."""
 
 
@@ -41,7 +41,7 @@ class PriceSampler:
         self._instruments = [instrument.id for instrument in book.instruments]
         self._every = book.mark_every_min * NS_PER_MIN
         self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
-        self._samples: list[tuple[np.ndarray, Ints, Floats]] = []
+        self._samples: list[Samples] = []
         self._candle_s = has_candles * (self._bar_s if HOUR_S % self._bar_s else HOUR_S)
         self._candles = [np.zeros((1, 7))]
         """The first row is a placeholder, and the last part is the candle that may still grow."""
@@ -64,42 +64,45 @@ class PriceSampler:
         if found:
             self._samples.append((instruments[:found].astype(np.int16), times[:found].copy(), prices[:found].copy()))
 
-    def _sorted(self) -> Samples:
-        """Return all samples by instrument. A first price that is also the last of its interval is there once."""
+    def prices(self) -> Prices:
+        """Return the samples by instrument. A first price that is also the last of its interval is there once."""
         ends, last_times, last_prices, _ = self._state
         seen = np.flatnonzero(ends).astype(np.int16)
-        columns = map(np.concatenate, zip(*self._samples, (seen, last_times[seen], last_prices[seen]), strict=True))
-        k, times, prices = columns
-        order = k.argsort(kind="stable")
-        starts = k.searchsorted(seen, sorter=order)
-        first, second = order[starts], order[starts + 1]
-        order = np.delete(order, starts[(times[first] == times[second]) & (prices[first] == prices[second])])
-        times = times.take(order)  # one by one, so that only one column is there twice
-        return k.take(order), times, prices.take(order)
-
-    def prices(self) -> dict[str, tuple[Ints, Floats]]:
-        """Return the times and prices of the samples, by instrument."""
-        return self._by_instrument(*self._sorted())
-
-    def _by_instrument(self, k: Ints, times: Ints, prices: Floats) -> dict[str, tuple[Ints, Floats]]:
-        starts = k.searchsorted(np.arange(len(self._instruments) + 1, dtype=k.dtype))
-        spans = zip(self._instruments, pairwise(starts), strict=True)
-        return {name: (times[lo:hi], prices[lo:hi]) for name, (lo, hi) in spans}
+        parts = *self._samples, (seen, last_times[seen], last_prices[seen])
+        counts = np.sum([np.bincount(k, minlength=len(ends)) for k, _, _ in parts], axis=0)
+        starts, times, prices = counts.cumsum() - counts, np.empty(counts.sum(), np.int64), np.empty(counts.sum())
+        stops = starts.copy()
+        for part in parts:
+            _distribute(part, starts, stops, times, prices)
+        spans = zip(self._instruments, starts, stops, strict=True)
+        return {name: (times[lo:hi], prices[lo:hi]) for name, lo, hi in spans}
 
     def candles(self) -> FirstCandles:
         """Return the candles so far."""
         return FirstCandles(self._candle_s, np.concatenate(self._candles)[1:])
 
-    def write(self, path: Path) -> dict[str, tuple[Ints, Floats]]:
+    def write(self, path: Path) -> Prices:
         """Write the samples as Parquet: instrument, time (ns), price. Return what `RunDir.prices` would read."""
-        k, times, prices = self._sorted()
+        found = self.prices()
+        times, prices = zip(*found.values(), strict=True)
+        k = np.arange(len(found), dtype=np.int16).repeat([*map(len, times)])
         names = pa.DictionaryArray.from_arrays(k, self._instruments)  # without the stored schema, they are read as text
-        table = pa.table({"instrument": names, "time": times, "price": prices})
-        coded = ["instrument", "time"]
+        table = pa.table({"instrument": names, "time": pa.chunked_array(times), "price": pa.chunked_array(prices)})
+        coded = {"instrument": "zstd", "time": "zstd"}  # prices would take the longest, and shrink the least
         pq.write_table(
-            table, path, compression="zstd", use_dictionary=coded, write_statistics=False, store_schema=False
+            table, path, compression=coded, use_dictionary=[*coded], write_statistics=False, store_schema=False
         )
-        return {name: own for name, own in sorted(self._by_instrument(k, times, prices).items()) if len(own[0])}
+        return {name: found[name] for name in sorted(found) if len(found[name][0])}
+
+
+@in_place
+def _distribute(samples: Samples, starts: Ints, stops: Ints, times: Ints, prices: Floats) -> None:
+    """Append each sample to its instrument's span of the columns, unless it repeats the last one there."""
+    instrument, at, price = samples
+    for i in range(len(instrument)):
+        k, row = instrument[i], stops[instrument[i]]
+        if row == starts[k] or times[row - 1] != at[i] or prices[row - 1] != price[i]:
+            times[row], prices[row], stops[k] = at[i], price[i], row + 1
 
 
 @inlined

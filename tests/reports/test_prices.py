@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from random import Random
 
+import numpy as np
 import pyarrow.parquet as pq
 import pytest
 from hypothesis import given
@@ -16,6 +17,7 @@ from quorum.agents.frame import Frame
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book
+from quorum.storage.rundir import RunDir
 from tests.agents.markets import Market, markets
 from tests.cli.markets import import_bars, summary_of, write_book
 
@@ -49,7 +51,7 @@ def test_price_samples_match_the_prices_seen_by_the_agents(
         hi = min(len(frame), lo + random.choice([1, 2, 7, 40, 1000]))
         sampler.process(frame.cut(lo, hi), hi)
         lo = hi
-    sampler.write(path)
+    np.testing.assert_equal([*sampler.write(path).items()], [*RunDir(path.parent).prices().items()])
     whole.process(frame, len(frame))
     assert sampler.candles().rows.tolist() == whole.candles().rows.tolist()
     every_ns = every_min * NS_PER_MIN

@@ -23,7 +23,7 @@ from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
 from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, is_unfamiliar, with_similar_trades
 from quorum.agents.orders.agent import Orders
-from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST, ONLY_IF
+from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, losses, rolling
@@ -34,6 +34,7 @@ from quorum.agents.scan.reach import Reach
 from quorum.agents.scan.rows import MAX_NOTES, apply_one_row, scan
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.state.agent import Agent, Handler
+from quorum.agents.state.optional import in_use
 from quorum.agents.state.view import View
 from quorum.agents.strategy import exits, gap, rule, weights
 from quorum.agents.strategy.agent import Strategy
@@ -86,7 +87,7 @@ class Desk:
         self.memory, self.rollout = Memory(view), Rollout(view)
         owners = self.market, self.voting, self.strategy, self.risk, self.orders, self.portfolio
         self.agents: dict[str, Agent[Any]] = {agent.name: agent for agent in (*owners, self.memory, self.rollout)}
-        self._off = {module.__name__ for modules, is_on in ONLY_IF.items() if not is_on(book) for module in modules}
+        self._off = {f"quorum.agents.{path}" for path, is_used in in_use(book).items() if not is_used}
         self._routes = {kind: on for kind in TOPIC_OF if (on := self._bound(HANDLERS.get(kind.__name__, ())))}
         self._gates = {kind: gate for kind in TOPIC_OF for base, gate in GATES.items() if issubclass(kind, base)}
         self._last = self._bound(LAST)
@@ -112,7 +113,9 @@ class Desk:
 
     def _bound(self, handlers: Iterable[Callable[..., Any]]) -> list[_Bound]:
         """Return the handlers that are on, each with the agent whose package it is in."""
-        on = (each for each in handlers if each.__module__ not in self._off)
+        on = (
+            each for each in handlers if self._off.isdisjoint((each.__module__, f"{each.__module__}.{each.__name__}"))
+        )
         return [(each, self.agents[each.__module__.split(".")[2]]) for each in on]
 
     def _gather(self) -> None:
@@ -144,7 +147,9 @@ class Desk:
         self._look_ahead()
 
     def _modules_off(self) -> list[str]:
-        return sorted(name.rpartition(".")[2] for name in self._off)
+        """Return the names of the states whose modules are off."""
+        off = {name.rpartition(".")[2] for name in self._off}
+        return sorted(name for agent in self.agents.values() for name in agent.state.parts() if name in off)
 
     # Journal entries
 

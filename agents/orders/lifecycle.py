@@ -27,7 +27,7 @@ from quorum.agents.common.order import (
     Order,
 )
 from quorum.agents.common.position import sign
-from quorum.agents.common.sizing import limits_with
+from quorum.agents.common.sizing import NO_LONGER_FITS, NO_MEMBER, limits_with
 from quorum.agents.orders.agent import Orders
 from quorum.agents.state.view import View
 from quorum.schemas.base import Event
@@ -35,6 +35,7 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
+    ClockTicked,
     KillSwitchPulled,
     RulesChanged,
     TradeWithdrawn,
@@ -148,6 +149,21 @@ def on_trade_withdrawn(orders: Orders, event: TradeWithdrawn) -> list[Event]:
     """Cancel the entry of a manual trade. No other entry can be working on its instrument."""
     names = [name for name, trade in orders.view.strategy.manual.items() if trade.request == event.request]
     return [answer for name in names for answer in orders.cancel_entries(event, "withdrawn", orders.index_of[name])]
+
+
+def cancel_leavers(orders: Orders, event: ClockTicked) -> list[Event]:
+    """Cancel the entries in the instruments that have just left the universe."""
+    left = [k for name in orders.view.risk.universe.changed if not orders.view.is_member(k := orders.index_of[name])]
+    return [answer for k in left for answer in orders.cancel_entries(event, NO_MEMBER, k)]
+
+
+def cancel_misfits(orders: Orders, event: ClockTicked) -> list[Event]:
+    """Cancel the entries that `risk.recheck` has just refused, because they no longer fit."""
+    risk = orders.view.risk
+    waiting = (each.instrument for each in risk.set_by("refusal"))
+    names = [name for name in waiting if (wait := risk.misfit(name)) and wait.since == event.observed_at]
+    listings = (k for name in names for k in orders.listings[orders.index_of[name]])
+    return [answer for k in listings for answer in orders.cancel_entries(event, NO_LONGER_FITS, k)]
 
 
 def cancel_unhedged(orders: Orders, event: PositionChanged) -> list[Event]:

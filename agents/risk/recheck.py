@@ -1,7 +1,7 @@
 """Checks an entry again once all bars of its moment have been read, and regularly for as long as it rests.
 
 Bars that close together are read one after the other, so an approval may value other positions at their previous bars.
-A clock tick comes after all bars of its moment and waits for none. If the entry no longer fits then, `orders.recheck`
+A clock tick comes after all bars of its moment and waits for none. If the entry no longer fits then, the orders agent
 cancels it, and `strategy.waits` proposes it again.
 """
 

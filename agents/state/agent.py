@@ -6,6 +6,7 @@ read any state through `agent.view`, and writes only `agent.state`. No agent hol
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Container, Iterable
 from typing import Any, ClassVar, Generic, TypeVar
 
@@ -20,6 +21,18 @@ from quorum.schemas.fields import MAX_NOTE_CHARS
 E = TypeVar("E", bound=Event)
 S = TypeVar("S", bound=State)
 Handler = Callable[[Any, Any], Iterable[Event]]
+Gates = dict[Any, Callable[[Any, Any], Any]]
+"""By type of event, a handler that may return None to let the event pass."""
+
+
+def by_name(rows: dict[str, tuple[object, ...]]) -> dict[str, tuple[Handler, ...]]:
+    """Replace each module or class in an event's row by its handler of that name, such as `on_order_filled`."""
+
+    def handler(event: str, named: object) -> Handler:
+        name = "on" + re.sub("(?=[A-Z])", "_", event).lower()
+        return named if callable(named) and not isinstance(named, type) else getattr(named, name)
+
+    return {event: tuple(handler(event, each) for each in row) for event, row in rows.items()}
 
 
 class Agent(Generic[S]):

@@ -16,6 +16,7 @@ from quorum.agents.common.seen import SeenFills
 from quorum.agents.common.sizing import NO_LONGER_FITS, Sizing
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
+from quorum.schemas.events.decisions import Breaker
 from quorum.schemas.events.execution import OrderFilled
 
 Source = Literal[
@@ -34,6 +35,8 @@ Source = Literal[
 Effect = Literal["flat", "no_increase", "confirm", "none"]
 """The book must be flat, may only reduce, needs a person's consent to increase, or is only told. None of these blocks a
 reduction or a stop."""
+ROLLING: tuple[Breaker, ...] = ("fast_move", "spread", "rolling_loss")
+"""The breakers that `RollingState` is for."""
 
 
 class Constraint(msgspec.Struct, gc=False):

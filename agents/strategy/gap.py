@@ -29,7 +29,7 @@ from quorum.agents.state.view import View
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
-from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.events.control import ClockTicked, KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, PositionWanted, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderFilled, PositionAdjusted
 from quorum.schemas.events.lifecycle import BookChanged
@@ -231,6 +231,18 @@ def on_book_changed(strategy: Strategy, event: BookChanged) -> list[Event]:
     """Close positions in instruments that are leaving the book."""
     closing = [k for k, instrument in enumerate(strategy.book.instruments) if instrument.kept_flat]
     return [answer for k in closing for answer in close_gap(strategy, k, event)]
+
+
+def close_leavers(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
+    """Close the positions in the instruments that have just left the universe."""
+    changed = map(strategy.index_of.__getitem__, strategy.view.risk.universe.changed)
+    return [proposal for k in changed if not strategy.view.is_member(k) for proposal in close_gap(strategy, k, event)]
+
+
+def on_day_end(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
+    """Leave positions before the end of the trading day, and enter for the next open once the day is over."""
+    names = strategy.view.risk.closes.changed
+    return [proposal for name in names for proposal in close_gap(strategy, strategy.index_of[name], event)]
 
 
 def on_breaker(strategy: Strategy, event: BreakerTripped | BreakerReset) -> list[Event]:

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from math import fsum
 
-from quorum.agents.common.accuracy import EQUAL, WHOLE, weights_of
+from quorum.agents.common.accuracy import EQUAL, WHOLE, Accuracy, weights_of
 from quorum.agents.common.actions import with_levels
 from quorum.agents.common.levels import plausible
 from quorum.agents.state.voting import OpenQuestion, takes_side, voting_setup
@@ -22,6 +22,7 @@ from quorum.agents.voting.agent import Voting, next_deadline
 from quorum.agents.voting.weights import agreed, feasible
 from quorum.schemas.base import NS_PER_MIN, Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, QuestionScreened, Vote
 from quorum.schemas.events.operations import AlertRaised
@@ -101,6 +102,13 @@ def on_model_stage_changed(voting: Voting, event: ModelStageChanged) -> Iterable
     for _, question in struck:
         question.votes[model] = _no_vote(question, model, DEMOTED)
     return [result for key, question in struck for result in _conclude(voting, event, key, question)]
+
+
+def on_outcome_measured(voting: Voting, event: OutcomeMeasured) -> Iterable[Event]:
+    """Update a model's accuracy. Open questions keep their weights."""
+    if event.model in voting.measured:
+        voting.state.consensus.accuracy.setdefault(event.model, Accuracy()).add(event)
+    return ()
 
 
 def on_answer(voting: Voting, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:

@@ -7,6 +7,7 @@ from typing import get_args, get_type_hints
 
 from quorum.agents import pipeline
 from quorum.agents.desk import Desk
+from quorum.agents.state.optional import in_use
 from quorum.schemas.topics import TOPIC_OF
 from tests.agents.builders import make_book
 
@@ -24,6 +25,12 @@ def test_every_row_names_an_event_that_its_handlers_take() -> None:
         for handler in handlers:
             taken = get_type_hints(handler)[handler.__code__.co_varnames[1]]
             assert issubclass(kinds[name], get_args(taken) or taken), (name, handler)
+
+
+def test_whatever_is_optional_is_in_the_table() -> None:
+    handlers = [handler for row in pipeline.HANDLERS.values() for handler in row]
+    paths = {path for each in handlers for path in (each.__module__, f"{each.__module__}.{each.__name__}")}
+    assert {f"quorum.agents.{path}" for path in in_use(make_book())} <= paths
 
 
 def test_every_handler_takes_the_agent_whose_package_it_is_in() -> None:

@@ -32,9 +32,7 @@ def _is_needless(risk: Risk, order: Order, reason: str) -> bool:
 
 def on_verdict(risk: Risk, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
     """Count a model's answer, unless it is no vote."""
-    if event.question.startswith(ANALYSIS):
-        return ()
-    if not risk.book.breakers.max_failed_verdicts_pct or event.model in risk.view.panel(event.question).shadows:
+    if event.question.startswith(ANALYSIS) or event.model in risk.view.panel(event.question).shadows:
         return ()
     return _count(risk, event, "failed_verdicts", is_bad=type(event) is VerdictFailed)
 
@@ -47,8 +45,6 @@ def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[E
 
 
 def _count(risk: Risk, event: Event, breaker: Breaker, *, is_bad: bool) -> Iterable[Event]:
-    if risk.book.breakers.limit(breaker) is None:
-        return ()
     window = risk.book.breakers.rate_window
     failed = sample(risk, event, breaker, float(is_bad), window).count(1.0)
     rate = 100 * failed / window  # of a full window, or the first failure would be 100 %

@@ -19,11 +19,10 @@ from quorum.agents.risk.breakers.windows import (
     MAX_ROWS_AHEAD,
     MIN_ROWS_AHEAD,
     RING,
-    ROLLING,
     Windows,
     extremes,
 )
-from quorum.agents.state.risk import Constraint
+from quorum.agents.state.risk import ROLLING, Constraint
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import BookResumed

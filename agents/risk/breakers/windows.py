@@ -16,20 +16,18 @@ from quorum.agents.common.kernels import Specialized, inlined, kernel
 from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later, keeps_equity
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
+from quorum.agents.state.risk import ROLLING
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.decisions import Breaker
 
 MIN_ROWS_AHEAD, MAX_ROWS_AHEAD = 256, 32_768
 """Bounds on the rows to check before a scan. Within them, twice as many are checked as the last scan applied."""
-ROLLING: tuple[Breaker, ...] = ("fast_move", "spread", "rolling_loss")
-"""In the order of the columns MOVE, SPREAD and LOSS."""
 PARTS = 60
 LOSS_SLOT_NS = NS_PER_DAY // PARTS
 RING = 3 * (PARTS + 1)
 """Length of a ring. A slot has its number since 1970, its high and its low."""
 MOVE, SPREAD, LOSS = range(3)
-"""Columns of what is kept per breaker. The loss is the whole book's, and uses the first row."""
+"""Columns of what is kept per breaker of ROLLING. The loss is the whole book's, and uses the first row."""
 
 
 class Windows(NamedTuple):

@@ -6,6 +6,7 @@ market data that no agent waits for.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from operator import attrgetter
@@ -261,7 +262,7 @@ class Desk:
         if managed.positions:
             answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
         if self._has_windows:
-            end = lo + int(frame.observed_at[lo:hi].searchsorted(until))  # rows beyond it would be measured in vain
+            end = bisect_left(frame.observed_at.data, until, lo, hi)  # rows beyond it would be measured in vain
             answered = rolling.next_row(self.risk, frame, lo, min(end, answered))
         cash, span = self.portfolio.state.cash_float, (lo, hi, until, answered)
         stop, noted = self._scan_rows.call(frame.columns, self._arrays, cash, watch, span, timers, self._room)

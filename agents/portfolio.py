@@ -141,7 +141,7 @@ class Portfolio(Agent[PortfolioState]):
         quantity = position.quantity
         state.cash_float, state.exposures[i] = float(state.cash), float(quantity) * float(multiplier)
         (state.held.add if quantity else state.held.discard)(i)
-        self.view.revalue(i)
+        self.view.revalue(i, "position")
         average = AVERAGE.divide(position.cost, multiply(quantity, multiplier)) if quantity else ZERO
         changed = PositionChanged(
             id="",

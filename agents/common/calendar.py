@@ -65,6 +65,7 @@ class Calendar:
         """Return the first open after `now`."""
         return int(self.opens[_first_after(self.opens, now)])
 
+    @_remembered
     def next_close(self, now: int) -> int:
         """Return the first end of a trading day after `now`."""
         return int(self.day_closes[_first_after(self.day_closes, now)])
@@ -75,6 +76,7 @@ class Calendar:
         opens, closes = self.trading_span(*np.array([[start], [end], [length]]))
         return opens.item(), closes.item()
 
+    @_remembered
     def date_at(self, now: int) -> int:
         """Return the date of the first trading day that ends after `now`."""
         return int(self.days[_first_after(self.day_closes, now)])

@@ -18,7 +18,7 @@ def on_action_applied(orders: Orders, event: ActionApplied) -> list[Event]:
     for order in (*state.working.values(), *state.done.values()):
         if order.index == k:
             _restate(order, event)
-    orders.view.revalue(k)
+    orders.view.revalue(k, "orders")
     has_schedule = any(each.index == k for each in state.schedules.values())
     return orders.cancel_entries(event, "the shares have been split", k) if has_schedule else []
 

@@ -191,7 +191,7 @@ class Orders(Agent[OrdersState]):
         """Update `sides` for a position of `held`. The first listing of a routed symbol takes any listing's side."""
         sides, listings = self.state.sides, self.listings[index]
         before, sides[index] = sides[index], self._expected_side(index, held)
-        self.view.revalue(index)
+        self.view.revalue(index, "orders")
         if len(listings) > 1:
             listed = (self._expected_side(k, held if k == index else self.view.portfolio.quantity(k)) for k in listings)
             sides[listings[0]] = next(filter(None, listed), 0)

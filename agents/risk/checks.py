@@ -818,7 +818,7 @@ def shared_limits(view: View, entered: Iterable[int] = ()) -> Iterator[Shared]:
     yield from map(group, view.risk.limits.groups)
     margins = ("max_initial_margin_pct", _initial), ("max_maintenance_margin_pct", _maintenance)
     yield from (margin(name, rate_of) for name, rate_of in margins if name in limits)
-    if "min_cash_pct" in limits or view.book.has_derivatives:
+    if "min_cash_pct" in limits or view.has_derivatives:
         fees = add(view.total(_fees_in_flight), total(_min_fee(view, k) for k in entered))
         yield shared(
             "min_cash_pct" if "min_cash_pct" in limits else "leverage",

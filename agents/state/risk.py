@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from decimal import Decimal
 from functools import cached_property
-from typing import Literal, Self
+from typing import Literal, NamedTuple, Self
 
 import msgspec
 import numpy as np
@@ -93,6 +93,16 @@ class BreakersState(Timed, kw_only=True):
     """Whether a new day has begun since the daily loss breaker tripped, so that a loss on that day trips it again."""
 
 
+class Windows(NamedTuple):
+    """The arrays of `RollingState`, as kernels take them."""
+
+    moves: np.ndarray
+    prices: np.ndarray
+    seen: np.ndarray
+    equities: np.ndarray
+    equity: np.ndarray
+
+
 class RollingState(State, kw_only=True):
     """The rolling windows."""
 
@@ -108,6 +118,11 @@ class RollingState(State, kw_only=True):
     """float64[RING]: equity over 24 hours."""
     equity: np.ndarray
     """float64[1]: the last equity that was checked."""
+
+    @cached_property
+    def windows(self) -> Windows:
+        """The same arrays, with `equities` as a table of one ring."""
+        return Windows(self.moves, self.prices, self.seen, self.equities.reshape(1, -1), self.equity)
 
 
 class FillsState(State, kw_only=True):

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Collection
 from decimal import Context, Decimal
 from math import fsum
-from typing import NamedTuple, get_args
+from typing import Literal, NamedTuple, get_args
 
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
@@ -69,7 +70,7 @@ class View:
         for name, k in self.index_of.items():
             for key in (name, base_of(name)):
                 self._named.setdefault(key, {})[name] = k
-        self.rates = Rates(book)
+        self.rates, self.has_derivatives = Rates(book), book.has_derivatives
         self.calendars, self.entry_hours, self.clocks = calendars(book), entry_hours(book), [*clocks(book).values()]
         traded = {each: None for each, listed in zip(self.calendars, book.instruments, strict=True) if listed.traded}
         self.day_calendar = next(iter(traded)) if len(traded) == 1 else None
@@ -83,6 +84,7 @@ class View:
         It is the one thing that every agent writes: each adds the instruments that it changes.
         """
         self._totals: dict[object, RunningTotal] = {}
+        self._readers: dict[str, list[RunningTotal]] = defaultdict(list)
         models = book.analysts.models
         panel = Panel(models, tuple([name for name in models if name != book.analysts.screen]))
         self.panel: Callable[[str], Panel] = lambda _: panel
@@ -95,6 +97,7 @@ class View:
         self.states[name] = state
         setattr(self, name, state)
         self._totals.clear()
+        self._readers.clear()
 
     def day(self, now: int) -> int:
         """Return the day towards whose limits a time counts, in days since 1970."""
@@ -111,12 +114,12 @@ class View:
         amount_of: Callable[..., Decimal],
         *terms: object,
         but: Collection[int] = (),
-        is_priced: bool = True,
+        reads: Collection[Literal["orders", "prices"]] = ("orders", "prices"),
     ) -> Decimal:
         """Return the sum of `amount_of(view, index, *terms)` over the book's instruments.
 
         The instruments in `but` are left out. An amount may depend only on the settings and on that instrument's
-        position, orders and, if `is_priced`, price and rate. It is worked out again only when one has changed.
+        position, and on what it `reads`: its orders, its price and rate. It is worked out again only when one changes.
         It must be zero for an instrument without a position or orders.
         """
         if len(self.instruments) == 1:  # nothing stays the same between two orders, so a cache would only cost
@@ -128,13 +131,16 @@ class View:
                 lambda k: amount_of(self, k, *terms) if k in self.portfolio.held or self.orders.under_way(k) else None,
                 len(self.instruments),
             )
-        if is_priced:
+            self._readers["position"].append(running)
+            if "orders" in reads:
+                self._readers["orders"].append(running)
+        if "prices" in reads:
             running.follow(self.market.prices, self.rates.converted_by)
         return running.value(but)
 
-    def revalue(self, index: int) -> None:
+    def revalue(self, index: int, changed: Literal["position", "orders"]) -> None:
         """Note for `total` that an instrument's position or orders have changed."""
-        for running in self._totals.values():
+        for running in self._readers[changed]:
             running.stale.add(index)
 
     # Prices and accounts
@@ -187,7 +193,7 @@ class View:
 
     def equity(self) -> Decimal:
         """Return cash plus all positions at the last prices."""
-        return add(self.cash(), self.total(View.value))
+        return add(self.cash(), self.total(View.value, reads=("prices",)))
 
     def weights(self) -> dict[str, float]:
         """Return each open position's share of equity, negative if short, in the order of the ids."""

@@ -175,14 +175,6 @@ class Strategy(Agent[StrategyState]):
         vote, row = self.state.votes.get(instrument.id), self.view.market.rows[k]
         backing = vote if vote is not None and side and SIDES[vote.action] == side else None
         price, atr = row.item(PRICE) or float(instrument.tick_size), row.item(ATR)  # a fill may precede any price
-        stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
-        own = atr_distance(settings.stop_atr, atr, price) if side else None
-        terms = terms or (self._opening(k, side) if self.file and side else _NO_TERMS)
-        signal = self.state.signals[k]
-        signal.proposed, signal.is_partial = side, abs(terms.position) < 1.0
-        fill = entry_price(price, terms.limit, side, terms.trigger)
-        stop = nearest_stop(stop, max(terms.stop, 0.0), own, fill, side)
-        target = max(terms.target, 0.0) or on_side(target, fill if terms.trigger else price, side)
         draft = TradeProposed(
             id="",
             key=instrument.id,
@@ -196,10 +188,23 @@ class Strategy(Agent[StrategyState]):
             price=price,
             reason=reason,
             consensus=vote.id if vote is not None else "",
+        )
+        signal = self.state.signals[k]
+        signal.proposed, signal.is_partial = side, False
+        if not side:
+            return draft
+        terms = terms or (self._opening(k, side) if self.file else _NO_TERMS)
+        signal.is_partial = abs(terms.position) < 1.0
+        stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
+        own, fill = atr_distance(settings.stop_atr, atr, price), entry_price(price, terms.limit, side, terms.trigger)
+        stop = nearest_stop(stop, max(terms.stop, 0.0), own, fill, side)
+        target = max(terms.target, 0.0) or on_side(target, fill if terms.trigger else price, side)
+        draft = replace(
+            draft,
             stop_price=stop,
             target_price=target,
             stop_distance=own if stop is None else None,
-            target_distance=atr_distance(settings.target_atr, atr, price) if side and target is None else None,
+            target_distance=atr_distance(settings.target_atr, atr, price) if target is None else None,
             limit_price=terms.limit or None,
             fraction=abs(terms.position) if signal.is_partial else None,
             trigger_price=terms.trigger or None,

@@ -153,7 +153,7 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
     if isinstance(reply, Failure):
         return with_costs(failed(request, reply.reason, latency_ms, reply.detail), answer)
     cause, place = request.origin
-    given = VerdictGiven(  # in two steps: CPython passes more than 15 keywords in a dictionary, which takes far longer
+    given = VerdictGiven(  # in steps: CPython passes more than 15 keywords in a dictionary, which takes far longer
         id=verdict_id(request.id, request.model),
         key=request.instrument,
         occurred_at=at,
@@ -169,7 +169,7 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         action=reply.action,
         confidence=reply.confidence,
     )
-    return replace(
+    given = replace(
         given,
         size_hint=reply.size_hint,
         stop_price=reply.stop_price,
@@ -180,6 +180,9 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         reasoning=reply.reasoning,
         key_factors=reply.key_factors,
         risk_note=reply.risk_note,
+    )
+    return replace(
+        given,
         reply_sha256=answer.reply_sha256,
         parameters_sha256=answer.parameters_sha256,
         model_version=answer.model_version,

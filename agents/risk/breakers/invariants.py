@@ -83,9 +83,9 @@ def is_conserved(view: View) -> bool:
 
     Each currency must add up on its own.
     """
-    accounts, cost = view.portfolio, view.total(_cost, None, is_priced=False)
+    accounts, cost = view.portfolio, view.total(_cost, None, reads=())
     for currency, balance in accounts.balances.items():
-        if balance.cash != subtract(balance.earned, view.total(_cost, currency, is_priced=False)):
+        if balance.cash != subtract(balance.earned, view.total(_cost, currency, reads=())):
             return False
         cost = add(cost, balance.booked)  # a part of the totals, but not of this cash
     return accounts.cash == subtract(subtract(add(view.book.cash, accounts.realised), accounts.fees), cost)

@@ -14,14 +14,7 @@ from quorum.agents.common.money import subtract
 from quorum.agents.frame import Frame
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach, find
-from quorum.agents.risk.breakers.windows import (
-    LOSS_SLOT_NS,
-    MAX_ROWS_AHEAD,
-    MIN_ROWS_AHEAD,
-    RING,
-    Windows,
-    extremes,
-)
+from quorum.agents.risk.breakers.windows import LOSS_SLOT_NS, MAX_ROWS_AHEAD, MIN_ROWS_AHEAD, extremes
 from quorum.agents.state.risk import ROLLING, Constraint
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -59,11 +52,11 @@ def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
 
     The rows are applied at once, because a scan usually passes them all.
     """
-    search, windows = risk.search, _windows(risk)
+    search, windows = risk.search, risk.state.rolling.windows
     hi, moves = min(hi, lo + search.rows_ahead), windows.moves
     used = np.unique(frame.instrument[lo:hi]) if hi - lo < len(moves) // 2 else slice(None)  # rings are large
     search.before = used, moves[used].copy(), [each.copy() for each in windows[1:]]
-    row = _measure(risk, frame, lo, hi, windows)
+    row = _measure(risk, frame, lo, hi)
     search.applied_to = hi if row == hi else None
     return row
 
@@ -75,7 +68,7 @@ def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
     if search.applied_to == hi:
         _note_breaches(risk)
         return
-    windows, (used, moves, others) = _windows(risk), search.before
+    windows, (used, moves, others) = risk.state.rolling.windows, search.before
     windows.moves[used] = moves
     for array, before in zip(windows[1:], others, strict=True):
         array[:] = before
@@ -85,7 +78,7 @@ def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
 
 def advance(risk: Risk, frame: Frame, lo: int, hi: int) -> bool:
     """Apply rows of which only the last may trip a breaker. Return whether it does; `on_row` must then follow."""
-    trips = _measure(risk, frame, lo, hi, _windows(risk)) < hi
+    trips = _measure(risk, frame, lo, hi) < hi
     _note_breaches(risk)
     return trips
 
@@ -110,13 +103,10 @@ def check_rolling_loss(risk: Risk, cause: Event, equity: float) -> list[Event]:
     limit, slot = risk.book.breakers.max_rolling_loss_pct, cause.observed_at // LOSS_SLOT_NS
     if limit is None:
         return []
-    loss = fall_pct(equity, extremes(_windows(risk).equities, 0, slot, slot, risk.state.rolling.equity.item(0))[0])
+    loss = fall_pct(
+        equity, extremes(risk.state.rolling.windows.equities, 0, slot, slot, risk.state.rolling.equity.item(0))[0]
+    )
     return breach(risk, cause, "rolling_loss", loss)
-
-
-def _windows(risk: Risk) -> Windows:
-    state = risk.state.rolling
-    return Windows(state.moves, state.prices, state.seen, state.equities.reshape(1, RING), state.equity)
 
 
 def _open(risk: Risk) -> Iterable[tuple[tuple[int, int], Constraint]]:
@@ -128,8 +118,8 @@ def _open(risk: Risk) -> Iterable[tuple[tuple[int, int], Constraint]]:
                 yield (k, column), trip
 
 
-def _measure(risk: Risk, frame: Frame, lo: int, hi: int, windows: Windows) -> int:
-    found, portfolio = risk.search.found, risk.view.portfolio
+def _measure(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
+    found, portfolio, windows = risk.search.found, risk.view.portfolio, risk.state.rolling.windows
     found.at.fill(0)
     found.is_open.fill(0)
     for cell, _ in _open(risk):

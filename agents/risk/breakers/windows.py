@@ -16,7 +16,7 @@ from quorum.agents.common.kernels import Specialized, inlined, kernel
 from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later, keeps_equity
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
-from quorum.agents.state.risk import ROLLING
+from quorum.agents.state.risk import ROLLING, Windows
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 
@@ -28,16 +28,6 @@ RING = 3 * (PARTS + 1)
 """Length of a ring. A slot has its number since 1970, its high and its low."""
 MOVE, SPREAD, LOSS = range(3)
 """Columns of what is kept per breaker of ROLLING. The loss is the whole book's, and uses the first row."""
-
-
-class Windows(NamedTuple):
-    """The arrays of `RollingState`."""
-
-    moves: Floats
-    prices: Floats
-    seen: Ints
-    equities: Floats
-    equity: Floats
 
 
 class Breaches(NamedTuple):

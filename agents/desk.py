@@ -6,7 +6,6 @@ market data that no agent waits for.
 
 from __future__ import annotations
 
-from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from operator import attrgetter
@@ -107,6 +106,8 @@ class Desk:
         self._room = NoteBuffer(np.zeros((MAX_NOTES, 2), np.int64), np.zeros((MAX_NOTES, count)))
         self.notes = self._no_notes = self._noted(0)
         """Clock ticks that the last scan handled between rows."""
+        self.is_touched = False
+        """Whether the row at which the last scan stopped may affect the venue's working orders."""
         self._reach = Reach()
         self._no_venue = Watch(np.full(count, NEVER), np.full((count, 4), UNBOUNDED))
         self._every_row = Watch(np.zeros(count, np.int64), np.full((count, 4), UNBOUNDED))
@@ -114,9 +115,7 @@ class Desk:
 
     def _bound(self, handlers: Iterable[Callable[..., Any]]) -> list[_Bound]:
         """Return the handlers that are on, each with the agent whose package it is in."""
-        on = (
-            each for each in handlers if self._off.isdisjoint((each.__module__, f"{each.__module__}.{each.__name__}"))
-        )
+        on = (each for each in handlers if not self._off & {each.__module__, f"{each.__module__}.{each.__name__}"})
         return [(each, self.agents[each.__module__.split(".")[2]]) for each in on]
 
     def _gather(self) -> None:
@@ -262,10 +261,12 @@ class Desk:
         if managed.positions:
             answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
         if self._has_windows:
-            end = bisect_left(frame.observed_at.data, until, lo, hi)  # rows beyond it would be measured in vain
+            end = lo + int(frame.observed_at[lo:hi].searchsorted(until))  # rows beyond it would be measured in vain
             answered = rolling.next_row(self.risk, frame, lo, min(end, answered))
         cash, span = self.portfolio.state.cash_float, (lo, hi, until, answered)
-        stop, noted = self._scan_rows.call(frame.columns, self._arrays, cash, watch, span, timers, self._room)
+        stop, noted, self.is_touched = self._scan_rows.call(
+            frame.columns, self._arrays, cash, watch, span, timers, self._room
+        )
         self.market.note_rows(frame, lo, stop)
         if self.voting.measured:
             self.voting.queue(frame, lo, stop)

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import heapify, heappop, heappush
 from itertools import chain, takewhile, tee
+from typing import Any, NoReturn
 
 import msgspec
 from msgspec.structs import replace
@@ -75,6 +76,30 @@ def retrieved(book: Book, request: PassagesRequested) -> Event:
     from quorum.connectors.documents import passages_for  # noqa: PLC0415 - most books have none
 
     return request.answer(request.observed_at, passages_for(book, request))
+
+
+def _stop_for_rule(_: Engine, event: RuleFailed) -> NoReturn:
+    raise StoppedError(
+        "rule", event.cause, event.seq, f"{event.file} at {moment(event.observed_at)} UTC: {event.error}"
+    )
+
+
+def _stop_for_risk_file(_: Engine, event: BreakerTripped) -> Iterable[Event]:
+    if event.rule == "custom_failed":
+        raise StoppedError("risk", event.cause, event.seq, f"{moment(event.observed_at)} UTC: {event.reason}")
+    return ()
+
+
+OUTPUTS: dict[type[Event], Callable[[Engine, Any], Iterable[Event]]] = {
+    OrderRequested: lambda engine, order: engine.exchange.submit(order),
+    CancelRequested: lambda engine, request: engine.exchange.cancel(request),
+    ActionApplied: lambda engine, action: engine.exchange.on_action(action),
+    QuestionAsked: lambda engine, asked: map(engine.gateway.answer, asked.requests()),
+    PassagesRequested: lambda engine, request: [engine.retrieve(request)],
+    RuleFailed: _stop_for_rule,
+    BreakerTripped: _stop_for_risk_file,
+}
+"""Where a replay sends the desk's events. Each returns the inputs that come back."""
 
 
 class Engine:
@@ -205,6 +230,9 @@ class Engine:
 
         Returns whether this caused any events. If so, the desk may no longer need to respond to the row.
         """
+        if not self.desk.is_touched:
+            self.exchange.absorb(frame, row, row + 1)
+            return False
         events = self.exchange.on_row(frame, row)
         if not events:
             return False
@@ -324,22 +352,8 @@ class Engine:
         for event in answers:
             write(event)
         for event in answers:
-            kind = type(event)
-            if kind is OrderRequested:
-                self._push(*self.exchange.submit(event))  # type: ignore[arg-type]
-            elif kind is QuestionAsked:
-                self._push(*map(self.gateway.answer, event.requests()))  # type: ignore[attr-defined]
-            elif type(event) is PassagesRequested:
-                self._push(self.retrieve(event))
-            elif kind is CancelRequested:
-                self._push(*self.exchange.cancel(event))  # type: ignore[arg-type]
-            elif kind is ActionApplied:
-                self._push(*self.exchange.on_action(event))  # type: ignore[arg-type]
-            elif type(event) is RuleFailed:
-                reason = f"{event.file} at {moment(event.observed_at)} UTC: {event.error}"
-                raise StoppedError("rule", event.cause, event.seq, reason)
-            elif type(event) is BreakerTripped and event.rule == "custom_failed":
-                raise StoppedError("risk", event.cause, event.seq, f"{moment(event.observed_at)} UTC: {event.reason}")
+            if send := OUTPUTS.get(type(event)):
+                self._push(*send(self, event))
 
     def _push(self, *events: Event) -> None:
         """Add events to the pending ones, each to be processed at its `observed_at`."""

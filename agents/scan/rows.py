@@ -153,14 +153,15 @@ def scan(
     span: tuple[int, int, int, int],
     timers: tuple[int, int, int],
     notes: NoteBuffer,
-) -> tuple[int, int]:
+) -> tuple[int, int, bool]:
     """Apply the rows of a span up to the first that an agent or the venue has to answer.
 
     The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
     are the time and the interval of the next equity mark, and the start of the next day, or NEVER if a breaker has to
     be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another note.
 
-    Returns the index of the first row that was not applied, or the end row, and the number of clock ticks noted.
+    Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
+    whether that row may affect a working order.
     """
     (lo, hi, until, answered), (mark_at, mark_every, day_at) = span, timers
     observed_at, i, noted = frame.observed_at, lo, 0
@@ -181,4 +182,7 @@ def scan(
             day_at += NS_PER_DAY
         note(notes, noted, i, mark_at, state.rows)
         mark_at, noted = mark_at + mark_every, noted + 1
-    return i, noted
+    if i >= hi:
+        return i, noted, False
+    wake, bound = watch.wake_at[frame.instrument[i]], bounds_of(watch.bounds, frame.instrument[i])
+    return i, noted, touches(frame.kind[i], frame.occurred_at[i], frame.values, i, wake, bound)

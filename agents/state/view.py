@@ -85,6 +85,7 @@ class View:
         """
         self._totals: dict[object, RunningTotal] = {}
         self._readers: dict[str, list[RunningTotal]] = defaultdict(list)
+        """The totals that depend on positions, and those that depend on orders."""
         models = book.analysts.models
         panel = Panel(models, tuple([name for name in models if name != book.analysts.screen]))
         self.panel: Callable[[str], Panel] = lambda _: panel
@@ -208,7 +209,7 @@ class View:
 
     def loss_pct(self, mark: int) -> float:
         """Return the loss since a mark, HIGHEST or DAY_START. A mark is maintained only if its breaker is on."""
-        return fall_pct(self.float_equity(), self.risk.breakers.marks.item(mark))
+        return fall_pct.plain(self.float_equity(), self.risk.breakers.marks.item(mark))
 
     def holding(self, index: int) -> Holding:
         """Return the position in an instrument at its last price."""

@@ -103,9 +103,8 @@ def check_rolling_loss(risk: Risk, cause: Event, equity: float) -> list[Event]:
     limit, slot = risk.book.breakers.max_rolling_loss_pct, cause.observed_at // LOSS_SLOT_NS
     if limit is None:
         return []
-    loss = fall_pct(
-        equity, extremes(risk.state.rolling.windows.equities, 0, slot, slot, risk.state.rolling.equity.item(0))[0]
-    )
+    windows = risk.state.rolling.windows
+    loss = fall_pct(equity, extremes(windows.equities, 0, slot, slot, windows.equity.item(0))[0])
     return breach(risk, cause, "rolling_loss", loss)
 
 

@@ -35,7 +35,8 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     is_coarse: bool
     """Whether its instrument has had a more detailed kind of row."""
     may_gap: bool
-    """Whether the market may have jumped to its first price: it is a bar, or the first tick of a session."""
+    """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar that no
+    calendar shows to follow the last one without a break."""
     sides: tuple[dict[float, float], ...] = ()
     """Empty until its instrument has had depth. From then on the bids and the asks, of which only a quote has any."""
 
@@ -77,7 +78,10 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         starts_at, last_at, previous_at = occurred_at - int(values[5]), occurred_at - 1, seen.last_at.item(index)
         if 0 < previous_at - starts_at <= MOST_SHORTFALL * values[5]:
             starts_at = previous_at
-    may_gap = kind == BAR or (calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at)
+    if kind == BAR:
+        may_gap = not calendar or seen.last_at.item(index) != starts_at or not calendar.closes_at(starts_at - 1)
+    else:
+        may_gap = calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at
     source = seen.source.item(index)
     if source == DEPTH or (frame.depth is not None and frame.depth[row]):
         sides = sides_of((*values[:4], *frame.depth_of(row)) if kind == QUOTE else ())

@@ -48,7 +48,7 @@ class Instrument(Section, frozen=True, kw_only=True):
     shortable: bool = True
     """Allow short positions. With false, the book is long or flat."""
     calendar: Annotated[str, Meta(max_length=40)] = ""
-    """When it trades: an exchange's code such as `XNYS`, `FOREX`, or a name from `calendars`. Empty is always."""
+    """When it trades: a code such as `XNYS`, `FOREX` or `24/7`, or a name from `calendars`. Empty is always."""
     closing: bool = False
     """Close the position and open nothing new, so that the instrument can be removed from the book."""
     kind: Literal["spot", "perpetual", "future"] = "spot"

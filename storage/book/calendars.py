@@ -10,7 +10,11 @@ from zipfile import ZipFile
 
 import msgspec
 
+from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.errors import BookError
+
+ALWAYS = "24/7"
+"""The calendar of a market that is known never to close."""
 
 
 def stored(name: str) -> dict[str, Any]:
@@ -38,13 +42,13 @@ def with_calendars(data: dict[str, Any]) -> dict[str, Any]:
         name = instrument.get("calendar") if isinstance(instrument, dict) else None
         if not (name and isinstance(name, str) and isinstance(own := defined.get(name, {}), dict)) or "sessions" in own:
             continue
-        if name not in names():
+        if name != ALWAYS and name not in names():
             close = get_close_matches(name.upper(), names(), n=1) or ["XNYS"]
             raise BookError(
                 f"instruments[{i}].calendar: {name[:40]!r} is no known exchange; write its code, such as {close[0]},"
                 " or list its sessions under `calendars`"
             )
-        hours = stored(names()[name])
+        hours = {"sessions": ["00:00-24:00"], "days": [*WEEKDAYS]} if name == ALWAYS else stored(names()[name])
         defined = defined | {name: hours | {field: _joined(hours.get(field), value) for field, value in own.items()}}
     return data | {"calendars": defined}
 

@@ -65,6 +65,25 @@ def fills_of(book: Path) -> list[tuple[str, float]]:
     return [(written(each.occurred_at), float(each.price)) for each in logged(book, OrderFilled)]
 
 
+@pytest.mark.parametrize("wants", ["Want(LONG, target=103.5)", "Want(SHORT, limit=103.5)"])
+@pytest.mark.parametrize(
+    ("calendar", "hours", "price"),
+    [
+        ("24/7", JULY_HOURS[:3], 103.5),
+        ("XNYS", JULY_HOURS[:3], 103.5),
+        ("XNYS", JULY_HOURS[5:8], 104),
+        ("24/7", [*JULY_HOURS[:2], JULY_HOURS[3]], 104),
+        ("", JULY_HOURS[:3], 104),
+    ],
+    ids=["never closes", "in a session", "overnight", "a missing bar", "unknown hours"],
+)
+def test_a_resting_order_gains_from_a_gap_only_if_trading_may_have_paused(
+    tmp_path: Path, wants: str, calendar: str, hours: list[str], price: float
+) -> None:
+    import_steps(tmp_path, [*hours, *JULY_HOURS[8:11]])
+    assert fills_of(book_on(tmp_path, calendar, f"{wants} if bar.open == 100 else last", **HOURLY))[-1][1] == price
+
+
 def test_an_order_waits_over_a_holiday_and_the_audit_needs_no_calendar(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

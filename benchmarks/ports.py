@@ -40,10 +40,11 @@ PYTHON, PEERS = ROOT / ".venv-ports/bin/python", ROOT / "benchmarks/peers"
 PRICE_TOLERANCE = 1e-7
 HOUR, DAY = 3_600, 86_400
 STOCK = {"calendar": "XNYS", "lot_size": 1}
-ETH_BESIDE_BTC = [{"id": "ETH/USD@x", "tick_size": 1e-8}, {"id": "BTC/USD@x", "traded": False}]
-KNOWN = {"atr_trailing": 13, "bracket": 42, "heikin_ashi_cross": 2, "market_filter": 4}
+COIN = {"calendar": "24/7"}
+ETH_BESIDE_BTC = [{"id": "ETH/USD@x", "tick_size": 1e-8, **COIN}, {"id": "BTC/USD@x", "traded": False, **COIN}]
+KNOWN = {"atr_trailing": 13, "market_filter": 2}
 """Numbers of fills that only one side has. docs/porting.md explains them, and any other number fails the benchmark."""
-CONTROLS = {"atr_trailing": "backtesting", "bracket": "plain"}
+CONTROLS = {"atr_trailing": "backtesting"}
 """Modules whose function NAME_control lacks the explained causes. It must be identical, so there is no other cause."""
 
 
@@ -66,11 +67,11 @@ PORTS = [
     Port("weekly_rsi", "backtesting", "backtesting.py", DAY, {}, STOCK),
     Port("follow_signal", "backtesting", "backtesting.py", DAY, {}, STOCK),
     Port("bracket", "backtrader", "backtrader", DAY, {}, STOCK),
-    Port("bollinger_rsi", "freqtrade", "freqtrade", HOUR),
-    Port("bollinger_dip", "freqtrade", "freqtrade", 300),
-    Port("adx_momentum", "freqtrade", "freqtrade", HOUR),
-    Port("heikin_ashi_cross", "freqtrade", "freqtrade", 300),
-    Port("market_filter", "freqtrade", "freqtrade", 300, {"instruments": ETH_BESIDE_BTC}),
+    Port("bollinger_rsi", "freqtrade", "freqtrade", HOUR, {}, COIN),
+    Port("bollinger_dip", "freqtrade", "freqtrade", 300, {}, COIN),
+    Port("adx_momentum", "freqtrade", "freqtrade", HOUR, {}, COIN),
+    Port("heikin_ashi_cross", "freqtrade", "freqtrade", 300, {}, COIN),
+    Port("market_filter", "freqtrade", "freqtrade", 300, {"instruments": ETH_BESIDE_BTC}, COIN),
     Port("ema_margin", "plain", "a plain loop", DAY, {"risk": {"order_pct": 100}}, STOCK),
     Port("dca", "plain", "a plain loop", HOUR),
     Port("grid", "plain", "a plain loop", DAY, {}, STOCK),
@@ -82,6 +83,7 @@ PORTS = [
     Port("dual_momentum", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
     Port("risk_parity", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
     Port("pairs", "portfolios", "bt", DAY, {"risk": {}}, STOCK),
+    Port("funding_carry", "plain", "a plain loop", 8 * HOUR, {"risk": {}}, {"lot_size": 1}),
 ]
 
 
@@ -118,10 +120,15 @@ def call(*command: str | Path, env: Mapping[str, str] | None = None) -> None:
         sys.exit(done.stderr)
 
 
-def import_bars(files: Iterable[Path], archive: Path) -> None:
-    """Import each file as the instrument of its name."""
-    options = "--instrument", "{file}/USD@x", "--into", archive
-    call(Path(sys.executable).with_name("quorum"), "import", "bars", *files, *options)
+def id_of(symbol: str) -> str:
+    """Return the instrument of a symbol, such as XRP or XRP-PERP."""
+    return symbol.replace("-PERP", "/USD:USD@x") if symbol.endswith("-PERP") else f"{symbol}/USD@x"
+
+
+def import_files(files: Iterable[Path], archive: Path, symbol: str = "{file}", kind: str = "bars") -> None:
+    """Import each file, by default as the instrument of its name."""
+    options = "--instrument", id_of(symbol), "--into", archive
+    call(Path(sys.executable).with_name("quorum"), "import", kind, *files, *options)
 
 
 def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
@@ -131,7 +138,7 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
         "name": "port",
         "cash": 1_000_000,
         "mark_every_min": 1_440,
-        "instruments": [{"id": f"{symbol}/USD@x", "tick_size": 1e-8, **port.instrument} for symbol in symbols],
+        "instruments": [{"id": id_of(symbol), "tick_size": 1e-8, **port.instrument} for symbol in symbols],
         "features": {"bar_s": port.bar_s},
         "risk": {"max_position_pct": 200, "max_exposure_pct": 200, "max_price_age_s": 2 * port.bar_s},
         "venue": costs | {"max_volume_pct": None},
@@ -142,7 +149,7 @@ def replayed(port: Port, symbols: Iterable[str], archive: Path) -> list[Fill]:
     return [
         Fill(
             (fill.observed_at // NS_PER_S - 1) // port.bar_s * port.bar_s,  # a bar shows its fills when it closes
-            fill.key.partition("/")[0],
+            fill.key.partition("/")[0] + "-PERP" * (":" in fill.key),
             float(fill.quantity if fill.side == "buy" else -fill.quantity),
             float(fill.price),
         )
@@ -183,7 +190,10 @@ def compare(port: Port, archive: Path, *, lists_fills: bool) -> int:
         frames = {"bars": read_csv(files[0]), "signal": json.loads(signal.read_text("utf-8"))}
         port = port._replace(book=frames | {"rule": None, "archive": None})
     else:
-        import_bars(files, archive)
+        import_files(files, archive)
+    for file in folder.glob("*-PERP.csv"):
+        import_files([file], archive, file.stem)
+        import_files([folder / "funding.txt"], archive, file.stem, "funding")
     ours, count = merged(replayed(port, [file.stem for file in files], archive)), 0
     peers = {port.peer: folder}
     if port.name in CONTROLS:

@@ -12,18 +12,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from benchmarks.ports import DAY, HOUR, Fill, Port, import_bars, original, replayed
+from benchmarks.ports import COIN, DAY, HOUR, Fill, Port, import_files, original, replayed
 
+TRAILED = 9, 12, 34, 35, 36, 37, 38
+"""These rows are also replayed on minutes, with each hour's best price first. They must trade in the same hours."""
 KNOWN = {
-    (
-        9,
-        12,
-        34,
-        35,
-        36,
-        37,
-        38,
-    ): "freqtrade trails the stop inside the bar; a rule moves it at the close, as it does live",
+    TRAILED: "freqtrade trails the stop inside the bar, on a path that it assumes; a rule moves it at the close",
     (11, 24): "the bar opens below the stop, which sells there; freqtrade gets a better price later in that bar",
     (20,): "the bar opens above the target, which sells there; freqtrade sells lower",
     (16,): "an exit at the market gets the open; freqtrade gives it the bar's low",
@@ -36,7 +30,7 @@ from quorum.indicators import position
 
 @rule
 def scenario(bar, last, held=position):
-    now, side = int(bar.hour), held.side
+    now, side = round(bar.hour * {per_hour}), held.side
     gain = [gain for minutes, gain in {roi} if minutes <= held.minutes][-1] + 1e-9  # an ROI must be exceeded
     if not side:
         if new := {entries}[now]:
@@ -53,12 +47,14 @@ def scenario(bar, last, held=position):
 """
 
 
-def rule_of(row: dict[str, Any]) -> str:
+def rule_of(row: dict[str, Any], per_hour: int) -> str:
     """Return the rule for a row's signals and settings. Freqtrade's percentages are of the stake, not the price."""
     signals, leverage = [[*bar[6:10], 0, 0] for bar in row["data"]], row.get("leverage", 1)
+    signals = [each if n == per_hour - 1 else [0] * 4 for each in signals for n in range(per_hour)]
     loss, trails = -row["stop_loss"] / leverage, row.get("trailing_stop", False)
     limits = {side: row.get(f"custom_{side}_price") for side in ("entry", "exit")}
     return RULE.format(
+        per_hour=per_hour,
         entries=tuple(each[0] - each[2] for each in signals),
         exits=tuple((each[1] - each[3]) * row.get("use_exit_signal", False) for each in signals),
         roi=sorted((int(minutes), gain / leverage) for minutes, gain in (row["roi"] or {0: 1}).items()),
@@ -85,14 +81,23 @@ def main() -> None:
     table, reasons = original("scenarios", "table"), {row: why for rows, why in KNOWN.items() for row in rows}
     rows, different = json.loads((table / "table.json").read_text("utf-8")), set()
     with TemporaryDirectory() as folder:
-        import_bars(table.glob("*.csv"), archive := Path(folder, "archive"))
+        import_files(table.glob("T*.csv"), archive := Path(folder, "archive"))
+
+        def traded(row: dict[str, Any], symbol: str, bar_s: int) -> list[Fill]:
+            (file := Path(folder, "scenario.py")).write_text(rule_of(row, HOUR // bar_s), "utf-8")
+            return replayed(Port(str(file), "", "", bar_s, {}, COIN), [symbol], archive)
+
+        import_files([table / f"M{number}.csv" for number in TRAILED], archive)
         for number, row in enumerate(rows):
-            (file := Path(folder, "scenario.py")).write_text(rule_of(row), "utf-8")
-            ours = outcome(row, replayed(Port(str(file), "", "", HOUR), [f"T{number}"], archive))
+            ours = outcome(row, traded(row, f"T{number}", HOUR))
             trades = [(each["open_tick"], each["close_tick"], each.get("is_short", False)) for each in row["trades"]]
             if ours != (theirs := (trades, round(row["profit_perc"], 3))):
                 different.add(number)
                 print(f"{number:2}  theirs {theirs}, ours {ours}: {reasons.get(number, 'NOT EXPLAINED')}")
+            if number in TRAILED:
+                print(f"    on minutes, ours {(finer := outcome(row, traded(row, f'M{number}', 60)))}")
+                if finer[0] != trades:
+                    sys.exit(f"row {number} differs on minutes too; find its other cause")
     print(f"{len(rows) - len(different)} of {len(rows)} rows agree")
     if changed := different ^ reasons.keys():
         sys.exit(f"rows {sorted(changed)} have changed; find out why, and update KNOWN and docs/porting.md")

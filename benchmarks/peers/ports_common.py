@@ -25,12 +25,12 @@ OHLCV = {"open": "first", "high": "max", "low": "min", "close": "last", "volume"
 CASH, QUANTITY = 1_000_000, 8
 
 
-def published(repository, path):
-    """Return the text of a file on GitHub at the pinned commit. The repository is cloned once."""
+def published(repository, path, encoding="utf-8"):
+    """Return the text, or the bytes, of a file on GitHub at the pinned commit. The repository is cloned once."""
     clone, url = SOURCES / Path(repository).name, f"https://github.com/{repository}"
     if not clone.exists() and subprocess.call(["git", "clone", "--quiet", "--bare", "--filter=blob:none", url, clone]):
         sys.exit(f"cannot clone {url}; put a clone at {clone}")
-    return subprocess.check_output(["git", "-C", clone, "show", f"{COMMITS[repository]}:{path}"], encoding="utf-8")
+    return subprocess.check_output(["git", "-C", clone, "show", f"{COMMITS[repository]}:{path}"], encoding=encoding)
 
 
 def definitions(repository, path, kinds=(ast.Import, ast.ImportFrom, ast.FunctionDef, ast.ClassDef), **names):

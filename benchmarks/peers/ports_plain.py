@@ -5,11 +5,13 @@ Orders fill as docs/simulated-exchange.md says, so these check our code, and not
 
 from copy import deepcopy
 from dataclasses import dataclass, field
+from io import BytesIO
 from itertools import pairwise
 from typing import NamedTuple
 
+import pandas as pd
 import talib
-from ports_common import CASH, QUANTITY, crypto, daily
+from ports_common import CASH, QUANTITY, crypto, daily, published
 
 
 class Order(NamedTuple):
@@ -140,18 +142,23 @@ def opening_range():
     return run("BTC", bars, decide, up=days.high.cummax(), down=days.low.cummin())
 
 
-def bracket_control():
-    """The bracket of backtrader's sample, protected from its fill, and with a bid that outlasts a holiday."""
-    left = 0
-
-    def decide(bar, account):
-        nonlocal left
-        if (left := left - 1) <= 0:
-            account.orders = []
-        if not (account.held or account.orders) and bar.before < 0 < bar.gap and bar.next_open > 0.975 * bar.close:
-            account.orders = [Order("limit", QUANTITY, 0.995 * bar.close, 0.975 * bar.close)]
-            account.target, left = 1.015 * bar.close, (3, 3, 2, 1, 1)[bar.Index.weekday()]
-
-    bars = daily("spy")
-    gap = talib.SMA(bars.close, 5) - talib.SMA(bars.close, 15)
-    return run("SPY", bars, decide, gap=gap, before=gap.shift(), next_open=bars.open.shift(-1, fill_value=0))
+def funding_carry():
+    """On a month of Binance's funding rates for XRP, from freqtrade's test data. Both legs trade at the mark price."""
+    path = "tests/testdata/futures/XRP_USDT_USDT-8h-{}.feather"
+    files = (published("freqtrade/freqtrade", path.format(kind), None) for kind in ("mark", "funding_rate"))
+    bars, rates = (pd.read_feather(BytesIO(file)).set_index("date").round(8) for file in files)
+    rates = rates.open.set_axis(rates.index.floor("h")).rename("funding_rate")  # each is paid as its bar opens
+    equity, held, fills = CASH, 0, []
+    for bar, following in pairwise(bars.assign(rate=rates, mean=rates.rolling(24).mean()).itertuples()):
+        payment = held * bar.close * following.rate  # known only after the decision
+        wanted = int(0.45 * equity / bar.close) if bar.mean > 0.00005 else 0
+        if following.Index.hour == 0 and abs(wanted - held) * bar.close > equity / 100:
+            legs = {"XRP": wanted - held, "XRP-PERP": held - wanted}
+            fills += [(following.Index, symbol, size, following.open) for symbol, size in legs.items()]
+            held = wanted
+        equity += payment  # the legs' gains cancel out
+    return (
+        {"XRP": bars, "XRP-PERP": bars},
+        fills,
+        {"funding.txt": rates.to_csv(index_label="time", float_format="%.8f")},
+    )

@@ -1,13 +1,20 @@
-"""After a cross of two daily averages, bid below the close for three calendar days, with a stop and a target."""
+"""After a cross of two daily averages, bid below the close for three days. The bar of the fill has no stop yet."""
 
-from quorum import LONG, Want, rule
-from quorum.indicators import crosses, sma
+from typing import NamedTuple
+
+from quorum import FLAT, LONG, Want, rule
+from quorum.indicators import crosses, position, sma
+
+
+class Signal(NamedTuple):
+    close: float = 0.0
+    days: float = 0.0  # from it to the next session
 
 
 @rule
-def bracket(bar, last, cross=crosses(sma(5), sma(15)), discount=0.005, width=0.02):
-    if last or cross <= 0:
-        return last
-    bid, distance = bar.close * (1 - discount), bar.close * width
-    sessions = max(1, min(3, 4 - bar.weekday))  # the weekend uses up days
-    return Want(LONG, limit=bid, bars=sessions, stop=bid - distance, target=bid + distance)
+def bracket(bar, last, signal=Signal(), held=position, cross=crosses(sma(5), sma(15)), bid=0.995, width=0.02):
+    if held.side:
+        return Want(LONG, stop=signal.close * (bid - width), target=signal.close * (bid + width))
+    close, days = signal if last else Signal(bar.close, 0.0)
+    days += bar.days_to_next_session
+    return Want(LONG, limit=close * bid) if (last or cross > 0) and days <= 3 else FLAT, Signal(close, days)

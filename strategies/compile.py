@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import warnings
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from functools import cache, cached_property
 from hashlib import blake2b
 from math import isnan
@@ -199,12 +199,33 @@ class _Writer:
 
     def _add(self, n: int, node: Node) -> None:
         self._places: dict[tuple[str, int], int] = {}
+        self._gathered: dict[Input, str] = {}
         awaited = self._graph.awaited(node) if node.kind != "table" else []
-        body = [*(f"if isnan({self._cell(each)}): return 0" for each in awaited), *self._body(Input(n), node)]
+        body = [*(f"if isnan({self._cell(each)}): return 0" for each in awaited), *self._gather(node)]
+        body += self._body(Input(n), node)
         head = [f"at{j} = plan[p, {j + 2}]" for j in range(len(self._places))]
         text = "\n    ".join([*head, *body, f"return {int(node.kind in ('rule', 'table'))}"])
         step = self._steps.setdefault(text, len(self._steps))
         self._rows += [[step, timeframe, *self._places.values()] for timeframe in node.timeframes]
+
+    def _gather(self, node: Node) -> Iterator[str]:
+        """Copy the members' values of `Node.compared` to spare places in `numbers`."""
+        if not node.compared:
+            return
+        order, count = self._append(self._graph.order), self._graph.instruments
+        self._gathered = {each: self._append([0.0] * count) for each in node.compared}
+        cells = {at: f"state[int(j), {self._start(each.node)}]" for each, at in self._gathered.items()}
+        yield "members = 0"
+        yield f"for j in numbers[{order} : {order} + len(state)]:"
+        yield from (f"    if isnan({cell}): continue" for cell in cells.values())
+        yield from (f"    numbers[{at} + members] = {cell}" for at, cell in cells.items())
+        yield "    members += 1"
+
+    def _append(self, values: Sequence[float]) -> str:
+        """Add values to `numbers`, and return the variable that has the place of the first."""
+        start = len(self.numbers)
+        self.numbers += values
+        return self._place("number", start, start)
 
     def _place(self, kind: str, n: int, place: int) -> str:
         """Put a place into the plan, and return its variable. That depends on `kind` and `n`, so not on a setting."""
@@ -274,15 +295,13 @@ class _Writer:
     def _read(self, each: Input | Constants | float) -> str:
         if isinstance(each, Constants):
             start = len(self.numbers)
-            self.numbers += each.values
-            return f"numbers[{self._place('number', start, start)} : {self._place('stop', start, len(self.numbers))}]"
+            return f"numbers[{self._append(each.values)} : {self._place('stop', start, len(self.numbers))}]"
         if not isinstance(each, Input):
-            place = self._place("number", len(self.numbers), len(self.numbers))
-            self.numbers.append(each)
-            return f"{'int' if isinstance(each, int) else ''}(numbers[{place}])"
+            return f"{'int' if isinstance(each, int) else ''}(numbers[{self._append([each])}])"
         node, n = self._graph.nodes[each.node], each.node
         if each.instrument == ALL:
-            return f"state[:, {self._start(n)}]"
+            at = self._gathered.get(each)
+            return f"numbers[{at} : {at} + members]" if at else f"state[:, {self._start(n)}]"
         if node.kind == "window":
             return f"state[{_instrument(each)}, {self._start(n)} : {self._end(n)}]"
         if node.is_number:

@@ -1,7 +1,7 @@
 """`max`, `min` and sorting for strategy files. They leave out NaN, or put it last.
 
-NaN stands for an instrument without a value. Every comparison with it is false, so the result of Python's own functions
-would depend on its place, and a ranking on the order of the book's instruments.
+NaN stands for a missing value. Every comparison with it is false, so the result of Python's own functions would depend
+on its place.
 """
 
 from __future__ import annotations

@@ -55,7 +55,7 @@ Problem = tuple[int, str]
 def problems(tree: ast.Module, modules: Mapping[str, Collection[str]], allowed: Collection[str]) -> list[Problem]:
     """Return each problem with its line. `modules` has the names that may be imported, `allowed` the built-ins."""
     found = [*_imports(tree, modules), *_names(tree, allowed), *_definitions(tree), *_recursion(tree)]
-    found += [*_records(tree), *_places(tree), *_views(tree)]
+    found += [*_records(tree), *_places(tree), *_indexes(tree), *_views(tree)]
     placed = (node for node in ast.walk(tree) if hasattr(node, "lineno"))  # the others are parts of these
     found += [(node.lineno, reason) for node in placed if (reason := _syntax(node))]
     return sorted(set(found))
@@ -188,6 +188,16 @@ def _places(tree: ast.Module) -> Iterator[Problem]:
         sides = [node.left, *node.comparators] if isinstance(node, ast.Compare) else []
         if "bar.instrument" in map(ast.unparse, sides) and any(map(has_text, sides)):
             yield sides[0].lineno, "`bar.instrument` is a place in the book, not a name; compare it with 0, 1, ..."
+
+
+def _indexes(tree: ast.Module) -> Iterator[Problem]:
+    """Yield uses of `bar.instrument` that may take it for a place in `across`, which would be another instrument's."""
+    nodes = list(ast.walk(tree))
+    if any(getattr(node, field, "") == "across" for node in nodes for field in ("id", "attr")):
+        tests = [x.left for x in nodes if isinstance(x, ast.Compare) and isinstance(x.comparators[0], ast.Constant)]
+        for node in nodes:
+            if isinstance(node, ast.Attribute) and node not in tests and ast.unparse(node) == "bar.instrument":
+                yield node.lineno, "`bar.instrument` is no place in `across`; take the own value as another parameter"
 
 
 def _syntax(node: ast.AST) -> str:

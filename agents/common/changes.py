@@ -133,7 +133,7 @@ def _reads_places(book: Book) -> bool:
     rule = book.strategy.rule
     if not isinstance(rule, str) and rule.has_portfolio:
         return not rule.sees_symbols
-    return not isinstance(rule, str) and (".instrument" in rule.source or "across(" in rule.source)
+    return not isinstance(rule, str) and rule.reads_places
 
 
 def _instrument_refusal(before: Instrument, after: Instrument | None, held: Held) -> str:

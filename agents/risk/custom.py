@@ -6,6 +6,7 @@ events, so a replay checks at the same moments as a live book. A function that f
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from functools import partial
@@ -56,6 +57,7 @@ def _account(risk: Risk, now: int) -> Account:
     positions = {
         key: float(multiply(subtract(open_on(k, 1), open_on(k, -1)), view.unit(k).copy_abs()))
         for key, k in sorted(risk.index_of.items())
+        if (view.price(k) and view.is_member(k)) or open_on(k, 1) or open_on(k, -1)  # never a future member
     }
     clock = time, hour_of(time), int(weekday_of(time))
     return Account(equity, float(view.cash()), positions, state.peak, state.day_start, *clock)
@@ -146,7 +148,7 @@ def on_book_resumed(risk: Risk, event: BookResumed) -> Iterable[Event]:
 
 def _copy(account: Account) -> Account:
     """Return an account that a function may change without misleading the next."""
-    return account._replace(positions=dict(account.positions))
+    return account._replace(positions=defaultdict(float, account.positions))
 
 
 def _cap(answer: object) -> Cap | None:

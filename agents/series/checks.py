@@ -26,7 +26,7 @@ class Account(NamedTuple):
     equity: float
     cash: float
     positions: Mapping[str, float]
-    """Notional by instrument, negative if short, as if all working entries had filled."""
+    """Notional by instrument, negative if short, as if all working entries had filled. It lists no future member."""
     peak: float
     """Highest equity at any check."""
     day_start: float

@@ -286,7 +286,7 @@ def window(period: int = 20, of: Any = close) -> Series:
 
 @formula
 def across(of: Any = close) -> Series:
-    """A series for all instruments, in the book's order; NaN for those that have none or are no members."""
+    """A series for all members that have a value, in the alphabetical order of their ids."""
     return Series("across", (of,))
 
 

@@ -168,8 +168,24 @@ class Interpreter:
                 places.append(self._slot(each, k))
         return itemgetter(slot, *places) if places else itemgetter(slice(slot, slot + 1))
 
+    def _of_members(self, node: Node, read: Callable[[list[Any]], Any]) -> Callable[[list[Any]], Any]:
+        """Return a node's reader with only the members in each `across`. See `Node.compared`."""
+        compared = node.compared
+        places = [place for place, each in enumerate(node.arguments, 1) if each in compared]
+
+        def read_members(values: list[Any]) -> list[Any]:
+            found, members = list(read(values)), list(self._graph.order)
+            for place in places:
+                members = [k for k in members if not isnan(found[place][k])]
+            for place in places:
+                found[place] = [found[place][k] for k in members]
+            return found
+
+        return read_members if places else read
+
     def _step(self, node: Node, slot: int, k: int) -> Step:
         values, function, read = self._values, node.function, self._reader(slot, node.arguments, k)
+        read = self._of_members(node, read)
 
         def column(i: int, _: Bar) -> None:
             values[slot] = self._bars.item(i, node.arguments[0])

@@ -120,6 +120,15 @@ class Node(NamedTuple):
         """On which bars it is computed. Membership may change within a longer bar."""
         return (0, self.timeframe) if self.kind == "member" and self.timeframe else (self.timeframe,)
 
+    @property
+    def compared(self) -> list[Input]:
+        """The `across` inputs of a user's function, which sees only the members that have all these values.
+
+        A place that is kept for any other instrument would show that it is going to join.
+        """
+        is_users = self.function and not self.function.__module__.startswith("quorum.agents.")
+        return [each for each in self.arguments if is_users and type(each) is Input and each.instrument == ALL]
+
 
 @dataclass(frozen=True)
 class Graph:
@@ -141,6 +150,8 @@ class Graph:
     """Name and default of each published series that it reads. Closed bars have a further column for each."""
     members: Ints = field(default_factory=lambda: np.empty(0, np.int64), compare=False)
     """See `agents.common.members`. A rule is not called for an instrument that is no member."""
+    order: tuple[int, ...] = ()
+    """The instruments in the alphabetical order of their ids."""
 
     @cached_property
     def periods(self) -> list[Periods]:
@@ -402,7 +413,8 @@ class _Builder:
             raise ValueError(
                 f"its state has {size:,} numbers, and {most:,} can be saved; use shorter windows on longer bars"
             )
-        return replace(graph, series=tuple(self._series.items()))
+        order = sorted(range(graph.instruments), key=self._instruments.__getitem__)
+        return replace(graph, series=tuple(self._series.items()), order=tuple(order))
 
     def timeframe(self, every_s: int) -> int:
         bar_s = self._timeframes[0]

@@ -44,6 +44,11 @@ class Code(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_d
         """Whether its portfolio reads instruments by symbol. It may then not return weights by their places."""
         return re.search(r"\bacross\(|\.(symbols|held|last)\b", self.source) is not None
 
+    @property
+    def reads_places(self) -> bool:
+        """Whether its rule or model may tell instruments apart by their places in the book."""
+        return re.search(r"(?<!entry)\.instrument\b|(?<!def )\bother\(", self.source) is not None
+
     @classmethod
     def of(cls, file: str, source: str) -> Code:
         """Return a file's text with its digest."""

@@ -26,7 +26,7 @@ from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.promptfile import prompt_of
 from quorum.storage.book.reading import reading
-from quorum.storage.book.universe import with_archive, with_universe
+from quorum.storage.book.universe import with_archive, with_universe, without_places
 from quorum.strategies.library import library
 
 MAX_FOLDER_CHARS = 120
@@ -72,7 +72,7 @@ def parse_settings(settings: dict[str, Any], path: Path) -> Book:
     """Build a book like `build_book`, without running any of its Python files."""
     data = load_files(deepcopy(settings), path)
     try:
-        return parse_book(with_calendars(with_universe(data, path.parent)))
+        return without_places(parse_book(with_calendars(with_universe(data, path.parent))), data)
     except BookError as error:
         raise BookError(f"{path}: {_explained(str(error))}") from None
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from quorum.connectors.store.protocol import S3_PREFIX
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import times_of
 from quorum.schemas.errors import BookError
 from quorum.storage.book.reading import reading
@@ -57,6 +58,16 @@ def with_universe(data: dict[str, Any], folder: Path) -> dict[str, Any]:
             else:
                 instruments.append(entry | each)
     return data | {"instruments": instruments}
+
+
+def without_places(book: Book, data: dict[str, Any]) -> Book:
+    """Return the book of these settings. Raises BookError if its rule reads places that depend on future members."""
+    if not isinstance(rule := book.strategy.rule, str) and (book.has_members or _universes(data)) and rule.reads_places:
+        raise BookError(
+            f"{rule.file} reads `bar.instrument` or `other`, but a place in a universe depends on who joins later;"
+            ' use `rank`, `across`, `.of("SPY")` or a @portfolio'
+        )
+    return book
 
 
 def _universes(data: dict[str, Any]) -> list[dict[str, Any]]:

@@ -50,6 +50,22 @@ ROTATION = rule_file(
     'place=rank(roc(1)), gain=roc(1), mean=market_mean(roc(1)), slow=rank(close.every("2d"))',
     IMPORTS,
 )
+CURIOUS = rule_file(
+    "return (sum(gains) + closes[0] + 2 * closes[-1] + len(closes) / 7 + count / 11) % 1",
+    "gains=across(roc(2)), closes=across(close), count=counted()",
+    f"{IMPORTS}\n@indicator\ndef counted(bar, last, closes=across(close)):\n    return len(closes)",
+)
+"""Its position depends on the length, the order and every value of what it sees."""
+CURIOUS_CHECK = Code.of(
+    "limits.py",
+    """
+from quorum import Cap, risk_check
+
+@risk_check
+def by_names(entry, account):
+    return Cap(entry.notional / len(account.positions) + account.positions["NONE"], " ".join(account.positions))
+""",
+)
 PORTFOLIO = Code.of(
     "mine.py",
     """
@@ -213,6 +229,42 @@ def test_altering_the_future_changes_nothing_in_the_past(seed: int) -> None:
         assert results(replayed(rotating({name: mixed[name] for name in altered}, seed), altered), cut) == past
 
 
+@pytest.mark.parametrize("seed", SEEDS[:4])
+@pytest.mark.parametrize("rule", [CURIOUS, PORTFOLIO], ids=["rule", "portfolio"])
+@pytest.mark.parametrize("is_dated", [True, False], ids=["joins", "is listed"])
+def test_no_code_can_tell_that_an_instrument_will_come(seed: int, rule: Code, *, is_dated: bool) -> None:
+    days, prices = changing(seed)
+    settings, later = DAILY | {"risk": DAILY["risk"] | {"code": CURIOUS_CHECK}}, (A, "Z/USD@x")
+    present = [member(name, *own) if is_dated else name for name, own in days.items()]
+    past = results(replayed(rule_book(rule, present, **settings), prices), 15)
+    assert any(each[0] == "PositionChanged" for each in past)
+    book = rule_book(rule, [*(member(name, 15) if is_dated else name for name in later), *present[::-1]], **settings)
+    assert results(replayed(book, prices | {name: [50.0 * is_dated] * 15 + [60.0] * 15 for name in later}), 15) == past
+
+
+def test_across_has_the_members_with_all_values_in_alphabetical_order() -> None:
+    rule = rule_file("return Want(LONG, reason=f'{closes}{means}')", "closes=across(close), means=across(sma(2))")
+    book = rule_book(rule, [C, B, A, member("D/USD@x", 9)], **DAILY)
+    lines = replayed(book, {A: [1, 3], B: [0, 4], C: [5, 7], "D/USD@x": [8, 8]})
+    assert [json.loads(line)["reason"].endswith("[3.0, 7.0][2.0, 6.0]") for line in lines["signals"]] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("wants", "parameters", "instrument", "words"),
+    [
+        ("bar.instrument % 2", "", member(A, 1), "depends on who joins later"),
+        ("bar.close > pair", "pair=other()", {"id": "*@x"}, "depends on who joins later"),
+        ("closes[bar.instrument] > 1", "closes=across(close)", {"id": A}, "no place in `across`"),
+    ],
+)
+def test_places_that_mislead_are_refused(
+    tmp_path: Path, wants: str, parameters: str, instrument: object, words: str
+) -> None:
+    imported(tmp_path, {A: [10] * 3})
+    with pytest.raises(BookError, match=words):
+        load_book(write_book(tmp_path, (A,), wants, parameters, instruments=[instrument]))
+
+
 @pytest.mark.parametrize("seed", SEEDS)
 def test_shuffling_the_instruments_changes_no_event(seed: int, tmp_path: Path) -> None:
     days, prices = changing(seed)
@@ -248,7 +300,9 @@ def test_compiled_code_sees_the_same_members() -> None:
         return evaluate
 
     for days, prices in map(changing, range(6)):
-        assert replayed(rotating(days), prices, runtime=Runtime(load, compiled)) == replayed(rotating(days), prices)
+        curious = rule_book(CURIOUS, [member(name, *days[name]) for name in reversed(days)], **DAILY)
+        for book in (rotating(days), curious):
+            assert replayed(book, prices, runtime=Runtime(load, compiled)) == replayed(book, prices)
 
 
 def test_a_pattern_names_delisted_stocks_too_and_a_renamed_one_once(tmp_path: Path) -> None:

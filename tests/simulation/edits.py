@@ -71,7 +71,7 @@ def {name}(bar, last, mean={mean}):
 RULES = (
     Code.of("a.py", RULE.format(name="a", mean="ema(3)", level="mean", terms="limit=bar.close")),
     Code.of("a.py", RULE.format(name="a", mean="ema(2).every('5m')", level="mean", terms="minutes=3")),
-    Code.of("b.py", RULE.format(name="b", mean="across(ema(3))", level="mean[bar.instrument]", terms="")),
+    Code.of("b.py", RULE.format(name="b", mean="ema(3), means=across(ema(3))", level="mean", terms="")),
 )
 
 

@@ -33,7 +33,7 @@ EVERYTHING = rule_file(
     """
     if bar.hour % 2 > 1.9:
         return None
-    side = LONG if strengths[bar.instrument] >= max(strengths) else SHORT
+    side = LONG if own >= max(strengths) else SHORT
     if not last and abs(score) > least + mood / 4:
         terms = Want(side * 0.5, stop=bar.close * (1 - side * 0.002), minutes=12, reason="a strong move")
         return terms, state._replace(a=state.a + 1)
@@ -42,7 +42,7 @@ EVERYTHING = rule_file(
     return FLAT if last * score < -0.7 else last
     """,
     'state=State(), score=surprise(), strengths=across(rsi(5)), gap=(close - sma(3)).every("5m").of("ETH"),'
-    " mood=sentiment, least=0.9",
+    " own=rsi(5), mood=sentiment, least=0.9",
     STATE
     + dedent("""
     def spread(values, mean):

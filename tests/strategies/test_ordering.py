@@ -40,8 +40,8 @@ def traded(folder: Path, ids: list[str], wants: str, parameters: str) -> list[st
 @pytest.mark.parametrize(
     ("wants", "parameters"),
     [
-        ("all_[bar.instrument] == max(all_)", "all_=across(roc(1))"),
-        ("-1.0 * (all_[bar.instrument] == sorted(all_)[0])", "all_=across(roc(1))"),
+        ("own == max(all_)", "own=roc(1), all_=across(roc(1))"),
+        ("-1.0 * (own == sorted(all_)[0])", "own=roc(1), all_=across(roc(1))"),
         ("place == 1", "place=rank(roc(1))"),
         ("place == 1", "place=rank(close * 0.0)"),
     ],

@@ -116,7 +116,7 @@ def test_an_entry_waits_although_an_earlier_one_has_waited_in_vain() -> None:
 
 @pytest.mark.parametrize("first", [BTC, ETH])
 def test_on_ticks_a_rotation_gets_its_full_size_whichever_bar_closes_first(first: str) -> None:
-    rule = rule_file("return LONG if closes[bar.instrument] > min(closes) else FLAT", "closes=across(close)")
+    rule = rule_file("return LONG if bar.close > min(closes) else FLAT", "closes=across(close)")
     limits = LOOSE_LIMITS | GROSS | {"order_pct": 60, "max_price_age_s": 120}
     scene = Scene(rule_book(rule, [BTC, ETH], risk=limits), REPLAY)
     for minute, eth in enumerate((90.0, 90.0, 90.0, 120.0, 120.0)):

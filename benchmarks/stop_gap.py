@@ -5,6 +5,9 @@ no rate limit applies. A resting entry fills just after the executor has looked,
 strikes the request that places the stop. Without the log, the worse of two fills counts: the one that finds the log
 gone, and one ten minutes later. A push takes 50 ms too, and finds the executor idle for its longest time. With
 `--polling` the WebSockets are down, as they always are for the market entry, where a push would race the answer.
+
+An entry that carries its stop fills only in part, since a complete fill would leave no gap. Where the first fill ends
+the entry, as at Alpaca, the fill after ten minutes has a session of its own.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from quorum.streams.executor.driver import IDLE_S
 from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
-from tests.executor.invariants import check_agreement, is_protected
+from tests.executor.invariants import check_agreement
 from tests.executor.world import KilledError, World
 
 CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before")
@@ -44,7 +47,13 @@ def fill(rig: Rig, quantity: int, *, is_pushed: bool) -> None:
         rig.wait(REQUEST_S + IDLE_S)
 
 
-def gap_s(name: str, case: str, *, listens: bool = True) -> float | None:
+def is_covered(rig: Rig) -> bool:
+    """Return whether there is a position, and stops rest for all of it."""
+    stops = (order.left for order in rig.engine.resting.values() if order.placement.order_type == "stop")
+    return 0 < rig.engine.position(rig.instrument) <= sum(stops)
+
+
+def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> float | None:
     """Return the seconds from a fill to its stop, or None if none comes."""
     with RIGS[name]() as rig, rig.listening() if listens and case != "market" else nullcontext() as has_pushes:
         engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
@@ -71,8 +80,11 @@ def gap_s(name: str, case: str, *, listens: bool = True) -> float | None:
         world.want("long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=limit)
         world.execute()
         world.dies_before, gaps = lambda _: case == "no log", list[float]()
-        for quantity in (1, 1) if case == "no log" else (2,):
-            rig.wait(600 if gaps else 0)
+        is_split = case == "no log" and market.is_one_sided
+        world.driver = None if outage_s else driver
+        for wait_s in (0, 600) if case == "no log" and not is_split else (outage_s,):
+            quantity = 1 if case == "no log" or market.attaches_stops else 2
+            rig.wait(wait_s)
             while work():
                 pass
             calls.clear()
@@ -81,14 +93,15 @@ def gap_s(name: str, case: str, *, listens: bool = True) -> float | None:
                 fill(rig, quantity, is_pushed=bool(has_pushes))
             if case in CASES[3:]:
                 rig.faults.inject(cast("Fault", case), "place")
-            if not until(rig, work, lambda: bool(engine.fills) and is_protected(world, world.key)):
+            if not until(rig, work, lambda: is_covered(rig)):
                 return None
             gaps.append((engine.orders[len(engine.orders)].at - engine.fills[-1].at) / NS_PER_S)
         world.dies_before = lambda _: False
         world.restart()
         world.run(30, 10)
         check_agreement(world)
-        return max(gaps)
+    later = gap_s(name, case, listens=listens, outage_s=600) if is_split and not outage_s else 0.0
+    return None if later is None else max(*gaps, later)
 
 
 if __name__ == "__main__":

@@ -29,6 +29,10 @@ FUNCTIONS = {
     *("positions_get", "orders_get", "history_orders_get", "history_deals_get", "order_send"),
 }
 MIN_TOKEN_CHARS = 16
+QUIET_S = 10
+"""Wait at the start, until the deadline of every order that an earlier bridge has passed on is over."""
+passed_on: set[int] = set()
+"""Magic numbers of the orders so far. The executor repeats a stop that gets no answer, and two could both trade."""
 
 
 def plain(value: Any) -> Any:  # noqa: ANN401
@@ -38,7 +42,7 @@ def plain(value: Any) -> Any:  # noqa: ANN401
     return [plain(each) for each in value] if isinstance(value, tuple) else value
 
 
-def call(mt5: Any, login: int, function: str, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:  # noqa: ANN401
+def call(mt5: Any, login: int, function: str, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:  # noqa: ANN401, PLR0911
     """Call one function of the package, and return the HTTP status and the answer."""
     if function not in FUNCTIONS:
         return 404, {"error": "no such function"}
@@ -50,8 +54,12 @@ def call(mt5: Any, login: int, function: str, body: dict[str, Any]) -> tuple[int
     # Offline, the terminal lists outdated orders. And a person can switch it to another account at any time.
     if not (terminal and terminal["connected"] and account and account["login"] == login):
         return 409, {"error": f"the terminal is not connected to account {login}"}
-    if "send_by_ms" in body and time.time() * 1000 > body["send_by_ms"]:
-        return 410, {"error": "the request came too late"}
+    if "send_by_ms" in body:
+        if time.time() * 1000 > body["send_by_ms"]:
+            return 410, {"error": "the request came too late"}
+        if (magic := body["args"][0]["magic"]) in passed_on:
+            return 423, {"error": "this order has been sent before"}
+        passed_on.add(magic)
     try:
         result = getattr(mt5, function)(*body["args"])
     except OSError as error:  # any other status would mean that no order exists
@@ -77,7 +85,7 @@ def bridge(mt5: Any, token: str, options: argparse.Namespace) -> HTTPServer:  # 
             self.send_response(status)
             self.send_header("Content-Type", "application/json")
             self.end_headers()
-            self.wfile.write(json.dumps(answer | clock).encode())
+            self.wfile.write(json.dumps(answer | clock | {"sends_once": True}).encode())
 
     return HTTPServer(("127.0.0.1", options.port), Handler)
 
@@ -97,6 +105,7 @@ def main() -> None:
     if options.mt4 and not options.mt4.is_dir():
         parser.error(f"--mt4: {options.mt4} is no folder; see File > Open Data Folder in the terminal")
     module = importlib.import_module("metatrader4" if options.mt4 else "MetaTrader5")
+    time.sleep(QUIET_S)
     bridge(module.Terminal(options.mt4, options.login) if options.mt4 else module, token, options).serve_forever()
 
 

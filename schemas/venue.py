@@ -40,12 +40,14 @@ class Market(Record, frozen=True, kw_only=True):
     has_stops: bool = True
     has_oco: bool = False
     has_reduce_only: bool = False
+    locks_position: bool = False
+    """Whether closing orders lock the position, as on spot, so that it refuses one for more than is left."""
     has_unique_ids: bool = False
-    """Whether it never takes a client order id twice, even after the first order has ended."""
+    """Whether a placement that one process sends twice before its `send_by` makes one order at most."""
     amends_stops: bool = False
     """Whether a resting stop can get another quantity and trigger, and keeps its ids."""
     attaches_stops: bool = False
-    """Whether an entry can carry a reduce-only stop with its own client id, which rests once the entry has filled."""
+    """Whether an entry can carry a stop, which rests once the entry has filled completely."""
     is_one_sided: bool = False
     """Whether it refuses a stop while an order on the other side is open, as a possible wash trade."""
     status: Literal["trading", "suspended", "delisted"] = "trading"
@@ -59,7 +61,7 @@ class Market(Record, frozen=True, kw_only=True):
     @property
     def has_harmless_stops(self) -> bool:
         """Whether stops rest at the venue, and can only close what the account holds."""
-        return self.has_stops and (self.has_reduce_only or self.kind == "spot")
+        return self.has_stops and (self.has_reduce_only or self.locks_position or self.kind == "spot")
 
     def objection(self, placements: Sequence[Placement]) -> str:
         """Return why an order, or the two of an OCO pair, cannot be sent as they are; empty if they can."""
@@ -92,8 +94,25 @@ class Placement(Record, frozen=True, kw_only=True):
     stop_id: str = ""
     stop_price: Decimal | None = None
     """Client order id and trigger of the stop that is attached to an entry."""
+    parent: str = ""
+    """Of an attached stop: the client order id of its entry. Alpaca knows it by nothing else."""
     send_by: int
     """The adapter must not send it later, by the local clock, and passes the limit on if the venue takes one."""
+
+    @property
+    def attached(self) -> Placement:
+        """The stop of an entry that has a `stop_id`."""
+        return Placement(
+            id=self.stop_id,
+            instrument=self.instrument,
+            side="sell" if self.side == "buy" else "buy",
+            order_type="stop",
+            quantity=self.quantity,
+            trigger_price=self.stop_price,
+            reduce_only=True,
+            parent=self.id,
+            send_by=self.send_by,
+        )
 
 
 class OrderReport(Record, frozen=True, kw_only=True):

@@ -69,6 +69,8 @@ def restore(
                 log.take(state, event)
             else:
                 log.apply(state, event)
+    for placed in (each for inst in states.values() for each in inst.live.values()):
+        placed.is_repeated = True
     unlogged.suspect(state)
     return state
 
@@ -93,6 +95,12 @@ def step(state: State, given: m.Input) -> tuple[State, list[Event], list[m.Comma
             log.take(state, given)
     events, state.outbox = state.outbox, []
     return state, events, commands
+
+
+def unsafe_to_leave(state: State) -> list[str]:
+    """Return the instruments in which a stop is lacking, or could come to be lacking while no executor runs."""
+    listed = ((key, inst) for key, inst in state.instruments.items() if inst.is_listed)
+    return [key for key, inst in listed if entries.exposed(inst) or protection.lacks_stop(inst)]
 
 
 # Ticks
@@ -128,8 +136,8 @@ def _command(state: State, task: Task) -> m.Command:
         return _place(state, what)
     if isinstance(what, Placed):
         return _amend(state, what, task.instead) if task.instead and _may_amend(state, what) else _cancel(state, what)
-    if isinstance(what, m.Place):
-        state.instruments[m.instrument_of(what)].live[what.placements[0].id].is_repeated = True
+    for placement in what.placements if isinstance(what, m.Place) else ():
+        state.instruments[placement.instrument].live[placement.id].is_repeated = True
     return what
 
 
@@ -174,7 +182,7 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
     tasks += unlogged.twins(inst)
     tasks += protection.tasks(state, inst)
-    if all(task.rank is Rank.POLL for task in tasks):
+    if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
         tasks += entries.tasks(state, inst)
     return tasks
 

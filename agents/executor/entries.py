@@ -23,6 +23,7 @@ from quorum.agents.executor.state import (
     Backoff,
     InstrumentState,
     Order,
+    Placed,
     State,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
@@ -60,10 +61,22 @@ def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
     """Return why an entry must leave the venue, or an empty string."""
     if state.now < inst.unreadable_until:  # its fill might go unnoticed
         return UNREADABLE
-    is_in_the_way = inst.market.is_one_sided and any(placed.is_steady for placed in inst.placed(order))
-    if is_in_the_way and any(cover.order.role == "stop" for cover in covers(inst)):
+    if state.is_stopping and _stops(inst, order):
+        return "the executor was stopped, and a fill would have had no stop"
+    if any(placed.order is order and placed.is_steady for placed in in_the_way(inst)):
         return "the venue takes no stop while an entry is open"
     return AGAINST_OWNER if _is_against_owner(inst, order) else ""
+
+
+def exposed(inst: InstrumentState) -> list[Placed]:
+    """Return the entries at the venue whose fills need a stop. One that is attached covers no partial fill."""
+    return [placed for placed in inst.live.values() if placed.order.role == "entry" and _stops(inst, placed.order)]
+
+
+def in_the_way(inst: InstrumentState) -> list[Placed]:
+    """Return the entries that must leave a one-sided market before it takes a stop."""
+    is_needed = inst.market.is_one_sided and any(cover.order.role == "stop" for cover in covers(inst))
+    return [placed for placed in inst.live.values() if is_needed and placed.order.role == "entry"]
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
@@ -128,12 +141,13 @@ def _draft(inst: InstrumentState, order: Order, quantity: Decimal, price: Decima
 
 def _with_stop(inst: InstrumentState, draft: Draft, price: Decimal) -> Draft:
     """Attach its stop to an entry that will rest. Beside those of partial fills it is one too many, so there must be
-    no other position that it could close.
+    no other position that it could close. In a one-sided market, it leaves with its entry before those are placed.
     """
     entry, limit, tick = draft.order, draft.limit_price, inst.market.tick_size
     is_alone = not inst.position and all(each is entry or each.role != "entry" for each in inst.orders.values())
     will_rest = limit and (price - limit) * SIGN[entry.request.side] > ZERO
-    if inst.market.attaches_stops and inst.is_guarded and is_alone and limit and will_rest:
+    is_safe = inst.is_guarded or (inst.market.is_one_sided and inst.takes_unlogged_stops)
+    if inst.market.attaches_stops and is_safe and is_alone and limit and will_rest:
         for stop in _stops(inst, entry)[-1:]:
             level = to_tick(level_of(stop.request, limit, tick) or ZERO, tick)
             if level > ZERO and stop.left >= draft.quantity and not has_reached(stop.request, level, limit):

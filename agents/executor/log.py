@@ -258,6 +258,7 @@ def _close(inst: InstrumentState, order_id: str) -> None:
 
 def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None:
     order, stop = inst.orders.get(event.order) or inst.ended_stops[event.order], inst.orders.get(event.stop)
+    earlier = (*inst.live.values(), *reversed(inst.past.values())) if inst.market.attaches_stops else ()
     placement = Placement(
         id=event.id,
         instrument=event.key,
@@ -267,9 +268,10 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
         limit_price=event.limit_price,
         trigger_price=event.trigger_price,
         time_in_force=event.time_in_force,
-        reduce_only=order.request.reduce_only and inst.market.has_reduce_only,
+        reduce_only=order.request.reduce_only and (inst.market.has_reduce_only or inst.market.locks_position),
         stop_id=stop.attached_id(state.book) if stop else "",
         stop_price=event.stop_price,
+        parent=next((each.placement.id for each in earlier if each.placement.stop_id == event.id), ""),
         send_by=event.send_by,
     )
     inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)

@@ -3,8 +3,8 @@
 The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
-moves, is attached or may be lost, and when the venue keeps failing to cancel the stop or to take the exit. On spot,
-the balance does the same for a stop that may be lost.
+moves, is attached or may be lost, and when the venue keeps failing to cancel the stop or to take the exit. Where
+orders lock the balance or the position, that does the same for a stop that may be lost.
 
 So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
 immediate-or-cancel order whenever the price is at its limit.
@@ -261,6 +261,12 @@ def rests(inst: InstrumentState, cover: Cover) -> bool:
     return bool(resting) and not _tradable(inst, max(cover.quantity - resting, ZERO), cover.trigger)
 
 
+def lacks_stop(inst: InstrumentState) -> bool:
+    """Return whether a stop that the venue would take is not there."""
+    stops = (cover for cover in covers(inst) if cover.order.role == "stop" and inst.market.has_stops)
+    return any(_tradable(inst, cover.quantity, cover.trigger) and not rests(inst, cover) for cover in stops)
+
+
 def _awaits_entry(inst: InstrumentState, order: Order) -> bool:
     """Return whether an earlier entry is about to end. One that stands until its price comes delays no exit."""
     return any(
@@ -432,10 +438,11 @@ def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task
     """Send a stop again where the venue takes its id only once. Cancel one that was attached for another fill price."""
     for placed in inst.placed(cover.order):
         placement = placed.placement
-        may_repeat = inst.market.has_unique_ids and state.now < placement.send_by and not placed.partner
+        legs = [leg for name in (placement.id, placed.partner) if (leg := inst.live.get(name))]
+        may_repeat = inst.market.has_unique_ids and state.now < placement.send_by
         if may_repeat and placed.may_be_lost and not placed.is_repeated:
-            yield Task(Rank.PROTECT, Place((placement,)))
-        elif placement.trigger_price != cover.trigger and placement.id == cover.order.attached_id(state.book):
+            yield Task(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
+        elif placement.trigger_price != cover.trigger and placement.parent:
             yield Task(Rank.CANCEL, placed)
 
 

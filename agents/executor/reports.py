@@ -85,8 +85,9 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         if _should_be_listed(state, inst, placed):
             placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
     for listed in listing:
-        # A MetaTrader broker may overwrite the comment that holds the client id.
-        by_number = (each for each in inst.live.values() if not listed.id and listed.venue_order in each.venue_orders)
+        # A MetaTrader broker may overwrite the client id, and Alpaca chooses that of an attached stop.
+        unnamed = (each for each in inst.live.values() if each.placement.parent or not listed.id)
+        by_number = (each for each in unnamed if listed.venue_order in each.venue_orders)
         ours = inst.known(listed.id) or next(by_number, None)
         if ours and ours.status != "ended":
             _see(state, inst, ours, listed)

@@ -172,7 +172,7 @@ class Placed(Struct, eq=False):
     amendment: Amendment | None = None
     """What the venue has been asked for, as long as no cancel has followed."""
     is_repeated: bool = False
-    """Whether it has been sent again under the same id."""
+    """Whether it has been sent again under the same id, or may have been before a restart."""
 
     @property
     def may_be_lost(self) -> bool:
@@ -363,7 +363,7 @@ class InstrumentState(Struct):
     @property
     def may_repeat_stop(self) -> bool:
         """Whether a second stop for the same entry could trade nothing but that entry's position."""
-        return len(self.lots) == 1 and (self.is_guarded or (self.market.kind == "spot" and self.takes_unlogged_stops))
+        return len(self.lots) == 1 and (self.is_guarded if self.market.has_reduce_only else self.takes_unlogged_stops)
 
     @property
     def takes_unlogged_stops(self) -> bool:
@@ -439,6 +439,8 @@ class State(Struct):
     """Number of answers so far. It orders answers that have the same time."""
     outbox: list[Event] = []
     is_read_only: bool = False
+    is_stopping: bool = False
+    """Whether the process is about to end, and must leave no entry that needs a stop."""
     cut_off_at: int = 0
     """In the copy that works without the log: since when. Otherwise 0."""
     entry_ban: str = ""

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import to_tick
 from quorum.agents.common.triggers import level_of
-from quorum.agents.executor import log, protection, reports, trades
+from quorum.agents.executor import entries, log, protection, reports, trades
 from quorum.agents.executor.messages import Cancel, Command, Find, Place, ReadOrders, ReadTrades
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -35,8 +35,9 @@ from quorum.schemas.venue import OrderReport, Placement
 
 
 def is_needed(state: State) -> bool:
-    """Return whether a stop that can be placed without the log is lacking, or soon may be."""
-    return any(inst.takes_unlogged_stops and _may_lack_stop(inst) for inst in state.instruments.values())
+    """Return whether there is something to do without the log, or soon may be."""
+    instruments = state.instruments.values()
+    return any(_may_lack_stop(inst) if inst.takes_unlogged_stops else entries.exposed(inst) for inst in instruments)
 
 
 def cut_off(copy: State, unsent: Sequence[Command]) -> State:
@@ -53,14 +54,21 @@ def cut_off(copy: State, unsent: Sequence[Command]) -> State:
 
 
 def _may_lack_stop(inst: InstrumentState) -> bool:
-    stops = (cover for cover in protection.covers(inst) if cover.order.role == "stop")
     is_moving = any(placed.order.role == "entry" or not placed.is_steady for placed in inst.live.values())
-    return is_moving or not all(protection.rests(inst, cover) for cover in stops)
+    return is_moving or protection.lacks_stop(inst)
 
 
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
-    """Yield the steps that bring each stop to its quantity. Just before each, open orders and trades are read."""
-    if not inst.takes_unlogged_stops or inst.unsought():
+    """Yield the steps that bring each stop to its quantity. Just before each, open orders and trades are read.
+
+    An entry is canceled if it keeps a stop out, or if its fills would get none and the outage lasts.
+    """
+    if not inst.takes_unlogged_stops:
+        if inst.is_listed and state.now >= state.cut_off_at + POLL_NS:
+            yield from (Task(Rank.CANCEL, placed) for placed in entries.exposed(inst))
+        return
+    yield from (Task(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
+    if inst.unsought():
         return
     inst.is_contested |= any(not inst.known(order.id) for order in inst.forgotten or ())
     if inst.is_contested or inst.is_stale or inst.unbooked or inst.actions or inst.releases or not inst.may_close:

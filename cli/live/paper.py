@@ -119,19 +119,6 @@ def _trade(
                 worker.run(process.parts, stopping)
     process.registry.load()
     say(f"{book.name} has been retired" if process.registry.retired else f"{book.name} is stopped; {STOPPED}")
-    if book.accounts and (names := _entering(event_log)):
-        say(f"entries in {', '.join(names)} may still rest at the venue, and fill WITHOUT A STOP; cancel them there")
-
-
-def _entering(event_log: EmbeddedLog) -> list[str]:
-    """Return the instruments with a working entry."""
-    from quorum.streams.ops.changes import present_state
-
-    desk = present_state(event_log, event_log.book).running.desk
-    if desk is None:
-        return []
-    working = desk.view.orders.working.values()
-    return sorted({desk.book.instruments[each.index].id for each in working if each.role == "entry"})
 
 
 def _require_extra() -> None:

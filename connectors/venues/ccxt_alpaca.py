@@ -8,14 +8,16 @@ from functools import partial
 from typing import ClassVar
 
 import ccxt
+from msgspec.structs import replace
 
 from quorum.connectors.venues.ccxt_table import Call, TableVenue
 from quorum.connectors.venues.ccxt_venue import Row
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import Access, Market
+from quorum.schemas.venue import Access, Market, OrderReport, Placement
 
 _ORDER: Row = {"symbol": "$symbol", "client_order_id": "$id", "side": "$side", "qty": "$quantity", "type": "$type"}
 _ORDER |= {"limit_price": "$limit", "stop_price": "$trigger", "time_in_force": "$time_in_force"}
+_ORDER |= {"position_intent": "$intent"}
 _FILLS = {"activity_type": "FILL", "after": "$after", "direction": "asc", "page_size": 100}
 
 
@@ -28,6 +30,10 @@ class AlpacaVenue(TableVenue):
     CALLS: ClassVar = {
         "place": Call("traderPrivatePostV2Orders", _ORDER),
         "place stop": Call("traderPrivatePostV2Orders", _ORDER | {"type": "stop"}),
+        "attach": Call(
+            "traderPrivatePostV2Orders", _ORDER | {"order_class": "oto", "stop_loss": {"stop_price": "$stop"}}
+        ),
+        "legs": Call("traderPrivateGetV2OrdersOrderId", {"order_id": "$number", "nested": "true"}, "legs"),
         "cancel": Call("traderPrivateDeleteV2OrdersOrderId", {"order_id": "$number"}),
         "find": Call("byClientOrderId", {"client_order_id": "$id"}),
         "order": Call("traderPrivateGetV2OrdersOrderId", {"order_id": "$number"}),
@@ -69,7 +75,7 @@ class AlpacaVenue(TableVenue):
         "asset not found": ccxt.BadSymbol,
         "client_order_id must be unique": ccxt.DuplicateOrderId,
         "stop price must be (less|greater) than": ccxt.OrderImmediatelyFillable,
-        "insufficient (qty|buying power|day trading)": ccxt.InsufficientFunds,
+        "insufficient (qty|buying power|day trading)|position intent mismatch": ccxt.InsufficientFunds,
         r'"code": ?40310\d+': ccxt.InvalidOrder,
     }
 
@@ -83,6 +89,18 @@ class AlpacaVenue(TableVenue):
         (account,) = self._rows("balances")
         is_blocked = any(account[flag] for flag in ("account_blocked", "trading_blocked", "trade_suspended_by_user"))
         return Access(can_trade=not is_blocked, can_withdraw=None, clock_skew_ms=self._skew_ms)
+
+    def _values(self, instrument: str, order: Placement | None) -> Row:
+        intent = f"{order.side}_to_close" if order and order.reduce_only else None
+        return super()._values(instrument, order) | {"intent": intent}
+
+    def _find(self, placement: Placement) -> OrderReport | None:
+        """Find an attached stop through its entry, since Alpaca chooses its client id."""
+        name, found = placement.instrument, super()._find(replace(placement, id=placement.parent or placement.id))
+        if not (found and placement.parent):
+            return found
+        legs = filter(None, self._rows("legs", name, number=found.venue_order))
+        return next((replace(self._report(name, leg), id=placement.id) for leg in legs), None)
 
     def _load_markets(self) -> None:
         self._listings = {each.id: {"id": each.id.partition("@")[0]} for each in self.instruments}
@@ -104,6 +122,8 @@ class AlpacaVenue(TableVenue):
             tick_size=Decimal("0.01"),
             lookup_s=self.LOOKUP_S,
             has_unique_ids=True,
+            locks_position=True,
+            attaches_stops=True,
             is_one_sided=True,
             status="trading" if listing["tradable"] else "suspended",
         )

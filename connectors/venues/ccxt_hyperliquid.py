@@ -27,16 +27,19 @@ SLIPPAGE = Decimal("0.08")
 """Every order needs a limit. That of a market order or a stop is this far away, as on Hyperliquid's website."""
 _ACT = "privatePostExchange"
 _PAGE = "startTime", "time", 500
+_LIMIT = {"limit": {"tif": "$time_in_force"}}
+_STOP = {"trigger": {"isMarket": True, "triggerPx": "$trigger", "tpsl": "sl"}}
 
 
 def _info(kind: str, rows: str = "", **params: str) -> Call:
     return Call("publicPostInfo", {"type": kind, "user": "$user", **params}, rows)
 
 
-def _order(kind: Row) -> Call:
-    """Return the call for a kind of order. The signature depends on the order of the keys."""
+def _order(kind: Row, *children: Row) -> Call:
+    """Return the call for a kind of order, given how its children differ. The signature depends on the keys' order."""
     order = {"a": "$asset", "b": "$side", "p": "$limit", "s": "$quantity", "r": "$reduce_only", "t": kind, "c": "$id"}
-    action = {"type": "order", "orders": [order], "grouping": "na"}
+    orders = [order, *(order | child for child in children)]
+    action = {"type": "order", "orders": orders, "grouping": "normalTpsl" if children else "na"}
     return Call(_ACT, {"action": action, "expiresAfter": "$send_by"}, "response.data.statuses")
 
 
@@ -45,11 +48,13 @@ class HyperliquidVenue(TableVenue):
 
     BURST_S = 30.0  # limits are per minute
     HAS_PUSHES = True
+    ATTACHES_STOPS = ("swap",)
     IN_FLIGHT_S = 20  # an order carries its `send_by`
     TESTNET = "set_sandbox_mode"
     CALLS: ClassVar = {
-        "place": _order({"limit": {"tif": "$time_in_force"}}),
-        "place stop": _order({"trigger": {"isMarket": True, "triggerPx": "$trigger", "tpsl": "sl"}}),
+        "place": _order(_LIMIT),
+        "place stop": _order(_STOP),
+        "attach": _order(_LIMIT, {"b": "$stop_side", "p": "$stop_limit", "r": True, "t": _STOP, "c": "$stop_id"}),
         "cancel": Call(_ACT, {"action": {"type": "cancelByCloid", "cancels": [{"asset": "$asset", "cloid": "$id"}]}}),
         "find": _info("orderStatus", "order", oid="$id"),
         "order": _info("orderStatus", "order", oid="$number"),
@@ -92,6 +97,7 @@ class HyperliquidVenue(TableVenue):
         "maker": [False],
     }
     ERRORS: ClassVar = {
+        '"(resting|filled)"': ccxt.RequestTimeout,  # only the attached stop has failed, so the entry is looked up
         "would have immediately matched": ccxt.OrderImmediatelyFillable,
         "could not immediately match|No liquidity available": ccxt.OrderNotFillable,
         "already expired|Invalid nonce": ccxt.InvalidNonce,
@@ -135,8 +141,14 @@ class HyperliquidVenue(TableVenue):
         return replace(super()._market(instrument, listing), has_stops=not listing["spot"])
 
     def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
-        """Send it with a limit. Where ticks are coarser than at the market, a limit gets stricter, a stop nearer."""
         (order,) = placements
+        try:
+            return super()._place([self._with_limit(order)])
+        except ccxt.OrderNotFillable:  # an error here, but the usual end of an immediate-or-cancel order
+            return [replace(self._acknowledged(order, ""), status="expired", reason="nothing matched its limit")]
+
+    def _with_limit(self, order: Placement) -> Placement:
+        """Add a limit. Where ticks are coarser than at the market, a limit gets stricter, and a stop nearer."""
         is_buy, tick = order.side == "buy", self._markets[order.instrument].tick_size
 
         def valid(price: Decimal) -> Decimal:
@@ -147,10 +159,13 @@ class HyperliquidVenue(TableVenue):
             price = order.trigger_price or getattr(self._quote(order.instrument), "ask" if is_buy else "bid")
             order, limit = replace(order, time_in_force="ioc"), price * (1 + (SLIPPAGE if is_buy else -SLIPPAGE))
         trigger = order.trigger_price and valid(order.trigger_price)
-        try:
-            return super()._place([replace(order, limit_price=valid(limit), trigger_price=trigger)])
-        except ccxt.OrderNotFillable:  # an error here, but the usual end of an immediate-or-cancel order
-            return [replace(self._acknowledged(order, ""), status="expired", reason="nothing matched its limit")]
+        return replace(order, limit_price=valid(limit), trigger_price=trigger)
+
+    def _open_orders(self, instrument: str) -> list[OrderReport]:
+        """Leave out the stops that wait for their entry. They are listed as open, but protect nothing yet."""
+        rows = list(self._read("open", instrument, lambda name, row: (self._report(name, row), row.get("children"))))
+        waiting = {str(child["oid"]) for _, children in rows for child in children or ()}
+        return [report for report, _ in rows if report.venue_order not in waiting]
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         order, status = (row["order"], row["status"]) if "order" in row else (row, "open")
@@ -177,6 +192,9 @@ class HyperliquidVenue(TableVenue):
         if order:
             send_by = order.send_by // NS_PER_MS + (self._skew_ms or 0)
             values |= {"id": f"0x{order.id}", "reduce_only": bool(values["reduce_only"]), "send_by": send_by}
+        if order and order.stop_id:
+            stop = self._values(instrument, self._with_limit(order.attached))
+            values |= {f"stop_{name}": stop[name] for name in ("id", "side", "limit")} | {"trigger": stop["trigger"]}
         return values
 
     def _ask(self, method: str, params: Any) -> Any:  # noqa: ANN401 - JSON

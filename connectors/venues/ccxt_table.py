@@ -126,7 +126,7 @@ class TableVenue(CcxtVenue):
         (order,) = placements
         if order.order_type == "take_profit" or self.WORDS.get(order.time_in_force, "") is None:
             raise ccxt.NotSupported(f"no {order.time_in_force} {order.order_type} orders are sent here")
-        (row,) = self._rows("attach" if order.stop_id else "place", order.instrument, order)
+        row = self._rows("attach" if order.stop_id else "place", order.instrument, order)[0]
         number = "" if row in self.MEANINGS.get("placed", ()) else self._field(row, "placed", "number")
         return [self._acknowledged(order, str(number))]
 

@@ -1,6 +1,7 @@
 """An account at Interactive Brokers, through TWS or IB Gateway. docs/venues.md lists the assumptions.
 
 The client order id is `orderRef`, and the venue's id is `permId`. An `orderId` identifies nothing: IB reuses them.
+But TWS takes one that it has seen for a change of that order, or refuses it, so a repeat under it makes no second order.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ib_async.util import UNSET_DOUBLE
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.protocol import Venue, reads_strictly
 from quorum.connectors.venues.tws import Messages, Tws
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
@@ -87,6 +88,8 @@ class IbVenue(Venue):
             raise VenueError(f"ib: `testnet` needs a paper account, whose number begins with {PAPER_PREFIX}")
         self._free_id = 0
         """Outlasts a lost connection, whose last order TWS may not have counted yet."""
+        self._order_ids: dict[Placement, int] = {}
+        """The `orderId` of each placement that has been sent lately."""
         self._tws = Tws(host, port, self._client_id)
 
     @property
@@ -114,6 +117,7 @@ class IbVenue(Venue):
                 min_quantity=_decimal(details.minSize),
                 multiplier=_decimal(details.contract.multiplier or 1),
                 has_oco=True,
+                has_unique_ids=True,
                 lookup_s=1,
             )
             for instrument, details in self._details.items()
@@ -143,7 +147,9 @@ class IbVenue(Venue):
             return head
         reports = {first.id: head}
         for other in others:
-            sent = self._send(other, group)
+            is_repeat, sent = other in self._order_ids, self._send(other, group)
+            if is_repeat and isinstance(sent, Refusal):  # that says nothing about the first request
+                raise VenueError(sent.reason)
             reports[other.id] = _report(other, "", 0, "Inactive", sent.reason) if isinstance(sent, Refusal) else sent
         return [reports[each.id] for each in placements]
 
@@ -335,7 +341,10 @@ class IbVenue(Venue):
         if self._clock() > placement.send_by:
             return Refusal(kind="late", reason="the time to send the order has passed")
         client.updateReqId(self._free_id)
-        contract, order_id = self._details[placement.instrument].contract, client.getReqId()
+        oldest = placement.send_by - NS_PER_MIN
+        self._order_ids = {each: number for each, number in self._order_ids.items() if each.send_by > oldest}
+        order_id = self._order_ids.setdefault(placement, client.getReqId())
+        contract = self._details[placement.instrument].contract
         order = Order(
             action=placement.side.upper(),
             totalQuantity=float(placement.quantity),
@@ -349,7 +358,7 @@ class IbVenue(Venue):
             orderRef=placement.id,
             outsideRth=contract.secType == "FUT",
         )
-        self._free_id = order_id + 1
+        self._free_id = max(self._free_id, order_id + 1)
         client.placeOrder(order_id, contract, order)
 
         def outcomes(messages: Messages) -> list[OrderReport | Refusal]:

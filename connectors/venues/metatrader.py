@@ -70,6 +70,7 @@ REFUSALS: dict[int, Literal["busy", "funds", "invalid"]] = {
     **dict.fromkeys((10006, *range(10013, 10018), 10022, 10030, *range(10032, 10037), *range(10038, 10047)), "invalid"),
 }
 """Any other return code, such as 10012 (timeout) or 10031 (no connection), leaves the outcome unknown."""
+BRIDGE_REFUSALS: dict[int, Literal["late", "duplicate"]] = {HTTPStatus.GONE: "late", HTTPStatus.LOCKED: "duplicate"}
 
 
 @reads_strictly
@@ -93,6 +94,8 @@ class MetaTraderVenue(Venue):
         """The last two results, newest first: most calls need two."""
         self._offset_s = self._skew_ms = 0
         """How far the broker's time zone is ahead of UTC, and the bridge's clock ahead of ours."""
+        self._sends_once = False
+        """Whether the bridge says that it refuses a magic number that it has passed on."""
 
     def access(self) -> Access:
         """Check the account's mode and currency. The terminal cannot withdraw."""
@@ -128,6 +131,7 @@ class MetaTraderVenue(Venue):
                     multiplier=info["trade_contract_size"],
                     max_quantity=info["volume_max"],
                     status="suspended" if info["trade_mode"] == DISABLED else "trading",
+                    has_unique_ids=self._sends_once,
                     in_flight_s=IN_FLIGHT_S,
                     lookup_s=1,
                 )
@@ -160,7 +164,7 @@ class MetaTraderVenue(Venue):
         status, answer = self._post("order_send", {"args": [request], "send_by_ms": send_by_ms})
         result, error = answer.get("result"), answer.get("error")
         if status != HTTPStatus.OK:
-            return Refusal(kind="late" if status == HTTPStatus.GONE else "busy", reason=str(error))
+            return Refusal(kind=BRIDGE_REFUSALS.get(status, "busy"), reason=str(error))
         if error and error[0] == INVALID_PARAMS:
             return Refusal(kind="invalid", reason=error[1])
         said = f"MetaTrader {result['retcode']}: {result['comment']}" if result else f"MetaTrader: {error}"
@@ -306,7 +310,7 @@ class MetaTraderVenue(Venue):
             self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
             raise VenueError(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
-        found = answer.get("result")
+        found, self._sends_once = answer.get("result"), answer.get("sends_once") is True
         if isinstance(found, dict):
             found = {name: found[name] for name in found if name not in ("login", "name")}
         self.last_answer = [found, *self.last_answer[:1]]

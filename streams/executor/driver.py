@@ -60,7 +60,7 @@ class Standby(Part):
 
     @contextmanager
     def relieved(self, state: State) -> Iterator[bool]:
-        """Leave the venue to a driver for a block. Yield whether a stop was placed or canceled since the last one."""
+        """Leave the venue to a driver for a block. Yield whether an order was placed or canceled since the last one."""
         self._starts_at = NEVER
         with self.turn:
             sent, self._sent = self._sent, []

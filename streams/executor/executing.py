@@ -9,7 +9,7 @@ import secrets
 import threading
 import time
 from abc import abstractmethod
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import partial
 from logging import getLogger
@@ -18,6 +18,7 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from quorum.agents.common.authority import MAX_AGE_NS, Authority
+from quorum.agents.executor.core import unsafe_to_leave
 from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
@@ -40,10 +41,11 @@ from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import Gauge
 from quorum.streams.ops.bookview import SILENT_NS
 from quorum.streams.shutdown import end_process
-from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_failure, until_stopped
+from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_failure
 
 PART = "venue"
 REPORT_S = 5.0
+WIND_DOWN_NS = 8 * NS_PER_S
 HUNG_S = 300
 """Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
 _LABELS = ("book", "venue")
@@ -78,6 +80,13 @@ def turn(driver: Driver, orders: Orders) -> None:
     """Make one call to the venue, then take new orders. Wait for them only if there was nothing to do."""
     for request in orders.poll(0 if driver.work() else IDLE_S):
         driver.submit(request)
+
+
+def wind_down(driver: Driver, orders: Orders, clock: Callable[[], int]) -> None:
+    """Cancel the entries whose fills would need a stop, and place the stops that are lacking, for a limited time."""
+    driver.state.is_stopping, deadline = True, clock() + WIND_DOWN_NS
+    while unsafe_to_leave(driver.state) and clock() < deadline:
+        turn(driver, orders)
 
 
 class Orders(Protocol):
@@ -136,6 +145,7 @@ class Executing(Part):
         self._event_log, self._book, self._name, self._venue, self._health = event_log, book, name, venue, health
         self._registry = Registry(event_log)
         self._standby = Standby(venue, clock)
+        self._driver: Driver | None = None
         self._id = secrets.token_hex(8)
         """Tells this process's reports from those of others."""
         self._problem = "starting"
@@ -149,7 +159,7 @@ class Executing(Part):
         READY.labels(book.name, name).set_function(lambda: not self._why_not_ready())
 
     def run(self, stopping: threading.Event) -> None:
-        """Execute until `stopping` is set, which the book's retirement also does. Resting orders stay at the venue.
+        """Execute until `stopping` is set, which the book's retirement also does. Stops and exits stay at the venue.
 
         Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
         command does not end a working executor.
@@ -166,6 +176,8 @@ class Executing(Part):
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
             stopping.set()
+        if self._driver and (names := ", ".join(unsafe_to_leave(self._driver.state))):
+            log.warning("%s: a position or a resting entry may be WITHOUT A STOP; check it at the venue", names)
 
     @abstractmethod
     def _take_over(self) -> OwnLog:
@@ -187,11 +199,15 @@ class Executing(Part):
         fenced = self._take_over()
         self._report(fenced, self._problem)
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock, self._standby)
+        self._driver = driver
         self._health.running(PART)
-        with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts, until_stopped():
+        with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts:
             self._follow_settings(driver)
             while True:
-                yield 0
+                try:
+                    yield 0
+                except GeneratorExit:
+                    break
                 if self._registry.refresh():
                     self._follow_settings(driver)
                 if book in self._registry.retired:
@@ -206,6 +222,7 @@ class Executing(Part):
                     RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
                 turn(driver, orders)
+            wind_down(driver, orders, time.monotonic_ns)
         self._report(fenced, "stopped; only orders that rest at the venue protect its positions")
 
     def _follow_settings(self, driver: Driver) -> None:

@@ -15,6 +15,8 @@ from functools import cached_property
 from typing import Any, ClassVar, get_args
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.venue import Market, Placement, Quote, TradeReport
 from quorum.testkit.venue.account import Order, Position
@@ -432,7 +434,7 @@ class Hyperliquid(OneMarket):
             "cancel": ("cancel", self.cancel),
             "cancelByCloid": ("cancel", self.cancel),
             "orderStatus": ("orders", self.lookup),
-            "frontendOpenOrders": ("orders", lambda _: list(map(self.row, self.engine.open_orders()))),
+            "frontendOpenOrders": ("orders", self.open_orders),
             "userFillsByTime": ("trades", lambda p: list(map(self.fill, self.trades(p["startTime"])))),
         }
         return {f"POST {name}": route for name, route in routes.items()}
@@ -476,11 +478,22 @@ class Hyperliquid(OneMarket):
     def place(self, p: Row) -> Row:
         if p.get("expiresAfter") and self.ms > p["expiresAfter"]:
             return dict(status="err", response="Action already expired")
-        (o,) = p["action"]["orders"]
+        o, *children = p["action"]["orders"]
+        if any((p["action"]["grouping"], c["b"], c["r"]) != ("normalTpsl", not o["b"], True) for c in children):
+            raise self.malformed("a second order must be the stop of the first")
+        stop = dict(*(dict(stop_id=c["c"][2:], stop_price=D(c["t"]["trigger"]["triggerPx"])) for c in children))
         trigger, life = o["t"].get("trigger", {}).get("triggerPx"), o["t"].get("limit", {}).get("tif", "")
-        order = self.submit(o.get("c", "")[2:], "buy" if o["b"] else "sell", o["s"], o["p"], trigger, life, o["r"])
+        side = "buy" if o["b"] else "sell"
+        order = self.submit(o.get("c", "")[2:], side, o["s"], o["p"], trigger, life, o["r"], **stop)
         status = {"filled" if order.status == "filled" else "resting": dict(oid=order.number)}
-        return dict(status="ok", response=dict(data=dict(statuses=[status])))
+        return dict(status="ok", response=dict(data=dict(statuses=[status, *["waitingForFill"] * len(children)])))
+
+    def open_orders(self, _: Row) -> list[Row]:
+        rows: list[Row] = []
+        for o in self.engine.open_orders():
+            children = [self.row(Order(-o.number, o.placement.attached, o.at, o.at, 0))] if o.placement.stop_id else []
+            rows += [*children, self.row(o) | dict(children=children)]
+        return rows
 
     def cancel(self, p: Row) -> Row:
         (c,) = p["action"]["cancels"]
@@ -536,7 +549,7 @@ class Alpaca(OneMarket):
             "POST /v2/orders": ("place", self.place),
             "DELETE /v2/orders/*": ("cancel", self.cancel),
             "GET /v2/orders": ("orders", lambda _: list(map(self.row, self.engine.open_orders()))),
-            "GET /v2/orders/*": ("orders", lambda p: self.row(self.engine.order(UUID(p["*"]).int))),
+            "GET /v2/orders/*": ("orders", self.lookup),
             "GET /v2/orders:by_client_order_id": ("orders", lambda p: self.row(self.engine.find(p["client_order_id"]))),
             "GET /v2/account/activities/FILL": ("trades", self.fills),
         }
@@ -575,7 +588,16 @@ class Alpaca(OneMarket):
         if any(each.placement.side != p["side"] for each in self.engine.resting.values()):
             raise _alpaca(42210000, "potential wash trade detected. use complex orders")
         prices = p.get("limit_price"), p.get("stop_price")
-        return self.row(self.submit(p["client_order_id"], p["side"], p["qty"], *prices, p["time_in_force"], None))
+        id, closes = p["client_order_id"], p.get("position_intent") == f"{p['side']}_to_close"
+        is_oto = p.get("order_class") == "oto"
+        stop = dict(stop_id=f"leg-{id}", stop_price=D(p["stop_loss"]["stop_price"])) if is_oto else {}
+        self.engine.markets[self.m.instrument] = replace(self.m, locks_position=True)
+        return self.row(self.submit(id, p["side"], p["qty"], *prices, p["time_in_force"], closes, **stop))
+
+    def lookup(self, p: Row) -> Row:
+        row = self.row(self.engine.order(UUID(p["*"]).int))
+        leg = self.engine.find(f"leg-{row['client_order_id']}") if p.get("nested") else None
+        return row | dict(legs=leg and [self.row(leg)])
 
     def cancel(self, p: Row) -> bytes:
         if not self.faults.cancel(self.engine.order(UUID(p["*"]).int)):

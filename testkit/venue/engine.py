@@ -322,6 +322,10 @@ class Engine:
         return market.quote, quantity * price + (fee if currency == market.quote else ZERO)
 
     def _affords(self, placement: Placement, quantity: Decimal, price: Decimal, order: Order | None) -> bool:
+        if placement.reduce_only and self.markets[placement.instrument].locks_position:
+            others = (o for o in self.resting.values() if o is not order and o.placement.side == placement.side)
+            locked = sum(each.left for each in others if each.placement.instrument == placement.instrument)
+            return quantity + locked <= self._closable(placement)
         currency, amount = self._needs(placement, quantity, price)
         return not amount or amount <= self.account.balances[currency] - self.locked(currency, order)
 
@@ -365,7 +369,7 @@ class Engine:
         if not order.left:
             self.end(order, "filled")
             if placement.stop_id:
-                self._match(self._accept(_attached(placement)), is_maker=False)
+                self._match(self._accept(placement.attached), is_maker=False)
         elif self._reduces(placement) and not self._closable(placement):
             self.end(order, "expired", "reduce_only")
 
@@ -402,11 +406,6 @@ class Engine:
 def fee_rates(market: Market) -> dict[str, Decimal]:
     """Return the fees of `maker` and `taker`, as shares of a trade's value."""
     return {"maker": (market.maker_bps or ZERO) / 10_000, "taker": (market.taker_bps or ZERO) / 10_000}
-
-
-def _attached(entry: Placement) -> Placement:
-    stop = replace(entry, id=entry.stop_id, order_type="stop", trigger_price=entry.stop_price, reduce_only=True)
-    return replace(stop, side="sell" if entry.side == "buy" else "buy", limit_price=None, stop_id="", stop_price=None)
 
 
 def _sign(placement: Placement) -> int:

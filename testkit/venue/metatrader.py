@@ -59,6 +59,7 @@ class MetaTrader(Dialect):
         engine.unique_ids = "none"
         self.labels: dict[int, Row] = {}
         """Magic number and comment by ticket."""
+        self._passed_on: set[int] = set()
 
     @property
     def _markets(self) -> dict[str, Market]:
@@ -73,7 +74,8 @@ class MetaTrader(Dialect):
         response = super().answer(request._replace(method="REMOVE") if is_cancel else request)
         if response and isinstance(response.body, dict):
             return response._replace(
-                body=response.body | {"now_ms": self.engine.now() // NS_PER_MS, "offset_s": OFFSET_S}
+                body=response.body
+                | {"now_ms": self.engine.now() // NS_PER_MS, "offset_s": OFFSET_S, "sends_once": True}
             )
         return response
 
@@ -180,8 +182,12 @@ class MetaTrader(Dialect):
         return done | {"order": order.number, "deal": deal, "volume": float(order.filled or placement.quantity)}
 
     def _call(self, params: Row) -> object:
-        if "send_by_ms" in params and self.engine.now() // NS_PER_MS > params["send_by_ms"]:
-            raise ResponseError(410, {"error": "the request came too late"})
+        if "send_by_ms" in params:
+            if self.engine.now() // NS_PER_MS > params["send_by_ms"]:
+                raise ResponseError(410, {"error": "the request came too late"})
+            if (magic := params["args"][0]["magic"]) in self._passed_on:
+                raise ResponseError(423, {"error": "this order has been sent before"})
+            self._passed_on.add(magic)
         return {"result": getattr(self, params["*"])(*params["args"]), "error": None}
 
     def _row(self, order: Order) -> Row:

@@ -174,6 +174,8 @@ class Gateway:
         if account != self.key:
             return [_error(order_id, 435, "You must specify an account.")]
         if modified := self._resting(client, order_id):
+            if modified.placement.id == reference:  # a repeat changes nothing
+                return self._open_order(modified)
             self.engine.end(modified, "canceled", "replaced by an order with the same id")
         elif order_id < self._next_ids.get(client, 1):
             return [_error(order_id, 103, "Duplicate order id")]

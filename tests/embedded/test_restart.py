@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from quorum.agents.running import OVERTAKEN
 from quorum.cli.cluster import loaded_registry
 from quorum.cli.live.live import _apply
-from quorum.cli.live.paper import UNCHANGED, _entering, _settings, _start, _take_waiting_changes
+from quorum.cli.live.paper import UNCHANGED, _settings, _start, _take_waiting_changes
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged, TradeRequested
@@ -122,17 +122,6 @@ def test_the_preview_knows_a_limit_that_waits(rig: Rig, capsys: pytest.CaptureFi
     _take_waiting_changes(rig.log)
     restart(rig, TIGHT)
     assert "is 2 now, by `quorum control limits`, and becomes 1.0" in capsys.readouterr().out
-
-
-def test_an_entry_is_left_behind_until_it_has_filled(rig: Rig) -> None:
-    rig.apply(EDITED)
-    rig.trade(20)
-    rig.command(TradeRequested, instrument=BTC, target="long", limit_price=999.5, stop_price=900.0)
-    rig.settle()
-    assert _entering(rig.log) == [BTC]
-    rig.trade(1, 999.4)
-    assert rig.position
-    assert not _entering(rig.log)
 
 
 def test_a_kill_that_waits_promises_no_exit(rig: Rig) -> None:

@@ -161,6 +161,8 @@ def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: En
     """Check that the venue got each order once, after it was recorded, and that its trades are those on `fills`."""
     started = {event.id: event.order for event in fills if isinstance(event, PlacementStarted)}
     started |= {event.placement: event.order for event in fills if isinstance(event, PlacementChanged) and event.order}
+    entries = (event for event in fills if isinstance(event, PlacementStarted) and event.stop)
+    started |= {f"leg-{entry.id}": entry.stop for entry in entries}  # Alpaca names an attached stop itself
     requests = {order.id: order for order in orders if isinstance(order, OrderRequested)}
     ours = [order for order in engine.orders.values() if not order.placement.id.startswith(OUTSIDERS)]
     assert all(order.placement.id in started for order in ours), "an order was sent before it was recorded"

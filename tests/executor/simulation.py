@@ -76,7 +76,9 @@ class _FreezingVenue(DirectVenue):
 
 def _abilities(seed: int) -> dict[str, bool]:
     is_able = bool(seed // len(KINDS) % 2)
-    return {"amends_stops": is_able, "attaches_stops": is_able, "has_unique_ids": is_able and seed % 3 == 0}
+    able = {"amends_stops": is_able, "attaches_stops": is_able, "has_unique_ids": is_able and seed % 3 == 0}
+    is_like_alpaca = able["has_unique_ids"] and list(KINDS)[seed % len(KINDS)] == "margin"
+    return able | {"locks_position": is_like_alpaca, "is_one_sided": is_like_alpaca}
 
 
 class Session:

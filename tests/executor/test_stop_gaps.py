@@ -8,18 +8,21 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.executor.core import unsafe_to_leave
 from quorum.schemas.events.execution import OrderRequested
-from quorum.schemas.events.placements import PlacementChanged
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
+from quorum.streams.executor.executing import wind_down
 from quorum.testkit.venue.faults import Fault
 from tests.agents.builders import BTC
 from tests.connectors.venues.rigs import RIGS
-from tests.executor.invariants import check_agreement
+from tests.executor.invariants import check_agreement, is_protected
 from tests.executor.test_duties import Case
 from tests.executor.test_moved_stops import move_stop
 from tests.executor.test_without_log import assert_logged, cut_off, fill
 from tests.executor.world import World
 
 D = Decimal
+ATTACHING = ["okx", "hyperliquid", "alpaca"]
 
 
 @pytest.mark.parametrize(
@@ -73,8 +76,52 @@ def test_no_stop_is_taken_down_to_grow_or_to_move(name: str) -> None:
 
 
 @pytest.mark.slow
-def test_an_attached_stop_trades_while_no_executor_runs() -> None:
-    with RIGS["okx"]() as rig:
+@pytest.mark.parametrize("name", ATTACHING)
+@pytest.mark.parametrize("filled", [2, 1])
+def test_an_attached_stop_waits_for_its_entry_and_makes_way_for_the_exit(name: str, filled: int) -> None:
+    with RIGS[name]() as rig:
+        world, engine = World(rig.engine, rig.venue, rig.wait), rig.engine
+        world.run(1)
+        world.want("short", max_quantity=D(2), stop_price=5100.0, limit_price=5050.0)
+        world.run(30, 10)
+        assert [each.stop_price for each in world.written(PlacementStarted)] == [5100]
+        engine.fill(engine.orders[1], D(filled))
+        world.run(30, 10)
+        world.restart()
+        world.run(30, 10)
+        _, stop = engine.orders.values()
+        assert (stop.status, stop.left, stop.placement.trigger_price) == ("open", filled, 5100)
+        world.want("flat")
+        world.run(5)
+        assert (engine.position(world.key), engine.resting) == (0, {})
+        check_agreement(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["ib", "metatrader"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_broker_gets_a_delayed_stop_again_only_from_the_process_that_sent_it(name: str, restarts: bool) -> None:
+    with RIGS[name]() as rig:
+        world = World(rig.engine, rig.venue, rig.wait)
+        world.run(1)
+        world.want("long", max_quantity=D(2), stop_price=4900.0, limit_price=4950.0, target_price=5200.0)
+        world.run(1)
+        rig.move(4940)
+        rig.faults.inject("delayed", "place")
+        world.run(1)
+        if restarts:
+            world.restart()
+        world.run(1)
+        assert is_protected(world, world.key) != restarts
+        world.run(20, 5)
+        assert [each.placement.order_type for each in rig.engine.orders.values()].count("stop") == 1
+        check_agreement(world)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ATTACHING)
+def test_an_attached_stop_trades_while_no_executor_runs(name: str) -> None:
+    with RIGS[name]() as rig:
         world = World(rig.engine, rig.venue, rig.wait)
         world.run(1)
         world.want("long", max_quantity=D(2), stop_price=4900.0, limit_price=4950.0)
@@ -147,3 +194,48 @@ def test_an_exit_takes_the_repeated_stop_down_only_when_it_can_trade(kind: str, 
     assert (case.stops(), bool(case.held())) == (left, bool(left))
     assert_logged(case)
     assert not case.held()
+
+
+def shut_down(case: Case) -> list[str]:
+    def poll(wait_s: float) -> tuple[()]:
+        case.advance(wait_s)
+        return ()
+
+    assert case.driver
+    wind_down(case.driver, Mock(poll=poll), case.engine.clock)
+    return unsafe_to_leave(case.driver.state)
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual", "margin"])
+@pytest.mark.parametrize("fault", [None, "lost_before", "fill_during_cancel"])
+def test_a_shutdown_leaves_no_entry_and_a_stop_for_all_that_has_filled(kind: str, fault: Fault | None) -> None:
+    case = Case(kind)
+    case.stop()
+    case.order(limit_price=D(99))
+    fill(case, "0.5")
+    if fault:
+        case.faults.inject(fault, "cancel")
+    assert not shut_down(case)
+    assert case.engine.orders[1].status != "open"
+    assert sum(left for left, _ in case.stops()) == case.held()
+    case.restart()
+    assert_logged(case)
+
+
+def test_a_shutdown_leaves_an_entry_that_has_no_stop_and_sends_no_other() -> None:
+    case = Case()
+    case.order("plain", limit_price=D(98))
+    case.stop()
+    case.order(limit_price=D(99))
+    case.order("later", place_from=case.engine.clock() + 10**9)
+    case.faults.inject("lost_before", "cancel")
+    assert not shut_down(case)
+    assert [each.status for each in case.engine.orders.values()] == ["open", "canceled"]
+
+
+def test_a_shutdown_gives_up_on_a_venue_that_is_down() -> None:
+    case = Case()
+    case.stop()
+    case.order(limit_price=D(99))
+    case.faults.inject("maintenance", seconds=600)
+    assert shut_down(case) == [BTC]

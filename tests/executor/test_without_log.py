@@ -24,11 +24,11 @@ from tests.executor.world import MAX_CALLS_AT_ONCE
 D = Decimal
 
 
-@pytest.fixture(params=["spot", "spot with OCO", "perpetual"])
+@pytest.fixture(params=["spot", "spot with OCO", "perpetual", "margin"])
 def case(request: pytest.FixtureRequest) -> Case:
     case = Case(request.param)
     case.engine.unique_ids = "none"
-    return case
+    return case.able(locks_position=True) if request.param == "margin" else case
 
 
 def cut_off(case: Case) -> Standby:
@@ -140,6 +140,26 @@ def test_nothing_is_placed_where_a_second_stop_could_trade_too_much(kind: str, c
     fill(case)
     stand_by(case, standby)
     assert not case.stops()
+
+
+def test_an_entry_whose_fill_would_get_no_stop_is_canceled_if_the_outage_lasts() -> None:
+    case = Case("margin")
+    standby = cut_off(case)
+    for status in ("open", "canceled"):
+        stand_by(case, standby, 6)
+        assert case.engine.orders[1].status == status
+    case.restart()
+    assert_logged(case)
+
+
+def test_the_rest_of_an_entry_makes_way_for_the_stop_in_a_one_sided_market() -> None:
+    case = Case("margin").able(locks_position=True, is_one_sided=True)
+    standby = cut_off(case)
+    fill(case, "1")
+    stand_by(case, standby)
+    assert (case.engine.orders[1].status, case.stops()) == ("canceled", [(1, 90)])
+    case.restart()
+    assert_logged(case)
 
 
 def test_a_passed_stop_leads_to_no_market_order_and_is_placed_when_it_can_be(case: Case) -> None:

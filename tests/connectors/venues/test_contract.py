@@ -121,6 +121,21 @@ def test_an_order_may_arrive_or_appear_late(rig: Rig) -> None:
     assert len(rig.engine.orders) == 2
 
 
+def test_a_repeated_stop_makes_one_order_where_the_market_says_so(rig: Rig) -> None:
+    faults: tuple[Fault, ...] = ("lost_before", "lost_after", "delayed")
+    for fault in faults if rig.dialect and rig.venue.markets()[0].has_unique_ids else ():
+        rig.move(5000)
+        rig.place(rig.order())
+        stop, before = rig.order("sell", stop=4900), len(rig.engine.orders)
+        rig.faults.inject(fault, "place", seconds=2)
+        for bid in (5000, 5000, 4890, 5000):  # also after it has traded
+            rig.move(bid)
+            with suppress(VenueError):
+                rig.venue.place([stop])
+            rig.wait(1)
+        assert (len(rig.engine.orders), rig.state(stop)) == (before + 1, ("filled", 2))
+
+
 def test_a_failed_lookup_does_not_mean_not_found(rig: Rig) -> None:
     for fault in ("lost_before", "error_before", "maintenance"):
         rig.faults.inject(fault, "orders")

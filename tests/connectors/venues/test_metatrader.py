@@ -123,6 +123,7 @@ def test_the_example_bridge_trades_and_checks_token_account_zone_and_deadline(ri
         try:
             rig.place(order)
             assert rig.state(order) == ("filled", 2)
+            assert (rig.venue.markets()[0].has_unique_ids, rig.refusal(order)) == (True, "duplicate")
             with pytest.raises(VenueError, match="wrong token"):
                 stranger.holdings()
             options.plus_hours = 3

@@ -21,7 +21,16 @@ COMMITS = {
     "JKorf/HyperLiquid.Net": "2d24abecc754",
     "JKorf/OKX.Net": "88611596354d",
     "nautechsystems/nautilus_trader": "a95c8042b001",
+    "ZenHive/bourse": "6dc15c8e4fca",
 }
+CCXT = {
+    "request/bybit": "0532234266f653f0a31329386ed463f7bbeb935d",
+    "request/hyperliquid": "006155ae661a5342b7bbc01f28650b897692b542",
+    "request/okx": "02140ad047b4047caf72b2e8a98f99e3297a5398",
+    "response/bybit": "04890d69ab3b30f431dc1da3534d1a3ed937b839",
+    "response/okx": "02140ad047b4047caf72b2e8a98f99e3297a5398",
+}
+"""ccxt's recordings and their commits. Its repository has gigabytes, so these are single files."""
 
 
 def _folder(repository: str) -> Path:
@@ -37,6 +46,16 @@ def recorded(repository: str, path: str) -> str:
     return subprocess.check_output(command, text=True)
 
 
+def recorded_by_ccxt(name: str) -> str:
+    """Return the text of one of `CCXT`. Skip the test without the file."""
+    if not (file := _folder(f"ccxt/ccxt/{name}.json")).is_file():
+        pytest.skip(f"ccxt's {name}.json is not in QUORUM_CLONES; see `python -m tests.clones`")
+    return file.read_text()
+
+
 if __name__ == "__main__":
     for name in COMMITS:
         print(f"git clone --bare --filter=blob:none https://github.com/{name} {_folder(name)}")  # noqa: T201
+    for name, commit in CCXT.items():
+        url = f"https://raw.githubusercontent.com/ccxt/ccxt/{commit}/ts/src/test/static/{name}.json"
+        print(f"curl -fsS --create-dirs -o {_folder(f'ccxt/ccxt/{name}.json')} {url}")  # noqa: T201

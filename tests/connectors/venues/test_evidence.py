@@ -1,7 +1,7 @@
 """The adapters of Bybit, OKX, Hyperliquid and Alpaca against what others wrote down. `-s` prints the counts.
 
-Hyperliquid's SDK and the comments in ccxt's source hold real answers. The rest are mostly examples from the venues'
-documentation, so they show shapes, not sessions.
+Hyperliquid's SDK, ccxt and Bourse hold real answers. The rest are mostly examples from the venues' documentation,
+so they show shapes, not sessions.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import Refusal
 from quorum.testkit.venue.server import Response, Row
-from tests.clones import recorded
+from tests.clones import recorded, recorded_by_ccxt
 from tests.connectors.venues.rigs import RIGS
 
 pytestmark = pytest.mark.slow
@@ -40,6 +40,8 @@ SOURCES = {
     "alpaca": ("alpacahq/alpaca-docs", "data/webapi/entities/"),
     "py": ("alpacahq/alpaca-py", "tests/"),
     "nautilus": ("nautechsystems/nautilus_trader", "crates/adapters/"),
+    "demo": ("ZenHive/bourse", "test/fixtures/responses/"),
+    "copy": ("ZenHive/bourse", "priv/reference_cache/"),  # of ccxt's recordings
 }
 Open = Callable[[str], Any]
 
@@ -61,6 +63,8 @@ def text_of(where: str) -> str:
     source, _, path = where.partition(":")
     if source == "ccxt":
         return "\n".join(re.findall(r"(?m)^ +#(.*)", inspect.getsource(inspect.getmodule(getattr(ccxt, path)))))  # type: ignore[arg-type]
+    if source == "static":
+        return recorded_by_ccxt(path)
     repository, root = SOURCES[source]
     folder, _, pattern = (root + path).rpartition("/")
     names = [name for name in recorded(repository, folder).splitlines()[2:] if re.match(pattern, name)]
@@ -102,8 +106,11 @@ ROWS = [
     (
         "hyperliquid",
         ["sdk:.*(orders|by_time)", "net:Spot/Trading/Get", "nautilus:hyperliquid/test_data/http_user"],
-        {"tid": 500, "not ours": 1},  # trades had no ids in May 2023
+        {"tid": 500},  # trades had no ids in May 2023
     ),
+    ("hyperliquid", ["copy:response/hyperliquid"], {}),
+    *((name, [f"static:response/{name}"], {}) for name in ("bybit", "okx")),
+    *((name, [f"demo:{name}/order_|fetch_my"], {}) for name in ("bybit", "hyperliquid", "alpaca")),
     ("alpaca", ["ccxt:alpaca"], {}),
     ("alpaca", ["alpaca:order-v2|account-trade", "py:trading/trading_client/", "py:broker/broker_client/"], {}),
 ]
@@ -118,9 +125,6 @@ def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, so
     rows = {str(row): row for where in sources for row in documents(where) if isinstance(row, dict)}
     for row in rows.values():
         is_order, is_trade = (row.keys() >= set(marks) for marks in MARKS[name])
-        if row.get("builderFee"):
-            reasons["not ours"] += 1  # we send no such orders, and read their fee unlike ccxt
-            continue
         try:
             if is_order or "statusTimestamp" in row:
                 ours, theirs = venue._report(key, row), venue.exchange.parse_order(row)
@@ -131,7 +135,7 @@ def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, so
                     theirs["status"] not in ("closed", "canceled", "rejected", "expired")
                 )
             elif is_trade and (ours := venue._fill(key, row)):
-                theirs = venue.exchange.parse_trade(row)
+                theirs = venue.exchange.parse_trade(row | {"builderFee": None})  # ccxt adds it; `fee` includes it
                 assert (ours.venue_order, ours.side) == (theirs["order"], theirs["side"])
                 assert (ours.quantity, ours.price) == (D(theirs["amount"]), D(theirs["price"]))
                 assert (ours.at // 10**6, ours.fee) == (theirs["timestamp"], D(theirs["fee"]["cost"] or 0)), row
@@ -168,7 +172,7 @@ ANSWERS = [
     ("okx", "okx:Account/GetAccountConfiguration", "", "access", "True True"),
     ("okx", "okx:ExchangeData/GetTicker.txt", "", "quote", "8888.88 9999.99"),
     ("okx", "nautilus:okx/test_data/http_get_instruments_swap", "", "market", "0.01 0.1 0.01"),
-    ("hyperliquid", "sdk:test_get_frontend", "INJ", "orders", " sell 12.5 open"),
+    ("hyperliquid", "sdk:test_get_frontend", "INJ", "orders", " buy 12.5 open"),  # its stop and target still wait
     ("hyperliquid", "sdk:test_get_user_state", "BTC", "position", "-0.00785"),
     ("hyperliquid", "sdk:test_user_funding_history_with_", "APE", "funding", "-0.145796"),
     ("hyperliquid", "sdk:test_get_l2", "DYDX", "quote", "2.111 2.1124"),
@@ -262,7 +266,6 @@ def sent(rig: Any, order: Any) -> Any:
 
 @pytest.mark.parametrize("name", DIFFERENT)
 def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
-    """ccxt's own tests hold these to its recorded requests."""
     rig, different = opened(name), set()
     for terms in ORDERS:
         order = rig.order(**terms)
@@ -282,6 +285,49 @@ def test_orders_are_those_that_ccxt_builds(opened: Open, name: str) -> None:
     assert different == DIFFERENT[name]
 
 
+RECORDED: list[tuple[str, str, set[str]]] = [
+    ("bybit", "Swap limit order", set()),
+    ("bybit", "Swap limit sell with reduceOnly and postOnly", set()),
+    ("bybit", "Swap limit sell with stopLossPrice(Type2)", {"qty"}),  # ccxt has rounded it
+    ("bybit-spot", "Spot limit order", set()),
+    ("bybit-spot", "Spot limit buy with postOnly", set()),
+    ("bybit-spot", "Create market buy with base amount (UTA only)", set()),
+    ("okx", "sell order with stopLoss", {"tdMode"}),  # the rig's margin is isolated
+    ("okx-spot", "Spot limit buy order", set()),
+    ("okx-spot", "Spot market buy order", set()),
+    ("okx-spot", "spot stopLossPrice buy order", {"tdMode"}),  # docs/venues.md names the doubt
+    ("okx-spot", "spot stopLossPrice sell order", {"tdMode"}),
+    ("hyperliquid", "swap limit order", set()),
+    ("hyperliquid", "swap market buy", {"p"}),  # ccxt allows 5 % of slippage
+    ("hyperliquid", "stopLossprice order on longPosition", {"p", "r"}),  # ccxt's stop is not reduce-only
+]
+"""ccxt's descriptions of recorded orders like ours, with the parameters in which ours differ."""
+UNCOMPARED = {"symbol", "instId", "a", "clOrdId", "tag", "slTriggerPxType", "builder", "nonce", "signature"}
+"""The market, ids, ccxt's referral, and a default."""
+
+
+def leaves(value: Any, name: str = "") -> Row:
+    if isinstance(value, list):
+        return leaves(*value)
+    if isinstance(value, dict):
+        return {k: v for key in value.keys() - UNCOMPARED for k, v in leaves(value[key], key).items()}
+    return {name: value}
+
+
+@pytest.mark.parametrize(("name", "description", "different"), RECORDED)
+def test_orders_are_those_that_ccxt_has_recorded(opened: Open, name: str, description: str, different: Any) -> None:
+    cases = json.loads(recorded_by_ccxt(f"request/{name.partition('-')[0]}"))["methods"]["createOrder"]
+    case, rig = next(each for each in cases if each["description"] == description), opened(name)
+    _, kind, side, quantity, price, params = [*case["input"], {}, {}][:6]
+    terms: Row = {"limit": str(price) if kind == "limit" else 0, "stop": params.get("stopLossPrice", 0)}
+    terms["reduce_only"] = bool(terms["stop"] or params.get("reduceOnly"))
+    terms["time_in_force"] = "post_only" if params.get("postOnly") else "gtc"
+    if stop := params.get("stopLoss"):
+        terms |= {"stop_id": "f" * 32, "stop_price": D(stop["triggerPrice"])}
+    ours, theirs = leaves(sent(rig, rig.order(side, str(quantity), **terms))), leaves(json.loads(case["output"]))
+    assert {key for key in theirs if ours.get(key) != theirs[key]} == different
+
+
 def test_bybits_calls_have_the_documented_parameters(opened: Open) -> None:
     pages = "order/create-order order/cancel-order order/open-order order/order-list order/execution market/tickers"
     documented = {}
@@ -299,6 +345,9 @@ def test_alpacas_orders_have_the_documented_parameters(opened: Open) -> None:
     rig, schemas = opened("alpaca"), api["components"]["schemas"]
     for terms in (each for each in ORDERS if "post_only" not in each.values()):
         ours = sent(rig, rig.order(**terms))
+        if intent := ours.pop("position_intent", None):  # it is newer than the documentation
+            assert f'"{intent}"' in recorded("alpacahq/alpaca-py", "alpaca/trading/enums.py")
+        assert bool(intent) == ("reduce_only" in terms)
         assert ours.keys() <= schemas["Order"]["properties"].keys()
         assert ours["type"] in schemas["OrderType"]["enum"]
         assert ours["time_in_force"] in schemas["TimeInForce"]["enum"]
@@ -352,6 +401,7 @@ def test_no_timeout_or_internal_error_counts_as_a_refusal(opened: Open) -> None:
         ("sieblyio/bybit-api/390", "bybit", 200, '{"retCode":10001,"retMsg":"buy: [5599,4763] invalid"}', "invalid"),
         ("Petersoj/alpaca-java/145", "alpaca", 422, '{"code":42210000,"message":"potential wash trade"}', "invalid"),
         ("alpacahq/Alpaca-API/282", "alpaca", 403, '{"code":40310000,"message":"insufficient qty"}', "funds"),
+        ("alpacahq/Alpaca-API/250", "alpaca", 422, '{"code":42210000,"message":"position intent mismatch"}', "funds"),
         ("alpacahq/Alpaca-API/166", "alpaca", 422, '{"message":"stop price must be less than"}', "would_trigger"),
         (
             "nautechsystems/nautilus_trader/4160",
@@ -425,3 +475,27 @@ def test_an_attached_stop_has_the_parameters_of_another_okx_client(opened: Open)
     rig.place(rig.order(limit=4950, stop_id="f" * 32, stop_price=D(4900)))
     (sent,) = rig.dialect.answer.call_args_list[0].args[0].params["attachAlgoOrds"]
     assert all(f'"{name}"' in source for name in sent)
+
+
+def test_hyperliquids_attached_stop_is_the_one_that_ccxt_builds(opened: Open) -> None:
+    rig = opened("hyperliquid")
+    ours = sent(rig, rig.order(limit=4950, stop_id="f" * 32, stop_price=D(4900)))["action"]
+    order = {"symbol": "BTC/USDC:USDC", "type": "limit", "side": "buy", "amount": 2, "price": 4950}
+    params = {"stopLoss": {"triggerPrice": 4900, "type": "market"}, "slippage": "0.08"}
+    theirs = rig.venue.exchange.create_orders_request([order | {"params": params}])["action"]
+    assert [each.pop("c") for each in ours["orders"]][1] == "0x" + "f" * 32
+    assert json.dumps(ours) == json.dumps(theirs)
+
+
+def test_an_entry_whose_attached_stop_fails_does_not_count_as_refused(opened: Open) -> None:
+    statuses = [{"resting": {"oid": 1}}, {"error": "Order has invalid price."}]
+    answer = {"status": "ok", "response": {"data": {"statuses": statuses}}}
+    assert outcome(opened("hyperliquid"), 200, answer) == "unknown"
+
+
+def test_alpacas_attached_stop_is_like_the_documented_one(opened: Open) -> None:
+    text = recorded("alpacahq/alpaca-docs", "content/trading/orders.md").split("### OTO Orders")[1]
+    theirs, rig = json.JSONDecoder().raw_decode(text, text.index("{"))[0], opened("alpaca")
+    del theirs["stop_loss"]["limit_price"]  # it is optional
+    stop = D(theirs["stop_loss"]["stop_price"])
+    assert theirs.items() <= sent(rig, rig.order(quantity=100, stop_id="f" * 32, stop_price=stop)).items()

@@ -69,8 +69,10 @@ def restore(
                 log.take(state, event)
             else:
                 log.apply(state, event)
-    for placed in (each for inst in states.values() for each in inst.live.values()):
-        placed.is_repeated = True
+    for inst in states.values():
+        inst.inherited = {*inst.lots, *(order.lot for order in inst.orders.values() if order.placements)}
+        for placed in inst.live.values():
+            placed.is_repeated = True
     unlogged.suspect(state)
     return state
 
@@ -119,7 +121,7 @@ def _on_tick(state: State) -> list[m.Command]:
     for inst in state.instruments.values():
         if inst.unbooked:  # a trade may have waited long enough
             trades.book_trades(state, inst)
-        if (inst.orders or inst.live or inst.forgotten or inst.releases or inst.actions) and not state.is_read_only:
+        if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
             tasks += _duties(state, inst)
         if inst.is_listed:
             tasks += _questions(state, inst)
@@ -180,7 +182,6 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     if inst.releases:
         return [Task(Rank.CANCEL, placed) for placed in inst.live.values()]
     tasks = [Task(Rank.CANCEL, p) for p in inst.live.values() if p.status == "canceling" or _is_over(state, p.order)]
-    tasks += unlogged.twins(inst)
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
         tasks += entries.tasks(state, inst)
@@ -228,9 +229,10 @@ def _place(state: State, drafts: list[Draft]) -> m.Place:
     """Record placements, each under a client order id that the venue has never taken."""
     names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
     order = drafts[0].order
-    if state.cut_off_at:
-        names, order.is_unsought = [order.unlogged_id(state.book)], True
     inst = state.instruments[order.request.instrument]
+    if state.cut_off_at:
+        series = unlogged.own_series(state, inst, order)
+        names, order.unsought = [order.unlogged_id(state.book, series)], [series]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         send_by = min(state.now + SEND_WITHIN_NS, draft.order.place_by)
         log.start(state, draft, name, send_by, "" if partner == name else partner)

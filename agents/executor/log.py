@@ -16,7 +16,7 @@ from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import Difference, InstrumentState, Lot, Order, Placed, State
+from quorum.agents.executor.state import Difference, InstrumentState, Lot, Order, Placed, State, series_of
 from quorum.agents.executor.tasks import Draft
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
@@ -294,8 +294,10 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         placed.order = inst.orders.get(event.order, placed.order)
     if event.status in ("open", "ending"):
         placed.order.has_reached_venue = True
-    if event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
-        placed.order.unlogged += event.placement == placed.order.unlogged_id(event.book)
+    order, series = placed.order, series_of(event.placement)
+    is_next = order.is_unlogged(event.placement) and event.placement == order.unlogged_id(event.book, series)
+    if is_next and event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
+        order.unlogged[series] = order.unlogged.get(series, 0) + 1
     placed.order.last_reason = event.reason or placed.order.last_reason
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)

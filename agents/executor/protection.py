@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_tick, total
 from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.agents.executor.log import accept, end, report, write
 from quorum.agents.executor.messages import Place, ReadQuote
@@ -415,7 +416,7 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
     most = MAX_SLICES if stop.lot in inst.orders else MAX_SLICES + 1
     if lacking < ZERO or len(slices) >= most or not _tradable(inst, lacking, cover.trigger):
         if slices and all(placed.is_steady for placed in slices):
-            smallest = min(slices, key=lambda placed: placed.left)
+            smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
             grown = _tradable(inst, smallest.left + max(lacking, ZERO), cover.trigger)
             if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
                 size = _tradable(inst, max(smallest.left + lacking, ZERO), cover.trigger)
@@ -447,6 +448,9 @@ def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task
 
 
 def _blocked_until(inst: InstrumentState) -> int:
-    """Return until when a stop waits for entries to leave a one-sided market. Refusals would close the position."""
-    entries = (p for p in inst.live.values() if p.order.role == "entry" and p.status in ("open", "canceling"))
-    return max((placed.changed_at + POLL_NS for placed in entries if inst.market.is_one_sided), default=0)
+    """Return until when a stop waits for entries to leave a one-sided market. Refusals would close the position.
+
+    An attached stop may lock the position before all of its entry's trades are listed.
+    """
+    entries = (p for p in inst.live.values() if p.order.role == "entry" and inst.market.is_one_sided)
+    return max((p.changed_at + POLL_NS for p in entries if p.stop or p.status in ("open", "canceling")), default=0)

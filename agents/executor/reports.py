@@ -44,8 +44,6 @@ def on_asked(state: State, command: Cancel | Amend) -> None:
     placed = inst.live.get(name) or inst.past[name]
     placed.cancels += isinstance(command, Cancel)
     placed.cancel_at = max(state.again_at(placed.changed_at), state.pause.until) + NS_PER_S
-    if name in inst.past:  # only the list shows a twin
-        inst.orders_at = 0
 
 
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
@@ -137,7 +135,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     is_young = state.now - placed.placement.send_by < NS_PER_MIN
     if listed.status == "open":
         signal(state, placed, "seen_open", listed.venue_order)
-        if 0 < listed.quantity < placed.placement.quantity and placed.order.unlogged_number(state.book, listed.id) >= 0:
+        if 0 < listed.quantity < placed.placement.quantity and placed.order.is_unlogged(listed.id):
             signal(state, placed, "cancel")  # it was recorded unseen, and protects less than the log says
         rests = placed.status == "open" and not placed.is_immediate
         placed.find_at = NEVER if rests else state.again_at(placed.changed_at)

@@ -37,7 +37,8 @@ MAX_LOST = 2
 """Number of an exit's placements that may be lost in a row before the position gets its stop back."""
 MAX_UNPLACED = 5
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
-_NUMBER_AT, _SEAL_AT = 18, 24
+_SENDER_AT, _NUMBER_AT, _SEAL_AT = 10, 18, 24
+"""An unlogged stop's id names the stop order and the sender, which together are its series, and then its number."""
 
 
 def sealed(book: str, name: str) -> str:
@@ -46,6 +47,11 @@ def sealed(book: str, name: str) -> str:
     `sealed(book, name) == name` then tells the book's orders from its owner's, even if the log has lost them.
     """
     return name[:_SEAL_AT] + derived_id(name[:_SEAL_AT], book, 0)[_SEAL_AT:]
+
+
+def series_of(name: str) -> str:
+    """Return the series of an unlogged stop's client order id."""
+    return name[:_NUMBER_AT]
 
 
 def covered(position: Decimal, held: Decimal) -> Decimal:
@@ -62,8 +68,8 @@ class Order(Struct, eq=False):
     arrival: int
     filled: Decimal = ZERO
     placements: int = 0
-    unlogged: int = 0
-    """Number of its ids for placements without the log that are used up; see `unlogged.py`."""
+    unlogged: dict[str, int] = {}
+    """By series, the number of its ids for placements without the log that are used up; see `unlogged.py`."""
     is_accepted: bool = False
     has_reached_venue: bool = False
     is_ended: bool = False
@@ -83,25 +89,25 @@ class Order(Struct, eq=False):
     """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported: bool = False
     """Whether the operator has been told that its position is too small to close."""
-    is_unsought: bool = False
-    """Whether the venue may have an order with its `unlogged_id`."""
+    unsought: list[str] = []
+    """The series in which the venue may have an order with its next `unlogged_id`."""
 
-    def unlogged_id(self, book: str) -> str:
-        """Return the client order id of its next placement without the log."""
-        return sealed(book, f"{self._unlogged_stem}{self.unlogged:06x}")
+    def series(self, sender: int = 0) -> str:
+        """Return how the ids begin that a sender uses without the log. 0 is the executor that has placed the entry."""
+        first, own = (derived_id(self.request.id, "unlogged", each) for each in (0, sender))
+        return first[:_SENDER_AT] + own[_SENDER_AT:_NUMBER_AT]
+
+    def unlogged_id(self, book: str, series: str) -> str:
+        """Return the next client order id of a series."""
+        return sealed(book, f"{series}{self.unlogged.get(series, 0):06x}")
 
     def attached_id(self, book: str) -> str:
         """Return the client order id under which it is attached to its entry."""
         return sealed(book, derived_id(self.request.id, "attached", 0))
 
-    def unlogged_number(self, book: str, name: str) -> int:
-        """Return the number, from 0, of its unlogged placement with a client order id; -1 for any other id."""
-        is_own = name.startswith(self._unlogged_stem) and sealed(book, name) == name
-        return int(name[_NUMBER_AT:_SEAL_AT], 16) if is_own else -1
-
-    @property
-    def _unlogged_stem(self) -> str:
-        return derived_id(self.request.id, "unlogged", 0)[:_NUMBER_AT]
+    def is_unlogged(self, name: str) -> bool:
+        """Return whether a client order id is in one of its series."""
+        return self.role == "stop" and name.startswith(self.series()[:_SENDER_AT])
 
     @property
     def left(self) -> Decimal:
@@ -263,6 +269,8 @@ class InstrumentState(Struct):
     orders_at: int = 0
     listed_turn: int = -1
     """`State.turn` of the latest list of open orders."""
+    inherited: set[str] = set()
+    """Ids of the entries that an earlier executor has placed."""
     unrecorded: dict[str, Placement] = {}
     """Stops that this process has sent without the log, and has not looked up since."""
     adopted_at: int = 0
@@ -307,13 +315,14 @@ class InstrumentState(Struct):
         self.is_stale, self.is_counted, self.trades_at = True, False, 0
 
     def seek(self) -> None:
-        """Have unlogged stops looked up."""
-        for order in self.orders.values():
-            order.is_unsought = order.role == "stop" and self.market.has_harmless_stops
+        """Have unlogged stops looked up, in each stop order's first series and in every other that has been seen."""
+        for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_harmless_stops):
+            seen = map(series_of, filter(stop.is_unlogged, (*self.client_ids.values(), *self.unrecorded)))
+            stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged, *seen)))
 
     def unsought(self) -> list[Order]:
         """Return the stop orders to look up now. Before its entry has filled, none has been placed."""
-        stops = (order for order in self.orders.values() if order.is_unsought)
+        stops = (order for order in self.orders.values() if order.unsought)
         return [stop for stop in stops if stop.lot in self.lots or stop.placements or not stop.request.protects]
 
     def trigger(self, order: Order) -> None:

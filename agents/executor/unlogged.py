@@ -4,6 +4,9 @@ The log is what fences a second executor. Without it, a copy of the state places
 many cannot open a position, and only until it sees that someone else looks after the instrument. Its events are thrown
 away. The ids of its stops follow from the book's stop order and are numbered, so the executor looks up one after
 the other. Venues forget canceled orders, so the search goes on while an open order or a trade has a later number.
+
+For the same reason, no lookup proves that an id is free, so two executors never share a series of ids. The first series
+belongs to the one that placed the entry. That of a successor becomes known through an open order or a trade.
 """
 
 from __future__ import annotations
@@ -14,9 +17,10 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.common.money import to_tick
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.agents.executor import entries, log, protection, reports, trades
-from quorum.agents.executor.messages import Cancel, Command, Find, Place, ReadOrders, ReadTrades
+from quorum.agents.executor.messages import Command, Find, Place, ReadOrders, ReadTrades
 from quorum.agents.executor.state import (
     MAX_FAILURES,
     OVERLAP_NS,
@@ -27,6 +31,7 @@ from quorum.agents.executor.state import (
     Order,
     State,
     sealed,
+    series_of,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.venue import OrderReport, Placement
@@ -40,8 +45,11 @@ def is_needed(state: State) -> bool:
     return any(_may_lack_stop(inst) if inst.takes_unlogged_stops else entries.exposed(inst) for inst in instruments)
 
 
-def cut_off(copy: State, unsent: Sequence[Command]) -> State:
-    """Turn a copy of the state into one that works without the log. `unsent` wait for the log."""
+def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> State:
+    """Turn a copy of the state into one that works without the log.
+
+    `unsent` wait for the log, and `sent` are the changes of an earlier copy that has crashed.
+    """
     copy.cut_off_at = copy.now
     copy.turn += 1  # no earlier answer counts as the latest
     for placement in (each for command in unsent if isinstance(command, Place) for each in command.placements):
@@ -49,8 +57,13 @@ def cut_off(copy: State, unsent: Sequence[Command]) -> State:
             del live[placement.id]
     for inst in copy.instruments.values():
         inst.is_contested = False
-    suspect(copy)
+    suspect(copy, sent)
     return copy
+
+
+def own_series(state: State, inst: InstrumentState, stop: Order) -> str:
+    """Return the series of a stop order's ids that only this executor uses."""
+    return stop.series(0 if stop.request.protects and stop.lot not in inst.inherited else state.started_at)
 
 
 def _may_lack_stop(inst: InstrumentState) -> bool:
@@ -81,7 +94,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     protection.keep_stops(inst)
     for cover in protection.covers(inst):
         stop = cover.order
-        if stop.role == "stop" and stop.unlogged_id(state.book) not in inst.live:
+        if stop.role == "stop" and stop.unlogged_id(state.book, own_series(state, inst, stop)) not in inst.live:
             yield from (Task(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing)
             for task in protection.rest(state, inst, cover, []):
                 yield task._replace(what=_next_look(state, inst) or task.what)
@@ -114,11 +127,11 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
     """Yield a lookup of the next unlogged id for each stop order that may have one at the venue."""
     if not (inst.orders_at or state.cut_off_at) and inst.unsought():  # the list shows how far to search
         yield ReadOrders(inst.market.instrument)
-    for order in inst.unsought():
+    for name, order in _sought(state, inst).items():
         request = order.request
         yield Find(
             Placement(
-                id=order.unlogged_id(state.book),
+                id=name,
                 instrument=request.instrument,
                 side=request.side,
                 order_type="stop",
@@ -127,6 +140,10 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
                 send_by=request.observed_at,  # adapters search the venue's history from here on
             )
         )
+
+
+def _sought(state: State, inst: InstrumentState) -> dict[str, Order]:
+    return {stop.unlogged_id(state.book, series): stop for stop in inst.unsought() for series in stop.unsought}
 
 
 def _trigger(inst: InstrumentState, stop: Order) -> Decimal:
@@ -140,16 +157,19 @@ def _trigger(inst: InstrumentState, stop: Order) -> Decimal:
 def on_found(state: State, placement: Placement, listed: OrderReport | None) -> None:
     """Record an unlogged stop that a lookup has found or a later one implies. It is then like any other."""
     inst = state.instruments[placement.instrument]
-    for order in [each for each in inst.unsought() if each.unlogged_id(state.book) == placement.id]:
-        own = inst.unrecorded.pop(placement.id, None)
+    if order := _sought(state, inst).get(placement.id):
+        own, series = inst.unrecorded.pop(placement.id, None), series_of(placement.id)
         placement, names = own or placement, (*inst.client_ids.values(), *inst.unrecorded)
-        is_used = any(order.unlogged_number(state.book, name) >= order.unlogged for name in names)
+        is_used = any(series_of(name) == series and name >= placement.id for name in names)
         is_new = bool(listed or is_used or own) and not inst.known(placement.id)
-        order.is_unsought = listed is not None or is_new
+        if listed is None and not is_new:
+            order.unsought.remove(series)
         if is_new:
             quantity = listed.quantity if listed and listed.quantity else placement.quantity
             draft = Draft(order, "stop", quantity, trigger_price=placement.trigger_price)
             log.start(state, draft, placement.id, placement.send_by)
+            if state.cut_off_at and not own:  # once another's stop is canceled, nothing may lead the log to it
+                inst.live[placement.id].cancel_at = NEVER
             if listed is None and is_used:
                 log.signal(state, inst.live[placement.id], "absent", reason="the venue does not know the order")
             inst.forgotten = inst.forgotten and [each for each in inst.forgotten if each.id != placement.id]
@@ -169,7 +189,7 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         if listed.quantity and not inst.known(listed.id) and sealed(state.book, listed.id) == listed.id:
             _record_unexpected(state, inst, listed)
     reports.on_open_orders(state, inst, listing)
-    for listed in sorted(inst.forgotten or (), key=lambda each: each.id):  # a stop order's ids sort by their number
+    for listed in sorted(inst.forgotten or (), key=lambda each: each.id):  # a series' ids sort by their number
         for lookup in list(lookups(state, inst)):
             if isinstance(lookup, Find) and lookup.placement.id == listed.id:
                 on_found(state, lookup.placement, listed)
@@ -183,21 +203,14 @@ def _record_unexpected(state: State, inst: InstrumentState, listed: OrderReport)
             inst.adopted_at = state.now
             inst.doubt()
     for order in () if state.cut_off_at else inst.ended_stops.values():
-        if order.unlogged_number(state.book, listed.id) >= 0:
+        if order.is_unlogged(listed.id):
             draft = Draft(order, "stop", listed.quantity, trigger_price=listed.trigger_price or _trigger(inst, order))
             log.start(state, draft, listed.id, order.request.observed_at)
 
 
-def twins(inst: InstrumentState) -> Iterator[Task]:
-    """Yield cancels of open stops whose id has ended, because two executors without the log have both used it."""
-    for listed in inst.forgotten or ():
-        if (first := inst.past.get(listed.id)) and first.placement.order_type == "stop":
-            yield Task(Rank.CANCEL, Cancel(first.placement, listed.venue_order), first.cancel_at)
-
-
 def is_catching_up(state: State, inst: InstrumentState) -> bool:
     """Return whether to change nothing yet: a stop would be placed twice, or canceled before its fill is booked."""
-    backoffs = (state.backoffs.get((Find, order.unlogged_id(state.book)), Backoff()) for order in inst.unsought())
+    backoffs = (state.backoffs.get((Find, name), Backoff()) for name in _sought(state, inst))
     return any(each.failures < MAX_FAILURES for each in backoffs) or (
         state.now < inst.adopted_at + POLL_NS
         and (inst.is_stale or bool(inst.unbooked) or not all(placed.find_at for placed in inst.live.values()))

@@ -92,7 +92,7 @@ class Standby(Part):
             if self._state is None or self._clock() < self._starts_at:
                 return False
             if self._copy is None and unlogged.is_needed(self._state):
-                self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent)
+                self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent, self._sent)
             if (copy := self._copy) is None:
                 return False
             commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))[2]

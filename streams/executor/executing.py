@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.authority import MAX_AGE_NS, Authority
 from quorum.agents.executor.core import unsafe_to_leave
+from quorum.agents.executor.entries import exposed
 from quorum.agents.executor.messages import Halt, Kill, Pause
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
@@ -46,6 +47,7 @@ from quorum.streams.supervision import Part, Probe, Threads, Turns, restart_on_f
 PART = "venue"
 REPORT_S = 5.0
 WIND_DOWN_NS = 8 * NS_PER_S
+"""With one more call that times out, a shutdown still ends within `END_S`."""
 HUNG_S = 300
 """Seconds without a report or a restart after which the process exits. A trickling answer outlasts any timeout."""
 _LABELS = ("book", "venue")
@@ -84,8 +86,12 @@ def turn(driver: Driver, orders: Orders) -> None:
 
 def wind_down(driver: Driver, orders: Orders, clock: Callable[[], int]) -> None:
     """Cancel the entries whose fills would need a stop, and place the stops that are lacking, for a limited time."""
-    driver.state.is_stopping, deadline = True, clock() + WIND_DOWN_NS
-    while unsafe_to_leave(driver.state) and clock() < deadline:
+    state, deadline = driver.state, clock() + WIND_DOWN_NS
+    state.is_stopping = True
+    entries = [placed.order for inst in state.instruments.values() for placed in exposed(inst)]
+    for entry in entries:
+        log.warning("%s: canceling an entry, whose fill would get no stop", entry.request.instrument)
+    while (unsafe_to_leave(state) or not all(entry.is_ended for entry in entries)) and clock() < deadline:
         turn(driver, orders)
 
 

@@ -18,7 +18,7 @@ from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement, is_protected
 from tests.executor.test_duties import Case
 from tests.executor.test_moved_stops import move_stop
-from tests.executor.test_without_log import assert_logged, cut_off, fill
+from tests.executor.test_without_log import assert_logged, cut_off, fill, stand_by
 from tests.executor.world import World
 
 D = Decimal
@@ -154,6 +154,19 @@ def test_an_entry_with_an_attached_stop_ends_up_with_the_right_one(event: str) -
     assert case.stops() == [(2, 95 if event == "moved" else 90)]
 
 
+def test_an_attached_stop_that_locks_the_position_before_the_last_trade_is_listed_closes_nothing() -> None:
+    case = Case("margin").able(attaches_stops=True, locks_position=True, is_one_sided=True)
+    cut_off(case)
+    fill(case, "1")
+    fill(case, "1")
+    late, vars(case.venue)["open_orders"] = case.engine.fills.pop(), Mock(return_value=[])  # Alpaca's id is not ours
+    case.restart()
+    case.run(8)
+    case.engine.fills.append(late)
+    assert_logged(case)
+    assert (case.held(), case.stops()) == (2, [(2, 90)])
+
+
 def test_no_stop_is_attached_that_could_close_another_entrys_position() -> None:
     case = Case("perpetual").able(attaches_stops=True).long()
     case.stop("near", 95, "second")
@@ -194,6 +207,27 @@ def test_an_exit_takes_the_repeated_stop_down_only_when_it_can_trade(kind: str, 
     assert (case.stops(), bool(case.held())) == (left, bool(left))
     assert_logged(case)
     assert not case.held()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["binance", "binanceusdm", "kraken", "coinbase", "bybit", *ATTACHING])
+def test_a_successors_unlogged_stop_is_found_by_its_trade(name: str) -> None:
+    with RIGS[name]() as rig:
+        world = World(rig.engine, rig.venue, rig.wait)
+        world.run(1)
+        world.want("long", max_quantity=D(2), stop_price=4900.0, limit_price=4950.0)
+        world.run(1)
+        world.restart()
+        world.run(1)
+        rig.engine.fill(rig.engine.orders[1], D(1))
+        rig.engine.cancel(rig.engine.orders[1])
+        assert world.driver
+        stand_by(world, world.driver.standby)
+        rig.move(4890)
+        assert not rig.engine.position(world.key)
+        world.restart()
+        world.run(30, 10)
+        check_agreement(world)
 
 
 def shut_down(case: Case) -> list[str]:

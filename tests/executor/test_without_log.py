@@ -11,7 +11,7 @@ import pytest
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import VenueError
 from quorum.schemas.events.execution import OrderFilled
-from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from quorum.streams.executor.driver import Standby
 from quorum.testkit.venue.faults import Fault
@@ -19,7 +19,7 @@ from tests.agents.builders import BTC
 from tests.executor.invariants import check_lives, check_placements
 from tests.executor.simulation import Session
 from tests.executor.test_duties import Case
-from tests.executor.world import MAX_CALLS_AT_ONCE
+from tests.executor.world import MAX_CALLS_AT_ONCE, World
 
 D = Decimal
 
@@ -40,7 +40,7 @@ def cut_off(case: Case) -> Standby:
     return standby
 
 
-def stand_by(case: Case, standby: Standby, seconds: int = 12) -> None:
+def stand_by(case: World, standby: Standby, seconds: int = 12) -> None:
     for _ in range(seconds):
         case.advance(1)
         assert not all(standby.work() for _ in range(MAX_CALLS_AT_ONCE))
@@ -209,19 +209,31 @@ def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
 
 @pytest.mark.slow
 def test_sessions_with_partitions() -> None:
-    sessions = [Session(seed, partitions=True) for seed in (0, 1, 3, 4, 5, 10, 15, 27, 47, 62, 122, 322, 367)]
+    sessions = [Session(seed, partitions=True) for seed in (0, 1, 2, 3, 4, 5, 10, 15, 27, 47, 62, 107, 122, 322, 367)]
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)
 
 
-@pytest.mark.slow
-def test_a_session_in_which_two_cut_off_executors_use_an_id_that_the_venue_forgets_in_between() -> None:
-    session = Session(2, partitions=True)
-    with pytest.raises(AssertionError, match="sent twice"):  # the second cannot know
-        session.run()
-    assert (session.engine.resting, session.world.written(DifferenceFound)) == ({}, [])
-    assert not any(map(session.engine.position, session.engine.markets))
+@pytest.mark.parametrize("is_hit", [False, True])
+def test_two_cut_off_executors_share_no_id_although_the_venue_forgets_the_first(case: Case, is_hit: bool) -> None:
+    first = cut_off(case)
+    case.restart()
+    case.run(1)
+    assert case.driver
+    second = case.driver.standby
+    fill(case)
+    stand_by(case, first)
+    case.restart()
+    case.run(1)
+    case.engine.cancel(case.engine.orders[2])
+    case.engine.forget()
+    stand_by(case, second)
+    assert case.stops() == [(2, 90)]
+    case.engine.set_price(BTC, D(89 if is_hit else 100))
+    case.restart()
+    assert_logged(case)
+    assert (len(case.engine.orders), case.held()) == (3, 0 if is_hit else 2)
 
 
 def test_a_stop_that_is_refused_closes_the_position_although_the_log_is_slow(case: Case) -> None:
@@ -302,19 +314,6 @@ def test_a_stop_that_arrives_after_its_order_has_ended_is_logged_and_canceled() 
     assert_logged(case)
     late = case.engine.orders[len(case.engine.orders)]
     assert (late.placement.order_type, late.status) == ("stop", "canceled")
-
-
-def test_both_stops_go_if_two_executors_have_used_one_id() -> None:
-    case = Case("perpetual").able()
-    standby = cut_off(case)
-    fill(case)
-    stand_by(case, standby)
-    case.engine.submit([case.engine.orders[2].placement])
-    case.restart()
-    case.run(12)
-    case.exit()
-    case.run(90)
-    assert (case.held(), case.stops(), case.differences()) == (D(0), [], [])
 
 
 def test_a_stop_that_the_venue_has_forgotten_is_logged_by_the_process_that_sent_it(case: Case) -> None:

@@ -343,7 +343,7 @@ class Okx(OneMarket):
             raise self.malformed("tgtCcy must be base_ccy")
         prices = p.get("px"), p.get("slTriggerPx")
         stops = [
-            dict(stop_id=s["attachAlgoClOrdId"], stop_price=D(s["slTriggerPx"])) for s in p.get("attachAlgoOrds", ())
+            dict(stop_id=s["attachAlgoClOrdId"], stop_price=D(s["slTriggerPx"])) for s in p.get("attachAlgoOrds") or ()
         ]
         return self.submit(id, p["side"], p["sz"], *prices, p["ordType"], p.get("reduceOnly"), **dict(*stops)).number
 

@@ -28,6 +28,13 @@ class Json(JSONResponse):
         return _encoder.encode(content)
 
 
+class OrderedJson(Json):
+    """A response whose dictionaries keep their order."""
+
+    def render(self, content: object) -> bytes:
+        return msgspec.json.encode(content)
+
+
 def returns(kind: object) -> dict[str, Any]:
     """Return the arguments that document a route's response: `@router.get("/books", **returns(Books))`."""
     RETURNED.append(kind)

@@ -53,11 +53,8 @@ def serve(
     Example: quorum serve --live --url https://quorum.example.com
     """
     with gc_paused():
-        from quorum.api.app import create_app
         from quorum.api.server import listen, server_of
         from quorum.api.sources import Sources
-
-        freeze()  # modules last as long as the server
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)
@@ -67,7 +64,12 @@ def serve(
         if live:
             say(f"Pages open once the last {history} h have been read from Kafka.")
         sys.stdout.flush()
-        server_of(create_app(sources, access, is_lazy=not live), access).run([listener])
+        with gc_paused():  # a browser can connect meanwhile
+            from quorum.api.app import create_app
+
+            server = server_of(create_app(sources, access, is_lazy=not live), access)
+            freeze()  # all this lasts as long as the server
+        server.run([listener])
 
 
 def _kafka_log() -> EventLog:

@@ -11,6 +11,7 @@ import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
 
+from quorum.agents.common.calendar import Clock, clocks
 from quorum.agents.memory.status import LESSON_EVENTS, lessons_in
 from quorum.api.wire import Json, Served, returns
 from quorum.reports.explain.causes import Entry
@@ -40,7 +41,7 @@ class LessonItem(Item, frozen=True, kw_only=True):
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """A time without market data in which at least one bar was due. Closed markets count too."""
+    """A time without market data in which at least one bar was due, by the instrument's calendar if it has one."""
 
     start: int
     end: int
@@ -96,7 +97,9 @@ async def get_inbox(
         inbox.lessons.extend(_lessons(source.id, timeline))
         if not timeline.is_sampled:
             span = timeline.priced if source.kind == "run" else (timeline.time_at(timeline.first_seq), now)
-            inbox.coverage.extend(_coverage(source.id, timeline, each.id, *span) for each in timeline.book.instruments)
+            inbox.coverage.extend(
+                _coverage(source.id, timeline, *each, *span) for each in clocks(timeline.book).items()
+            )
         if source.kind == "run":
             alerts: list[Event] = timeline.up_to(timeline.last_seq, MAX_ITEMS, (AlertRaised, ProcessingFailed))
             inbox.alerts.extend(_item(source.id, each) for each in reversed(alerts))
@@ -125,14 +128,16 @@ def _lessons(book: str, timeline: Timeline) -> Iterator[LessonItem]:
             yield LessonItem(book=book, event=event, sentence=describe(event), status=lesson.status, evidence=facts)
 
 
-def _coverage(book: str, timeline: Timeline, instrument: str, start: int, now: int) -> Coverage:
+def _coverage(book: str, timeline: Timeline, instrument: str, clock: Clock, start: int, now: int) -> Coverage:
     prices = timeline.market.get(instrument)
     times = np.concatenate(([start], prices.times, [now])) if prices else np.array([start, now])
     bar_ns = (prices.shortest_bar_ns if prices else 0) or timeline.book.features.bar_s * NS_PER_S
     pauses = np.diff(times)
+    for n in np.flatnonzero(pauses > 1.5 * bar_ns):
+        pauses[n] = clock.age(times.item(n), times.item(n + 1))
     gaps = np.flatnonzero(pauses > 1.5 * bar_ns)
     longest = gaps[np.argsort(-pauses[gaps], kind="stable")[:MAX_GAPS]]
-    missing_pct = 100.0 * int((pauses[gaps] - bar_ns).sum()) / max(1, now - start) if prices else 100.0
+    missing_pct = 100.0 * int((pauses[gaps] - bar_ns).sum()) / max(1, clock.age(start, now)) if prices else 100.0
     return Coverage(
         book=book,
         instrument=instrument,

@@ -14,7 +14,7 @@ from starlette.responses import StreamingResponse
 
 from quorum.api.sharing import Feed
 from quorum.api.sources import RunSummary, Source, Sources, StudySummary
-from quorum.api.wire import Json, Served, held, returns
+from quorum.api.wire import Json, OrderedJson, Served, held, returns
 from quorum.reports.state import BookState, State
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import ArchiveError
@@ -93,7 +93,7 @@ async def list_books(sources: Served, known: str = "") -> Json:
         if (health := health_of(sources, source))
     ]
     problems = _problems(sources, {each.state.book for each in live})
-    return Json(Books(live, runs, studies, sources.revision, sources.workspace is not None, problems))
+    return OrderedJson(Books(live, runs, studies, sources.revision, sources.workspace is not None, problems))
 
 
 @router.get("/books/{book}/preview", include_in_schema=False)

@@ -12,7 +12,7 @@ from fastapi import APIRouter, Query
 
 from quorum.agents.frame import Floats, Ints
 from quorum.api.routes.whatif import run_folder
-from quorum.api.wire import Json, Served, returns
+from quorum.api.wire import Json, OrderedJson, Served, returns
 from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
@@ -66,7 +66,11 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
     for n, other in enumerate(runs[1:], 1):
         for pair in setting_pairs(runs[0].book, other.book):
             settings.setdefault(pair.setting, [pair.a] * len(runs))[n] = pair.b
-    settings.pop("name", None)
+    traded = [{each.id for each in one.book.instruments} for one in runs]
+    if not_shared := set.union(*traded) - set.intersection(*traded):
+        settings["instruments"] = [f"{len(each):,}: {', '.join(sorted(each))}" for each in traded]
+    for path in ("name", *(f"instruments.{id}" for id in not_shared)):
+        settings.pop(path, None)
     for path in (path for path in settings if path.startswith(PARAMETER)):
         settings[path] = [value.replace("not set", "default") for value in settings[path]]
     metrics = [
@@ -97,5 +101,5 @@ def get_study(sources: Served, study: str) -> Json:
     """Return a sweep, an experiment or an arena: its candidates, the best first, and its verdict on luck."""
     for source in sources.studies():
         if source.id == study and source.folder:
-            return Json(Study.read(source.folder))
+            return OrderedJson(Study.read(source.folder))
     raise NotFoundError("no study has this id; /api/v1/books lists them")

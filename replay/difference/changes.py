@@ -209,7 +209,7 @@ def _parameter_helps(series: object, path: str = "") -> Iterator[tuple[str, str]
             said = next((each for each in sentences if f"`{name}`" in each), sentences[0] if path else "")
             yield inner, said if said and not path else f"The `{name}` of `{owner.name}`. {said}".strip()
         else:
-            yield inner, f"The `{name}` of `{path}`."
+            yield inner, f"The `{name}` of `{inner.rpartition('.')[0]}`."
 
 
 def changed_book(book: Book, change: Change, rule_file: Code | None = None) -> Book:

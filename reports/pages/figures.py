@@ -68,11 +68,17 @@ def figures_of(summary: Summary, marks: tuple[Ints, Floats]) -> Figures:
 def _tiles(summary: Summary) -> Iterator[tuple[str, str, str]]:
     own, held, currency = summary.metrics, summary.buy_and_hold, summary.currency
     exposure, fall = measured(own["gross_exposure_pct"], "%"), measured(held["max_drawdown_pct"], "%")
-    yield "Return", percent(own["total_return_pct"]), f"CAGR {percent(own['cagr_pct'])}; mean exposure {exposure}"
+    cagr, error, won = own["cagr_pct"], own["sharpe_standard_error"], own["win_rate_pct"]
+    yearly = "" if cagr is None else f"CAGR {percent(cagr)}; "
+    yield "Return", percent(own["total_return_pct"]), f"{yearly}mean exposure {exposure}"
     yield "Buy and hold", percent(held["total_return_pct"]), f"fully invested; max drawdown {fall}"
     yield "Max drawdown", measured(own["max_drawdown_pct"], "%"), f"for {measured(own['max_drawdown_days'], 'days')}"
-    yield "Sharpe ratio", number(own["sharpe"]), f"± {number(own['sharpe_standard_error'])} std. error"
-    yield "Trades", number(own["trades"], 0), f"{measured(own['win_rate_pct'], '%')} won"
+    yield "Sharpe ratio", number(own["sharpe"]), "" if error is None else f"± {number(error)} std. error"
+    yield (
+        "Trades",
+        number(own["trades"], 0),
+        f"{summary.open_trades:,} open" if won is None else f"{measured(won, '%')} won",
+    )
     yield "Fees", number(own["fees_paid"]), f"{currency}, {number(own['fills'], 0)} fills"
     if (futures := summary.derivatives) is not msgspec.UNSET:
         yield "Funding paid", number(futures.funding_paid), f"{currency}, {futures.funding_payments:,} payments"

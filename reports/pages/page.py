@@ -134,10 +134,11 @@ def _prose(text: str) -> Markup:
 
 
 def _alike(items: Iterable[str | Event]) -> list[list[str | Event]]:
-    """Group sentences, or events, that differ only in numbers and instruments."""
+    """Group sentences, or events, that differ only in numbers, instruments and votes."""
     groups = defaultdict(list)
     for each in items:
-        groups[re.sub(r"\S+@\S+|\d[\d.,]*", "", each if isinstance(each, str) else describe(each))].append(each)
+        sentence = each if isinstance(each, str) else describe(each)
+        groups[re.sub(r"\S+@\S+|\d[\d.,]*|BUY|SELL|HOLD", "", sentence)].append(each)
     return list(groups.values())
 
 

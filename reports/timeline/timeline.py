@@ -21,6 +21,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Frame, Ints
 from quorum.priority import give_way
 from quorum.reports.candles import Curve
+from quorum.reports.projection import Projection
 from quorum.reports.state import BookState
 from quorum.reports.timeline.market import Market
 from quorum.reports.timeline.valuation import Valuation, decoded_book
@@ -294,11 +295,21 @@ class Timeline:
 
     def orders_at(self, seq: int) -> list[OrderRequested]:
         """Return the orders that were working after a journal entry, as they were requested."""
-        return [each for id in self._project(seq).working() if isinstance(each := self.get(id), OrderRequested)]
+        return [each for id in self._unvalued(seq).orders if isinstance(each := self.get(id), OrderRequested)]
 
     def held_at(self, seq: int) -> dict[str, Decimal]:
         """Return the quantity of each open position after a journal entry."""
-        return self._project(seq).held()
+        return {name: each.quantity for name, each in self._unvalued(seq).positions.items()}
+
+    def _unvalued(self, seq: int) -> Projection:
+        """Return orders and positions after a journal entry. Following the highest equity would take far longer."""
+        done, checkpoint = self._checkpoints[max(0, bisect_right(self._checkpoints, seq, key=itemgetter(0)) - 1)]
+        projection = checkpoint.projection()
+        for event in self.between(done + 1, seq, Event):
+            give_way()
+            if not self.is_refused(event):
+                projection.apply(event)
+        return projection
 
     def equity(self) -> Curve:
         """Return the equity at the start, at each mark, and now. Many marks on the shelf are thinned."""

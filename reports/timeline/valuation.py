@@ -132,13 +132,9 @@ class Valuation:
     def _units(self, instrument: str) -> Decimal:
         return multiply(self._projection.positions[instrument].quantity, self._multipliers.get(instrument, ONE))
 
-    def working(self) -> list[str]:
-        """Return the ids of the working orders."""
-        return list(self._projection.orders)
-
-    def held(self) -> dict[str, Decimal]:
-        """Return the quantity of each open position."""
-        return {name: each.quantity for name, each in self._projection.positions.items()}
+    def projection(self) -> Projection:
+        """Return a copy of what does not depend on prices."""
+        return self._projection.copy()
 
     def equity(self, seq: int) -> Decimal:
         """Return cash and positions at the prices after a journal entry."""

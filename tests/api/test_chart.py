@@ -152,6 +152,9 @@ def test_margins_reach_across_a_weekend_which_is_marked_as_closed(tmp_path: Path
     chart = chart_of(timeline, BTC, end - 7_200 * NS_PER_S, end, 100, margins=True)
     assert chart.candles.close == CLOSES[:12]
     assert [(x.kind, str(np.datetime64(x.start_s, "s"))) for x in chart.boxes] == [("closed", "2024-03-15T20:00:00")]
+    with serving(tmp_path / "run") as server:
+        (coverage,) = server.client().get(f"/api/v1/inbox?book={server.sources.all()[0].id}").json()["coverage"]
+    assert (coverage["gaps"], coverage["covered_pct"]) == (0, 100)
 
 
 def test_the_round_trips_of_a_growing_log_equal_those_of_the_replay(run: Path) -> None:

@@ -13,10 +13,12 @@ from threading import Event
 import pytest
 from playwright.sync_api import Page, expect
 
+from quorum.formats import number
 from quorum.reports.pages import preview
 from quorum.reports.pages.outputs import finish
 from quorum.reports.timeline import reading
 from quorum.reports.timeline.reading import read_timeline
+from quorum.storage.study import Study, StudyRow
 from tests.api.serving import Server, serving
 from tests.browser.browsing import DEFUSED, HOSTILE, assert_accessible, card, press, visit, wait_until_drawn
 from tests.cli.commands import quorum
@@ -136,6 +138,36 @@ def test_a_daily_run_has_one_drawdown_and_one_last_day(tab: Page, tmp_path: Path
         end = summary["end"][:19].replace("T", " ")
         expect(tab.locator("main")).to_contain_text(f"to {end}")
         expect(tab.locator(".slider time")).to_have_text(end)
+        tab.goto("about:blank")
+
+
+def test_many_instruments_take_few_rows(tab: Page, toy: Server, tmp_path: Path) -> None:
+    ids = [f"S{n}/USD@x" for n in range(7)]
+    for n, each in enumerate(ids):
+        import_bars(tmp_path, each, dates("2024-01-01", 3), [100, 100, 100 + n])
+    summary_of(write_book(tmp_path, ids, risk={"order_pct": 10}))
+    with serving(tmp_path / "run", Path(str(toy.sources.all()[0].folder))) as server:
+        server.log_in(tab)
+        visit(tab, "book")
+        others = tab.get_by_role("group", name="Other positions").get_by_role("button")
+        expect(others).to_have_text(ids[:1:-1])
+        press(tab, "Show all 6")
+        expect(others).to_have_text(ids[:0:-1])
+        visit(tab, "books", runs=",".join(each.id for each in server.sources.all()))
+        expect(tab.locator("tr").filter(has_text=re.compile("^instruments"))).to_have_text(
+            [re.compile("7: S0.*2: ALT")]
+        )
+        tab.goto("about:blank")
+
+
+def test_an_arena_keeps_its_columns_and_sorts_them_as_numbers(tab: Page, tmp_path: Path) -> None:
+    cells = {"a": number(-1), "b": "10.5 (1 to 20)", "c": number(-2), "d": "10.25"}
+    Study("arena", "", [], [StudyRow({}, {}, cells={"name": x, "gain": y}) for x, y in cells.items()]).write(tmp_path)
+    with serving(tmp_path) as server:
+        server.log_in(tab)
+        visit(tab, "study", study=server.sources.studies()[0].id)
+        press(tab, "gain")
+        expect(tab.locator("td:first-child")).to_have_text(list("bdac"))
         tab.goto("about:blank")
 
 

@@ -18,6 +18,7 @@ import { pendingCard, positionsCard, votesCard, whyNotCard } from "./book-state.
 
 const GROUPS = ["decisions", "orders", "votes", "texts", "all"].map((group) => [group, format.words(group)]);
 const LISTED = 12;
+const PAINT_MS = 200; // a preview is painted before the server competes for the processor
 const FEW_INSTRUMENTS = 4;
 
 export async function bookPage(route) {
@@ -26,7 +27,8 @@ export async function bookPage(route) {
   const read = (what, parameters) => (isLive(book) ? get : recent)(bookPath(book, what), parameters);
   const once = (what) => !isLive(book) && recent(bookPath(book, what), {}, Infinity);
   const preview = await once("preview");
-  if (preview && !await isReady(`log ${book}`, () => read("state"), 0)) return previewOf(route, preview);
+  const readLog = () => new Promise((resolve) => setTimeout(resolve, PAINT_MS)).then(() => read("state"));
+  if (preview && !await isReady(`log ${book}`, readLog, 0)) return previewOf(route, preview);
   // A run's moment is known in advance, so all that belongs to it is requested at once.
   const [results, known] = await Promise.all([once("figures"), read("state", { seq: isLive(book) ? route.seq : null })]);
   const { health, first_seq, last_seq, state: { instruments } } = known;

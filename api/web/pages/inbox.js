@@ -5,7 +5,7 @@ import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust } from "../lib/route.js";
 import {
-  badge, button, caption, card, caveats, empty, facts, folded, heading, name, side, time,
+  badge, button, caption, card, caveats, empty, facts, folded, gist, heading, name, prose, side, time,
 } from "../parts/basics.js";
 import { commandButton } from "../parts/command.js";
 import { whyLink } from "../parts/events.js";
@@ -38,7 +38,7 @@ export async function inboxPage({ book, all }) {
         list("Trades to confirm", inbox.trades, trade, "No trade is waiting."),
         list("Texts to review", inbox.texts, text, "No text is waiting."),
         inbox.lessons.length > 0 && list("Lessons", inbox.lessons, lesson),
-        list("Latest alerts", inbox.alerts, alertItem, "No alerts."),
+        list("Latest alerts", [...Map.groupBy(inbox.alerts, kindOf).values()], alertItem, "No alerts."),
       ),
       h("div.stack",
         list("Data coverage", inbox.coverage, coverage, "The market data is not at hand."),
@@ -84,12 +84,16 @@ function lesson(item) {
   return decision(item, item.status === "waiting" ? ["dismiss", "approve"] : ["dismiss"], item.event.id, subject);
 }
 
-function alertItem({ book, event, sentence }) {
-  const why = event.seq > 0 && [" · ", whyLink(event, "Why?", book)];
-  return h("li", { key: event.id },
-    h("p", badge(event.severity ?? "failure", SEVERITY_TONES[event.severity] ?? "bad"), " ", sentence),
-    caption(time(event.observed_at), book && [" · ", name(bookName(book)), why]),
-  );
+/** Return what repeats of a warning share. Anything worse stands alone. */
+const kindOf = ({ book, event, sentence }) => (SEVERITY_TONES[event.severity] ? `${book} ${event.severity} ${gist(sentence)}` : event);
+
+function alertItem([newest, ...alike]) {
+  const lines = ({ book, event, sentence }) => [
+    h("p", badge(event.severity ?? "failure", SEVERITY_TONES[event.severity] ?? "bad"), " ", prose(sentence)),
+    caption(time(event.observed_at), book && [" · ", name(bookName(book)), event.seq > 0 && [" · ", whyLink(event, "Why?", book)]]),
+  ];
+  return h("li", { key: (alike.at(-1) ?? newest).event.id },
+    lines(newest), alike.length > 0 && folded(`${alike.length} more like this`, alike.map(lines)));
 }
 
 function coverage({ book, instrument, events, start, covered_pct, gaps, longest_gaps }) {
@@ -98,7 +102,7 @@ function coverage({ book, instrument, events, start, covered_pct, gaps, longest_
     h("div.bar", h("h3", name(instrument)), format.percent(Math.floor(covered_pct * 100) / 100)),
     h("progress", { max: 100, value: covered_pct, "aria-label": "Time with data" }),
     caption(name(bookName(book)), ` · ${format.plural(events, "price")} since `, time(start)),
-    gaps > 0 && folded(`${format.plural(gaps, "gap")}, including closed markets`, longest_gaps.map(gap)),
+    gaps > 0 && folded(format.plural(gaps, "gap"), longest_gaps.map(gap)),
   );
 }
 

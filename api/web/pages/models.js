@@ -4,7 +4,7 @@ import { apiUrl, bookPath, isLive, recent } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import * as format from "../lib/format.js";
 import { adjust, urlWith } from "../lib/route.js";
-import { badge, caption, card, caveats, heading, name, select, table } from "../parts/basics.js";
+import { badge, caption, card, caveats, heading, name, prose, select, table } from "../parts/basics.js";
 import { server } from "../parts/frame.js";
 import { bookChoices, bookPicker } from "../parts/glance.js";
 import { accuracyCard, calibrationCard, interval, intervalBar } from "./models-charts.js";
@@ -32,7 +32,7 @@ export async function modelsPage({ book, symbol, timeframe, regime, model }) {
     ),
     chosen
       ? [
-          card("Accuracy", accuracyTable(measured, chosen), caption(notes.join(" "))),
+          card("Accuracy", accuracyTable(measured, chosen), caption(prose(notes.join(" ")))),
           h("div.columns", accuracyCard(chosen, scores.period_ns), calibrationCard(chosen)),
         ]
       : caveats("No prediction has been measured.", notes),

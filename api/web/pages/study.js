@@ -14,12 +14,16 @@ const METRICS = {
   sharpe: ["Sharpe ratio", format.fixed],
 };
 
+/** Return the number with which a cell such as "−2.1 (−6.0 to 1.3)" begins, or else its text. */
+const figureIn = (cell) => (/^−?\d/.test(cell) ? parseFloat(cell.replace("−", "-").replaceAll(",", "")) : cell === "–" ? null : cell);
+
 export async function studyPage(route) {
   const study = await recent(`/studies/${encodeURIComponent(route.study)}`);
   const rows = study.rows.map((row, i) => ({ ...row, id: i + 1 }));
   const places = [...new Set(rows.flatMap((row) => Object.keys(row.setting)))];
   const metrics = Object.keys(METRICS).filter((metric) => rows.some((row) => row.metrics[metric] != null));
-  const own = Object.keys(rows[0]?.cells ?? {}).map((title) => [title, { value: (row) => row.cells[title] }]);
+  const own = Object.keys(rows[0]?.cells ?? {}).map((title) =>
+    [title, { value: (row) => row.cells[title], rank: (row) => figureIn(row.cells[title]) }]);
   const columns = Object.fromEntries(own.length ? own : [
     ["Rank", { value: (row) => row.id, left: true }],
     ...places.map((place) => [place, { value: (row) => row.setting[place], show: (x) => name(String(x ?? "not set")) }]),

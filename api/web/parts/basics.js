@@ -60,10 +60,13 @@ export function facts(values) {
 /** Return a sentence with what it has in backticks as code. */
 export const prose = (text) => text.split(/`([^`]+)`/).map((piece, n) => (n % 2 ? h("code", piece) : piece));
 
-/** Show what could make the figures nearby misleading. Those that differ only in numbers or instruments are folded. */
+/** Return what sentences share that differ only in numbers, instruments or votes. */
+export const gist = (text) => text.replace(/\S+@\S+|\d[\d.,]*|BUY|SELL|HOLD/g, "");
+
+/** Show what could make the figures nearby misleading. Those with the same gist are folded. */
 export function caveats(...sentences) {
   const given = [...new Set(sentences.flat())].filter(Boolean);
-  const groups = [...Map.groupBy(given, (text) => text.replace(/\S+@\S+|\d[\d.,]*/g, "")).values()];
+  const groups = [...Map.groupBy(given, gist).values()];
   return given.length > 0 && h("ul.caveats", groups.map(([first, ...alike]) => h("li", prose(first),
     alike.length > 0 && folded(`${alike.length} more like this`, alike.map((text) => h("p", prose(text)))))));
 }

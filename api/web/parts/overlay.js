@@ -61,7 +61,8 @@ export function settingsTable({ ids, settings }) {
     const text = new Set(values.map(short)).size === new Set(values).size ? short(values[n]) : values[n];
     return h(values[n] === values[0] ? "span.cut" : "b.cut", { title: values[n] }, plain(text));
   }
-  return rows.length > 0 && table("Settings by run", rows, { Setting: ([path]) => h("code", path), ...byRun(ids, cell) });
+  const breakable = ([path]) => h("code", path.split(/(?<=[._])/).map((piece) => [piece, h("wbr")]));
+  return rows.length > 0 && table("Settings by run", rows, { Setting: breakable, ...byRun(ids, cell) });
 }
 
 /** Turn a value that may be JSON into words, such as "limit max_position_pct, value 10". */

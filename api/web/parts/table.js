@@ -11,8 +11,9 @@ const collator = new Intl.Collator("en", { numeric: true });
 export const tableState = (id) => ["sort", "find", "page"].map((name) => current()[`${id}-${name}`]);
 
 /**
- * Build a table. `columns` maps each heading to `{ value, show, left }`: `value(row)` is the number, text or null that
+ * Build a table. `columns` maps each heading to `{ value, show, left, rank }`: `value(row)` is the number, text or null that
  * is sorted, searched and exported, and `show(value, row)` its cell. A column without `value` only shows something.
+ * `rank(row)` is sorted instead, if it is given.
  * `sort` is a heading, after a "-" for the largest first. The URL's parameters are `ID-sort`, `ID-find` and `ID-page`.
  * `onpick(row)` receives clicks on a row; give the keyboard a link or a button in it. The table opens at `chosen`.
  */
@@ -21,7 +22,8 @@ export function dataTable({ id, label, rows, columns, sort = "", size = 15, cont
   const set = (name, value) => adjust({ [`${id}-page`]: null, [`${id}-${name}`]: value });
   const all = Object.entries(columns);
   const valued = all.filter(([, { value }]) => value);
-  const found = sorted(matching(rows, valued, words), columns[order.replace(/^-/, "")]?.value, order.startsWith("-"));
+  const by = columns[order.replace(/^-/, "")];
+  const found = sorted(matching(rows, valued, words), by?.rank ?? by?.value, order.startsWith("-"));
   const pages = Math.ceil(found.length / size);
   const page = Math.max(1, Math.min(pages, parseInt(asked) || Math.floor(found.indexOf(chosen) / size) + 1));
   const [from, to] = [(page - 1) * size, Math.min(page * size, found.length)];

@@ -10,6 +10,7 @@ import { chart, indexAt, points } from "./chart.js";
 export const SPANS_S = new Map(Object.entries({ hour: 3600, day: 86400, week: 604800, month: 2592000, year: 31536000 }));
 const MAX_PATHS = 100; // more would cover the candles
 const LOG_FROM = 4; // ratio of the highest price to the lowest from which a linear scale hides the low ones
+const WEIGHT_STEPS = 150; // more than their pane has pixels, so a smaller change needs no box of its own
 const COLOURS = ["c6", "c3", "c4", "c5", "c1", "c7"];
 const NEWS = { layer: "news", shape: "diamond", colour: "past", offset: -7 };
 const HALT = { layer: "halts", shape: "square", colour: "loss", offset: -31 };
@@ -171,12 +172,17 @@ function pricePane({ instrument, interval_s, candles, markers, boxes, shares }, 
 /** Stack the long weights above zero, and the short ones below it. */
 function weightsPane({ weights: { time_s, held }, equity }) {
   const colour = (n) => (held[n][0].includes("@") ? `c${n}` : "hold");
-  const boxes = time_s.flatMap((from, i) => {
-    const [stacks, to] = [[0, 0], time_s[i + 1] && time_s[i + 1] - 1];
-    return held.flatMap(([name, { [i]: weight }], n) => {
-      const edges = [stacks[+(weight < 0)], (stacks[+(weight < 0)] += weight)];
-      const text = () => `${name} ${format.share(weight)}`;
-      return weight ? { from, to, top: Math.max(...edges), bottom: Math.min(...edges), colour: colour(n), alpha: 0.7, text } : [];
+  const [boxes, stacks] = [[], [0, 1].map(() => new Float64Array(time_s.length))];
+  const step = Math.max(...held.map(([, weights]) => Math.max(...weights.map(Math.abs)))) / WEIGHT_STEPS;
+  held.forEach(([text, weights], n) => {
+    let box = null;
+    weights.forEach((weight, i) => {
+      const [stack, to] = [stacks[+(weight < 0)], time_s[i + 1] && time_s[i + 1] - 1];
+      const [top, bottom] = [Math.max(weight, 0), Math.min(weight, 0)].map((edge) => step * Math.round((stack[i] + edge) / step));
+      stack[i] += weight;
+      if (!weight) box = null;
+      else if (top === box?.top && bottom === box.bottom) box.to = to;
+      else boxes.push((box = { from: time_s[i], to, top, bottom, colour: colour(n), alpha: 0.7, text }));
     });
   });
   const read = (time) => held.flatMap(([name, { [indexAt(time_s, time)]: weight }], n) =>

@@ -114,8 +114,10 @@ class Cases:
 
         Zipline is stopped at a third more than bt's time, so its fills are also compared on a smaller market.
         """
-        universe.write_market(small := self._folder / "few", 400, 2)
+        universe.write_market(warm_up := self._folder / "warm-up", 100, 8)
+        universe.write_market(small := self._folder / "few", 50, 2)
         universe.write_market(folder := self._folder / "stocks", 500, 20)
+        universe.replayed(warm_up, "tenth")
         universe.replayed(small, "tenth")
         measured(PEERS, "-c", "import bt")
         ours, bt = universe.replayed(folder, "tenth"), universe.in_bt(folder, "tenth")

@@ -1,7 +1,7 @@
 """An account at Interactive Brokers, through TWS or IB Gateway. docs/venues.md lists the assumptions.
 
 The client order id is `orderRef`, and the venue's id is `permId`. An `orderId` identifies nothing: IB reuses them.
-But TWS takes one that it has seen for a change of that order, or refuses it, so a repeat under it makes no second order.
+TWS takes a known one for a change of that order, or refuses it, so a repeated request makes no second order.
 """
 
 from __future__ import annotations

@@ -145,16 +145,18 @@ def buy_and_hold(times: Ints, prices: dict[str, tuple[Ints, Floats]], book: Book
     Each instrument is bought at its first price with one taker fee, and its share stays in cash until then. Its value
     is cash/n / (1 + fee) · price / first price. The first of `times` is before any purchase. As in the book, a
     foreign currency is borrowed, so its rate acts on the gain only. Of a dated universe, only the first members are
-    bought: later ones joined because they had risen.
+    bought: later ones joined because they had risen. One without any price in the run, such as a ticker's former
+    owner, gets no share.
     """
     cash = float(book.cash)
     start = max([*times[:1].tolist(), min(each.member_times[0] for each in book.instruments if each.traded) * NS_PER_S])
-    bought = [(k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start)]
+    members = ((k, each) for k, each in enumerate(book.instruments) if each.traded and each.is_member(start))
+    bought = [(k, each) for k, each in members if each.id in prices and len(prices[each.id][0])]
     share, rates = cash / max(len(bought), 1), Rates(book)
     worth = np.full(len(times), 0.0 if bought else cash)
     searched = index = times[:0]
     for k, instrument in bought:
-        at, price = prices.get(instrument.id, (np.empty(0, np.int64), np.empty(0)))
+        at, price = prices[instrument.id]
         first = at.searchsorted(instrument.member_times[0] * NS_PER_S)
         at, price = at[first:], price[first:]
         if len(at) == 0 or price[0] <= 0:

@@ -108,7 +108,7 @@ def test_buy_and_hold_pays_one_fee_and_holds_cash_until_the_first_price() -> Non
     held = buy_and_hold(
         at(0, 1, 24), prices, book_of("A", "B", "C", cash=Decimal(3000), venue=VenueSettings(taker_bps=10))
     )
-    assert held == pytest.approx([3000, 1000 / 1.001 + 2000, 2000 / 1.001 + 1000 / 1.001 + 1000])
+    assert held == pytest.approx([3000, 1500 / 1.001 + 1500, 3000 / 1.001 + 1500 / 1.001])  # C has no price
 
 
 def test_a_drawdown_starts_at_the_last_moment_of_its_peak() -> None:

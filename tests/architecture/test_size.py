@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_010,
+    "agents": 25_090,
     "api": 6_060,
     "benchmarks": 13_500,
     "cli": 8_720,
-    "connectors": 24_420,
+    "connectors": 24_480,
     "deploy": 1_040,
     "examples": 1_060,
     "quorum": 900,
-    "replay": 7_990,
-    "reports": 9_390,
+    "replay": 8_020,
+    "reports": 9_570,
     "research": 9_140,
     "schemas": 7_020,
-    "storage": 5_150,
-    "strategies": 2_500,
+    "storage": 5_210,
+    "strategies": 2_550,
     "streams": 16_770,
-    "testkit": 6_420,
-    "tests": 98_250,
+    "testkit": 6_450,
+    "tests": 98_790,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -78,30 +78,6 @@ def retrieved(book: Book, request: PassagesRequested) -> Event:
     return request.answer(request.observed_at, passages_for(book, request))
 
 
-def _stop_for_rule(_: Engine, event: RuleFailed) -> NoReturn:
-    raise StoppedError(
-        "rule", event.cause, event.seq, f"{event.file} at {moment(event.observed_at)} UTC: {event.error}"
-    )
-
-
-def _stop_for_risk_file(_: Engine, event: BreakerTripped) -> Iterable[Event]:
-    if event.rule == "custom_failed":
-        raise StoppedError("risk", event.cause, event.seq, f"{moment(event.observed_at)} UTC: {event.reason}")
-    return ()
-
-
-OUTPUTS: dict[type[Event], Callable[[Engine, Any], Iterable[Event]]] = {
-    OrderRequested: lambda engine, order: engine.exchange.submit(order),
-    CancelRequested: lambda engine, request: engine.exchange.cancel(request),
-    ActionApplied: lambda engine, action: engine.exchange.on_action(action),
-    QuestionAsked: lambda engine, asked: map(engine.gateway.answer, asked.requests()),
-    PassagesRequested: lambda engine, request: [engine.retrieve(request)],
-    RuleFailed: _stop_for_rule,
-    BreakerTripped: _stop_for_risk_file,
-}
-"""Where a replay sends the desk's events. Each returns the inputs that come back."""
-
-
 class Engine:
     """A replay of one book."""
 
@@ -401,3 +377,27 @@ class Engine:
         if self._predictor is not None:
             self._predictor.restore(saved.predictor)
             self._predicted, self._splits = saved.predicted, saved.splits
+
+
+def _stop_for_rule(_: Engine, event: RuleFailed) -> NoReturn:
+    raise StoppedError(
+        "rule", event.cause, event.seq, f"{event.file} at {moment(event.observed_at)} UTC: {event.error}"
+    )
+
+
+def _stop_for_risk_file(_: Engine, event: BreakerTripped) -> Iterable[Event]:
+    if event.rule == "custom_failed":
+        raise StoppedError("risk", event.cause, event.seq, f"{moment(event.observed_at)} UTC: {event.reason}")
+    return ()
+
+
+OUTPUTS: dict[type[Event], Callable[[Engine, Any], Iterable[Event]]] = {
+    OrderRequested: lambda engine, order: engine.exchange.submit(order),
+    CancelRequested: lambda engine, request: engine.exchange.cancel(request),
+    ActionApplied: lambda engine, action: engine.exchange.on_action(action),
+    QuestionAsked: lambda engine, asked: map(engine.gateway.answer, asked.requests()),
+    PassagesRequested: lambda engine, request: [engine.retrieve(request)],
+    RuleFailed: _stop_for_rule,
+    BreakerTripped: _stop_for_risk_file,
+}
+"""Where a replay sends the desk's events. Each returns the inputs that come back."""

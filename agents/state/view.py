@@ -115,7 +115,7 @@ class View:
         amount_of: Callable[..., Decimal],
         *terms: object,
         but: Collection[int] = (),
-        reads: Collection[Literal["orders", "prices"]] = ("orders", "prices"),
+        reads: tuple[Literal["orders", "prices"], ...] = ("orders", "prices"),
     ) -> Decimal:
         """Return the sum of `amount_of(view, index, *terms)` over the book's instruments.
 

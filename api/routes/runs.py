@@ -67,7 +67,7 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
         for pair in setting_pairs(runs[0].book, other.book):
             settings.setdefault(pair.setting, [pair.a] * len(runs))[n] = pair.b
     traded = [{each.id for each in one.book.instruments} for one in runs]
-    if not_shared := set.union(*traded) - set.intersection(*traded):
+    if not_shared := traded[0].union(*traded) - traded[0].intersection(*traded):
         settings["instruments"] = [f"{len(each):,}: {', '.join(sorted(each))}" for each in traded]
     for path in ("name", *(f"instruments.{id}" for id in not_shared)):
         settings.pop(path, None)

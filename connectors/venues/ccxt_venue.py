@@ -52,7 +52,7 @@ HISTORY_MS = 89 * DAY_MS
 """Exchanges refuse queries that reach back more than about three months."""
 COLLAR = Decimal("1.005")
 """Limit, relative to the ask, of an IOC order that stands in for a market buy."""
-_STATUSES: dict[str, Any] = {"closed": "filled", "canceled": "canceled", "expired": "expired", "rejected": "rejected"}
+_STATUSES: dict[str, Any] = {"closed": "filled"} | {each: each for each in ("open", "canceled", "expired", "rejected")}
 
 
 class CcxtVenue(Venue):
@@ -397,7 +397,7 @@ class CcxtVenue(Venue):
     def _report(self, instrument: str, row: Row) -> OrderReport:
         if not row["id"]:
             raise ccxt.BadResponse("an order has no id")
-        quantity, status = exact(row["amount"] or 0), "open" if row["status"] in self.OPEN else _STATUSES[row["status"]]
+        quantity, status = exact(row["amount"] or 0), _STATUSES["open" if row["status"] in self.OPEN else row["status"]]
         filled = exact(row["filled"] if status == "filled" else row["filled"] or 0)
         return OrderReport(
             id=row["clientOrderId"] or "",

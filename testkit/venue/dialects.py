@@ -481,7 +481,9 @@ class Hyperliquid(OneMarket):
         o, *children = p["action"]["orders"]
         if any((p["action"]["grouping"], c["b"], c["r"]) != ("normalTpsl", not o["b"], True) for c in children):
             raise self.malformed("a second order must be the stop of the first")
-        stop = dict(*(dict(stop_id=c["c"][2:], stop_price=D(c["t"]["trigger"]["triggerPx"])) for c in children))
+        stop: dict[str, Any] = dict(
+            *(dict(stop_id=c["c"][2:], stop_price=D(c["t"]["trigger"]["triggerPx"])) for c in children)
+        )
         trigger, life = o["t"].get("trigger", {}).get("triggerPx"), o["t"].get("limit", {}).get("tif", "")
         side = "buy" if o["b"] else "sell"
         order = self.submit(o.get("c", "")[2:], side, o["s"], o["p"], trigger, life, o["r"], **stop)

@@ -51,7 +51,7 @@ def test_an_amendment_that_the_log_lacks_sells_nothing_twice(is_hit: bool) -> No
     case.move(94 if is_hit else 100)
     case.restart()
     assert_logged(case)
-    assert (case.held(), case.stops()) == ((0, []) if is_hit else (2, [(2, 95)]))
+    assert (case.held(), case.stops()) == ((D(0), []) if is_hit else (D(2), [(2, 95)]))
 
 
 @pytest.mark.slow
@@ -72,7 +72,7 @@ def test_no_stop_is_taken_down_to_grow_or_to_move(name: str) -> None:
             world.execute()
         at = 4920 if rig.market.kind == "spot" else 4900
         stops = [(each.status, each.left, each.placement.trigger_price) for each in list(orders.values())[1:]]
-        assert stops == [("open", 2, at), ("open", 1, at), ("open", 1, at)]
+        assert stops == [("open", D(size), D(at)) for size in (2, 1, 1)]
 
 
 @pytest.mark.slow
@@ -90,10 +90,10 @@ def test_an_attached_stop_waits_for_its_entry_and_makes_way_for_the_exit(name: s
         world.restart()
         world.run(30, 10)
         _, stop = engine.orders.values()
-        assert (stop.status, stop.left, stop.placement.trigger_price) == ("open", filled, 5100)
+        assert (stop.status, stop.left, stop.placement.trigger_price) == ("open", D(filled), D(5100))
         world.want("flat")
         world.run(5)
-        assert (engine.position(world.key), engine.resting) == (0, {})
+        assert (engine.position(world.key), engine.resting) == (D(0), {})
         check_agreement(world)
 
 
@@ -128,7 +128,7 @@ def test_an_attached_stop_trades_while_no_executor_runs(name: str) -> None:
         world.run(1)
         rig.move(4940)
         rig.move(4890)
-        assert (len(rig.engine.fills), rig.engine.position(world.key)) == (2, 0)
+        assert (len(rig.engine.fills), rig.engine.position(world.key)) == (2, D(0))
         world.restart()
         world.run(30, 5)
         check_agreement(world)
@@ -164,7 +164,7 @@ def test_an_attached_stop_that_locks_the_position_before_the_last_trade_is_liste
     case.run(8)
     case.engine.fills.append(late)
     assert_logged(case)
-    assert (case.held(), case.stops()) == (2, [(2, 90)])
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])
 
 
 def test_no_stop_is_attached_that_could_close_another_entrys_position() -> None:
@@ -193,7 +193,7 @@ def test_a_stop_that_locks_the_coins_unseen_closes_nothing() -> None:
     case.run(8)
     del vars(case.venue)["find"]
     assert_logged(case)
-    assert (case.held(), case.stops()) == (2, [(2, 90)])
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])
 
 
 @pytest.mark.parametrize(("kind", "left"), [("spot", [(2, 90)]), ("perpetual", [])])

@@ -233,7 +233,7 @@ def test_two_cut_off_executors_share_no_id_although_the_venue_forgets_the_first(
     case.engine.set_price(BTC, D(89 if is_hit else 100))
     case.restart()
     assert_logged(case)
-    assert (len(case.engine.orders), case.held()) == (3, 0 if is_hit else 2)
+    assert (len(case.engine.orders), case.held()) == (3, D(0 if is_hit else 2))
 
 
 def test_a_stop_that_is_refused_closes_the_position_although_the_log_is_slow(case: Case) -> None:

@@ -460,6 +460,7 @@ def test_a_live_book_learns_adjusted_closes_from_an_archive(tmp_path: Path) -> N
     graph = History(book).graph
     assert graph
     assert graph.dividends is not None
+    assert now is not None
     values, forming = graph.initial(), graph.nothing_forming()
     given = histories(tmp_path / "archive", book, now, "ann")[-1]
     adopt(graph, (STOCK, OTHER), given.series, (values, forming), now // 10**9)

@@ -74,7 +74,7 @@ class Checklist:
 
     def run(self) -> Iterator[Finding]:
         """Yield the result of each step, up to the first that fails. Whatever happens, try to leave nothing open."""
-        market = self._inst.market
+        market, (instrument,) = self._inst.market, self._venue.instruments
         steps: tuple[tuple[str, Callable[[], str | None], bool], ...] = (
             ("book and venue agree", self._agree, True),
             ("a limit order rests and is canceled", self._rest, True),
@@ -82,7 +82,7 @@ class Checklist:
             ("a restart places nothing", self._restart, True),
             ("a stop that someone cancels returns", self._lose_stop, market.has_stops),
             ("an exit leaves no order", self._flatten, True),
-            ("a short sale is protected and closed", self._short, market.kind in ("perpetual", "future")),
+            ("a short sale is protected and closed", self._short, market.kind != "spot" and instrument.shortable),
             ("a stop trades while the executor is down", self._trigger, market.has_stops),
             ("filled orders are found by their client ids, and no others", self._look_up, True),
             ("positions, fees and balance add up", self._add_up, True),

@@ -90,7 +90,7 @@ def wind_down(driver: Driver, orders: Orders, clock: Callable[[], int]) -> None:
     state.is_stopping = True
     entries = [placed.order for inst in state.instruments.values() for placed in exposed(inst)]
     for entry in entries:
-        log.warning("%s: canceling an entry, whose fill would get no stop", entry.request.instrument)
+        log.warning("%s: canceling an entry, which could fill without a stop", entry.request.instrument)
     while (unsafe_to_leave(state) or not all(entry.is_ended for entry in entries)) and clock() < deadline:
         turn(driver, orders)
 

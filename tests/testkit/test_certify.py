@@ -88,6 +88,7 @@ def test_the_checklist_passes_and_its_recording_has_no_secrets(name: str, tmp_pa
     with RIGS[name](fee_in="received") as rig:
         result = run(rig, name.removesuffix("-spot"), tmp_path)
     assert (result.exit_code, "NOT SEEN" in result.stdout, rig.engine.resting) == (0, False, {}), result.output
+    assert ("apply" in result.stdout) == (rig.market.kind == "spot"), "only spot skips a step"
     text = gzip.decompress((tmp_path / "out.gz").read_bytes()).decode().lower()
     assert not any(each.lower() in text for each in (rig.dialect.key, rig.dialect.secret, "hush", '"4711"', "PA4711"))
     assert text.count('"signature":') == text.count('"signature":"***"')

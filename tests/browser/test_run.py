@@ -157,7 +157,7 @@ def test_models_are_filtered_and_exported(page: Page, client: httpx2.Client, boo
     visit(page, "models")
     for label, value in wanted.items():
         page.get_by_role("combobox", name=label).select_option(value)
-    expect(card(page, "Accuracy")).to_contain_text(" ".join(scores["notes"]))
+    expect(card(page, "Accuracy")).to_contain_text(" ".join(scores["notes"]).replace("`", ""))
     row = card(page, "Accuracy").get_by_role("row", name=first["model"])
     expect(row.get_by_role("cell").nth(6)).to_have_text(f"{first['accuracy']['predictions']:,}")
     row.get_by_role("link").click()

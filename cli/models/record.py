@@ -10,7 +10,7 @@ import typer
 
 from quorum.cli.asking import exit_if_unanswered, print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start
-from quorum.cli.printing import say
+from quorum.cli.printing import say, tell
 from quorum.collector import gc_paused
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span
@@ -41,12 +41,16 @@ def record(
     from quorum.replay.cassette.find import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
+    from quorum.reports.measures.caveats import of_text_keys
+    from quorum.storage.archive.sources import open_archive
     from quorum.storage.book.files import archive_of, load_book
 
     read = load_book(book, overrides, archive)
     if not asked_outside(read):
         raise BookError(f"{book}: uses only offline voters, so there is nothing to record")
     span = Span(archive_of(read, book, archive), *parse_span(start, end))
+    source = open_archive(span.archive, read, span.start_ns, span.end_ns)
+    tell(*(f"warning: {each}" for each in of_text_keys(read, source)))
     if estimate:
         with gc_paused(), replay_progress() as on_progress:
             found = estimated(read, span, cassette, on_progress)

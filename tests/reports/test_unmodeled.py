@@ -73,6 +73,8 @@ def test_texts_about_another_company_cause_a_warning_until_keys_are_chosen(tmp_p
     assert not warns(with_text(tmp_path, OTHER, WEEKDAYS, "2024-03-07T12:00Z", "great"))
     assert warns(with_text(tmp_path, STOCK, WEEKDAYS, "2024-03-07T13:00Z", "poor"))
     assert not warns(write_book(tmp_path, [STOCK], **VOTING, text={"keys": ["ACME"]}))
+    paid = write_book(tmp_path, [STOCK], **VOTING | {"models": {"vader": {"kind": "openai", "model_id": "gpt-4o"}}})
+    assert "'ELSE'" in quorum("models", "record", paid, "--cassette", tmp_path / "cassette", "--estimate").err
 
 
 def test_an_order_after_the_last_bar_is_not_blamed_on_the_volume(tmp_path: Path) -> None:

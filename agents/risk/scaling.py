@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from decimal import Decimal
 from math import nextafter
 
-from quorum.agents.common.money import ONE, ZERO, divide, exact, magnitude, multiply, percent_of, total
+from quorum.agents.common.money import ONE, ZERO, divide, exact, magnitude, multiply, percent_of, subtract, total
 from quorum.agents.common.position import sign
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.checks import shared_limits
@@ -33,12 +33,22 @@ def on_weights_wanted(risk: Risk, event: WeightsWanted) -> Iterable[Event]:
 
 
 def on_increases_proposed(risk: Risk, event: IncreasesProposed) -> Iterable[Event]:
-    """Scale the increases to the room that there is, or let them wait for the reductions. No hedge counts unfilled."""
+    """Scale the increases to the room that there is, or let them wait for the reductions.
+
+    No hedge counts unfilled. A reversal takes over the room of its old side, unless the book is beyond the limit.
+    """
     view, needs = risk.view, []
     quantities = {risk.index_of[key]: quantity for key, quantity in event.quantities.items()}
     notionals = [(k, sign(quantity), multiply(magnitude(quantity), view.unit(k))) for k, quantity in quantities.items()]
+    reused = [
+        (k, side, min(notional, magnitude(view.value(k))))
+        for k, side, notional in notionals
+        if sign(view.portfolio.quantity(k)) == -side
+    ]
     for each in shared_limits(view, quantities):
         needed = total(multiply(notional, max(each.takes(k, side), ZERO)) for k, side, notional in notionals)
+        for k, side, notional in reused if each.room >= ZERO else ():
+            needed = subtract(needed, multiply(notional, max(min(each.takes(k, side), each.takes(k, -side)), ZERO)))
         needs.append((each.name, each.room, needed))
     scale, limit = _tightest(needs)
     waits = bool(limit) and event.can_wait

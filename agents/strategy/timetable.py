@@ -1,6 +1,7 @@
 """When the bars and the periods of a portfolio end, and whose bars have arrived. Times are in ns.
 
-With several calendars, a day, a week or a month ends when the last market has closed.
+With several calendars, a day, a week or a month ends when the last market has closed. Only the traded members of the
+universe count: the Sunday bar of an exchange rate, or of a coin that joins later, is no bar of a portfolio of stocks.
 """
 
 from __future__ import annotations
@@ -29,17 +30,18 @@ class Timetable:
         """Number of periods between two calls."""
         self._all = tuple(dict.fromkeys(view.calendars))
         self._places = np.array([self._all.index(each) for each in view.calendars])
-        traded = (calendar for calendar, each in zip(view.calendars, view.book.instruments, strict=True) if each.traded)
-        self._traded = tuple(dict.fromkeys(traded)) or self._all
         self._is_traded = np.array([each.traded for each in view.book.instruments])
 
     @property
-    def priced_at(self) -> Ints:
-        """When each instrument's last price occurred; 0 if it has had none, or is not traded.
+    def _counted(self) -> NDArray[np.bool_]:
+        """By instrument, whether it is traded and a member. While there are no members, all that are traded count."""
+        members = self._is_traded & ~self._view.risk.universe.outside
+        return members if members.any() else self._is_traded
 
-        The Sunday bar of an exchange rate is no bar of a portfolio of stocks.
-        """
-        return np.where(self._is_traded, self._view.market.seen[:, SEEN_OCCURRED_AT], 0)
+    @property
+    def priced_at(self) -> Ints:
+        """When each instrument's last price occurred; 0 if it has had none, or does not count."""
+        return np.where(self._counted, self._view.market.seen[:, SEEN_OCCURRED_AT], 0)
 
     @property
     def closed_at(self) -> int:
@@ -49,17 +51,23 @@ class Timetable:
 
     def first_end(self, priced_at: int) -> int:
         """Return when all markets have closed the bar that the first has closed with a price of this time."""
-        return priced_at if len(self._all) == 1 else self.next_end(self.bar_s, priced_at - 1)
+        return priced_at if len(self._all) == 1 else self._end(self._counted, priced_at - 1, self.bar_s)
 
-    def next_end(self, length_s: int, at: int = 0) -> int:
-        """Return the end of the first period of this length that is not over at a time, by default the last price's."""
-        at = at or int(self.priced_at.max())
-        spans = [self._span(place, at, length_s) for place in range(len(self._traded))]
+    def next_end(self, length_s: int, *, is_first: bool = False) -> int:
+        """Return the end of the first period of this length that is not over at the last price.
+
+        A market without recent prices counts only before the first call.
+        """
+        at = int(self.priced_at.max())
+        return self._end(self._counted if is_first else self.is_alive(at), at, length_s)
+
+    def _end(self, among: NDArray[np.bool_], at: int, length_s: int) -> int:
+        spans = [self._span(place, at, length_s) for place in set(self._places[among].tolist()) or (0,)]
         return max(end for start, end in spans if start == min(spans)[0])
 
     def _span(self, place: int, at: int, length_s: int) -> tuple[int, int]:
         """Return the name of a calendar's period, which is its start in s, and its end."""
-        periods, calendar = periods_of(self._traded, length_s), self._traded[place]
+        periods, calendar = periods_of(self._all, length_s), self._all[place]
         at = calendar.opens_at(at) if calendar else at
         start = current_start(periods, place, at // NS_PER_S, length_s)
         if len(sessions := periods.sessions[slice(*periods.rows[place])]):

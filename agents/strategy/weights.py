@@ -129,7 +129,7 @@ def _plan(strategy: Strategy, now: int) -> None:
     state, (_, timetable) = strategy.state.weights, _parts(strategy)
     state.bars_at = state.period_ends_at
     if state.bars_at <= timetable.priced_at.max():
-        state.bars_at = timetable.next_end(timetable.bar_s)
+        state.bars_at = timetable.next_end(timetable.bar_s, is_first=not state.period_ends_at)
     elif state.unchecked or state.unreduced or state.goals:
         state.bars_at = min(state.bars_at, timetable.next_end(timetable.bar_s))
     state.due = max(state.bars_at, now + 1)
@@ -243,13 +243,17 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
 
 
 def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tuple[str, Decimal]]:
-    """Yield the signed quantity of each increase that can go out now, and forget those that are complete."""
+    """Yield the signed quantity of each increase that can go out now, and forget those that are complete.
+
+    A reversal enters beside its exit, as a rule's does, but not once the venue has refused that exit.
+    """
     state, view = strategy.state.weights, strategy.view
     for key, goal in sorted(state.goals.items()):
         k, weight = strategy.index_of[key], state.weights[key]
         side, orders = sign(weight), view.orders.under_way(k)
         held = view.open_on(k, side)
-        if (orders and held) or (view.orders.sides[k] == -side and not view.is_manual(k)):
+        stays_against = view.orders.sides[k] == -side and key not in state.reducing and not view.is_manual(k)
+        if (orders and held) or stays_against:
             continue
         if UNSIZED < goal <= held or view.is_manual(k) or not _is_member(view, k):
             del state.goals[key]

@@ -32,6 +32,7 @@ from quorum.strategies.load import load
 from tests.agents.builders import T0, at, bar, trade
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, summary_of, write_book
+from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book, rule_file
 
 DAYS, PLAIN = dates("2024-01-01", 60), Runtime(load)
@@ -363,3 +364,17 @@ def test_buy_and_hold_has_no_later_member_and_one_without_prices_is_a_caveat(tmp
     assert summary["buy_and_hold"]["total_return_pct"] == pytest.approx(10)
     [caveat] = [each for each in summary["caveats"] if "survivorship" in each]
     assert caveat.startswith(f"{C} (from {DAYS[3]}):")
+
+
+@pytest.mark.parametrize("every", ["week", "2 bars"])
+def test_the_calendar_of_a_future_member_moves_no_rebalance(every: str) -> None:
+    rule = portfolio_file('return {"A": day.day / 200}', terms=f"every={every!r}")
+    stock, settings = (
+        {"id": A, "calendar": "weekdays"},
+        DAILY | {"calendars": {"weekdays": {"sessions": ["00:00-24:00"]}}},
+    )
+    prices = {A: [10.0 * (day % 7 < 5) for day in range(25)]}
+    alone = replayed(rule_book(rule, [stock], **settings), prices)
+    both = replayed(rule_book(rule, [stock, member(B, 40)], **settings), prices | {B: [5.0] * 25})
+    assert len(fills(alone)) > 3
+    assert results({"orders": both["orders"]}) == results({"orders": alone["orders"]})

@@ -286,3 +286,21 @@ def test_it_sees_its_last_weights_whatever_prices_and_risk_have_made_of_them() -
     for minute, price in enumerate((100, 90, 80, 70), 1):
         fill_all(scene, step(scene, minute, price))
     assert [each.weights[BTC] for each in all_of(WeightsWanted, scene.emitted)] == [0.25, 0.5, 0.75]
+
+
+REVERSAL = 'return {"BTC": -1} if day.held else {"BTC": 1}'
+
+
+def test_a_reversal_enters_beside_its_exit_in_the_room_of_its_old_side() -> None:
+    scene = scene_of(REVERSAL, terms='every="bar"')
+    fill_all(scene, step(scene, 1))
+    turn = all_of(OrderRequested, step(scene, 2))
+    assert [(each.side, each.quantity, each.reduce_only) for each in turn] == [("sell", 1000, x) for x in (True, False)]
+
+
+def test_reversals_beyond_the_limit_wait_and_get_their_whole_weights() -> None:
+    scene = scene_of('return {"BTC": (x := -0.5 if day.held else 0.5), "ETH": -x}', terms='every="bar"')
+    fill_all(scene, step(scene, 1))
+    exits = all_of(OrderRequested, step(scene, 2, 125, 125))
+    answers = scene.send(*(filled(each, 125, minutes=2.1) for each in exits), clock(2.1))
+    assert orders([*exits, *answers]) == ["sell 500 BTC", "buy 500 ETH", "sell 400 BTC", "buy 400 ETH"]

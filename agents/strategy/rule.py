@@ -32,7 +32,7 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
 from quorum.schemas.events.decisions import NewsVetted, PositionWanted, TradeRejected
 
-NOT_SHORTABLE = "it wanted short, but the instrument is not shortable"
+NOT_SHORTABLE = "its short is left out, since the instrument is not shortable"
 _NEW_WITH_EACH_BAR = "the price has passed the stop", "the price has passed the target"
 """Rejections for good that do not lock the side, since the rule's next answer may have other levels."""
 

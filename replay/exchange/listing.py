@@ -38,6 +38,7 @@ from quorum.replay.exchange.state import Lot, Working
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
+    AT_LIMIT,
     OPPOSED,
     PASSED,
     OrderCanceled,
@@ -52,7 +53,6 @@ STOPPED = "its stop or target was reached"
 CLOSED = "the position that it would add to was closed"
 WOULD_TAKE = "the post-only order would have taken liquidity"
 NOTHING_TO_CLOSE = "no position left to close"
-AT_LIMIT = "the position would be worth more than max_notional"
 BELOW_ZERO = "the price is below zero, where no notional bounds an entry"
 Ending = type[OrderCanceled | OrderRejected]
 

@@ -47,7 +47,9 @@ def of_trading(
     yield from watch.forced_closes(book.currency)
     yield from watch.unfunded(book, end).values()
     if not isinstance(book.strategy.rule, str):
-        yield from _of_own_rule(book, watch, start, end)
+        yield from _of_warm_up(watch, start, end)
+    if book.votes_on_weights or not isinstance(book.strategy.rule, str):
+        yield from _of_entries(book, watch)
     yield from _of_portfolio(watch)
     yield from _of_execution(book)
     yield from _of_trained(book, start)
@@ -125,13 +127,16 @@ def _of_trained(book: Book, start: int) -> Iterator[str]:
             )
 
 
-def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Iterator[str]:
-    """Yield where a run differs from what its rule asked for."""
+def _of_warm_up(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
             f"The rule warmed up until {formats.moment(watch.answered_at)} UTC, for {_span(watch.answered_at - start)}"
             " that count in all figures, buy and hold included; --from leaves them out."
         )
+
+
+def _of_entries(book: Book, watch: TradingWatch) -> Iterator[str]:
+    """Yield where a run's entries differ from what its rule asked for."""
     if watch.expired:
         yield (
             f"Entries that expired: {watch.expired:,}, of which {watch.expired_in_part:,} left a smaller position than"
@@ -149,6 +154,11 @@ def _of_own_rule(book: Book, watch: TradingWatch, start: int, end: int) -> Itera
         )
     if watch.capped:
         yield f"Entries that risk.max_position_pct kept smaller than the rule wanted: {watch.capped:,}."
+    if watch.cut_at_fill:
+        yield (
+            f"Entries that were cut at their fill, because the price had risen: {watch.cut_at_fill:,}. For whole fills,"
+            " leave room under risk.max_position_pct and the other limits."
+        )
     if watch.missed:
         yield (
             f"Entries canceled for free because the price had passed their stop or target: {watch.missed:,}. A real"

@@ -37,7 +37,7 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
     TradeRejected,
 )
-from quorum.schemas.events.execution import PASSED, PAYMENTS, OrderCanceled, OrderExpired, forced_by
+from quorum.schemas.events.execution import AT_LIMIT, PASSED, PAYMENTS, OrderCanceled, OrderExpired, forced_by
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import LATEST_NS
@@ -159,6 +159,8 @@ class TradingWatch:
         """Numbers of entries that were canceled beyond their stop or target, and that the exposure limit cut."""
         self.capped = self.not_shorted = 0
         """Numbers of entries that the position limit cut, and of shorts that the rule wanted and could not have."""
+        self.cut_at_fill = 0
+        """Number of entries that would have broken a limit at the price of their fill."""
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
         self.scaled: Counter[str] = Counter()
@@ -235,6 +237,7 @@ class TradingWatch:
 
     def on_order_canceled(self, event: OrderCanceled) -> None:
         self.missed += event.reason == PASSED
+        self.cut_at_fill += event.reason == AT_LIMIT
 
     def on_position_wanted(self, event: PositionWanted) -> None:
         self.answered_at = self.answered_at or event.observed_at

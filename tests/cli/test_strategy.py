@@ -104,7 +104,10 @@ def test_a_run_counts_the_shorts_and_the_sizes_that_the_rule_did_not_get() -> No
     book = yaml.safe_load(BOOK) | {"risk": {"order_pct": 100, "max_position_pct": 10}}
     book["instruments"][0]["shortable"] = False
     Path("rsi.yaml").write_text(yaml.safe_dump(book))
-    assert re.search(r"did not take: [1-9].*max_position_pct kept smaller.*: [1-9]", str(replay()["caveats"]))
+    caveats = str(replay()["caveats"])
+    assert re.search(
+        r"did not take: [1-9].*max_position_pct kept smaller.*: [1-9].*cut at their fill.*: [1-9]", caveats
+    )
 
 
 @pytest.mark.slow

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from quorum.replay.exchange.listing import AT_LIMIT, CLOSED, NOTHING_TO_CLOSE
-from quorum.schemas.events.execution import OPPOSED, OrderRequested
+from quorum.replay.exchange.listing import CLOSED, NOTHING_TO_CLOSE
+from quorum.schemas.events.execution import AT_LIMIT, OPPOSED, OrderRequested
 from tests.replay.venue import (
     FLAT,
     IN_LONG,

@@ -231,20 +231,19 @@ class Desk:
 
     # Market data, in frames
 
-    def scan(self, frame: Frame, lo: int, hi: int) -> int:
+    def scan(self, frame: Frame, lo: int, hi: int, until: int = NEVER, watch: Watch | None = None) -> int:
         """Apply rows from `lo` on until an agent has to answer one. Return its index, or `hi` if there is none.
 
         The state is the same, bit for bit, as if each row had been dispatched on its own. The returned row is not
-        applied.
+        applied. The scan also stops at a row observed at `until` or later, and at one that a venue has to `watch`.
         """
-        return self._scan(frame, lo, hi, NEVER, self._no_venue, NEVER, NEVER)
+        return self._scan(frame, lo, hi, until, watch or self._no_venue, NEVER, NEVER)
 
     def scan_and_note(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch) -> int:
-        """Like `scan`, for a host that runs a venue and writes the clock's journal entries itself.
+        """Like `scan`, for a host that writes the clock's journal entries itself.
 
-        The scan also stops at a row observed at `until` or later, and at a row that may affect the venue's working
-        orders. It handles the clock ticks that only mark equity, or start a day with that mark, so `until` must not be
-        later than just after `dispatch_due`.
+        It handles the clock ticks that only mark equity, or start a day with that mark, so `until` must not be later
+        than just after `dispatch_due`.
 
         `notes` lists the ticks that were handled, and the host must call `mark` before the next call. After MAX_NOTES
         ticks, a scan may stop before a row that needs no answer.

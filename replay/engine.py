@@ -110,6 +110,8 @@ class Engine:
         self._inputs: Iterator[Event] = iter(())
         self._started = False
         self._horizon = NEVER
+        self._has_clock, self._market_rank = True, MARKET_RANK
+        """A replay of a live session may take the clock, and the order of simultaneous events, from its journal."""
 
     # Running
 
@@ -159,13 +161,14 @@ class Engine:
         """
         desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
+        scan = desk.scan_and_note if self._has_clock else desk.scan
         if frame.series:  # after a restore, a clock tick may need them before the first row
             desk.scan(frame, 0, 0)
         while lo < n and (not self.stop or lo == met):
             due, rank = self._next_due(desk.dispatch_due)
-            until = due if rank < MARKET_RANK or due == NEVER else due + 1
+            until = due if rank < self._market_rank or due == NEVER else due + 1
             if times.item(lo) < until:
-                stop = desk.scan_and_note(frame, lo, n, until, exchange.watch)
+                stop = scan(frame, lo, n, until, exchange.watch)
                 noted = desk.notes.rows
                 self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
                 if stop > lo:
@@ -178,7 +181,7 @@ class Engine:
                         lo = self._process_row(frame, lo)
             elif lo == met:  # the exchange has processed this row, so what became due since then comes after it
                 lo = self._process_row(frame, lo)
-            elif desk.due < due:
+            elif desk.due < due and self._has_clock:
                 self._tick(desk.due)
             else:
                 self._process_next(due, rank)
@@ -213,7 +216,7 @@ class Engine:
         if not events:
             return False
         self._push(*events)
-        before, pending = (frame.observed_at.item(row), MARKET_RANK), self._pending
+        before, pending = (frame.observed_at.item(row), self._market_rank), self._pending
         while pending and pending[0] < before:
             self._process(heappop(pending)[3])
         return True
@@ -237,7 +240,7 @@ class Engine:
 
         `clock` is when the next clock event is due.
         """
-        due, rank = clock, CLOCK_RANK
+        due, rank = clock if self._has_clock else NEVER, CLOCK_RANK
         if self.exchange.due <= due:
             due, rank = self.exchange.due, FILLS_RANK
         if self._pending and self._pending[0] < (due, rank):

@@ -79,8 +79,8 @@ def split_gap(
     idle, accounts = _idle_steps(session, inputs), dict[Step, Account]()
     with localcontext(CONTEXT):
         for step in (Step.REPORTS, *list(Step)[:-1]):  # first the one that can fail
-            is_idle = step in idle
-            accounts[step] = accounts[Step(step - 1)] if is_idle else Host(session, inputs, voters, runtime, step).run()
+            host = None if step in idle else Host(session, inputs, voters, runtime, step)
+            accounts[step] = host.account() if host else accounts[Step(step - 1)]
             if step is Step.REPORTS and not _repeats(session, accounts[step]):
                 raise DivergedError(
                     f"{run}: this version of Quorum does not repeat the session's orders and accounts; `quorum audit`"

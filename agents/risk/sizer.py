@@ -17,6 +17,7 @@ from quorum.agents.common.money import (
     add,
     divide,
     exact,
+    floor_to_step,
     level_on_tick,
     multiply,
     percent_of,
@@ -152,7 +153,9 @@ def _wanted(entry: Entry, event: TradeProposed, sizing: Sizing) -> Decimal | Den
     for name, value, factor in scalings:
         before, notional = notional, multiply(notional, factor)
         _reduce(sizing, name, value, before, notional)
-    if scalings and limits.order_quantity is not None:  # a third of three contracts is one, whatever the float says
+    if limits.order_quantity is None:
+        notional = _revalued(entry, sizing, notional)
+    elif scalings:  # a third of three contracts is one, whatever the float says
         notional = multiply(_FLOAT_DIGITS.divide(notional, unit), unit)
     return notional if event.max_quantity is None else min(notional, multiply(event.max_quantity, unit))
 
@@ -161,12 +164,29 @@ def _still_wanted(entry: Entry, sizing: Sizing) -> Decimal | Denial:
     """Return the notional of an entry that has waited, during which the market and the limits may have moved."""
     limits, notional = entry.view.risk.limits, multiply(sizing.quantity, entry.unit)
     if limits.order_quantity is None and limits.order_pct < sizing.order_pct:
-        notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _full(entry))
+        notional = _reduce(sizing, "order_pct", limits.order_pct, notional, _revalued(entry, sizing, _full(entry)))
     if limits.sizing not in ("volatility", "risk_per_trade"):
         return notional
     asked = _asked(entry, sizing)
     name = "target_volatility_pct" if limits.sizing == "volatility" else "risk_per_trade_pct"
-    return asked if isinstance(asked, Denial) else _reduce(sizing, name, getattr(limits, name), notional, asked)
+    if isinstance(asked, Denial):
+        return asked
+    return _reduce(sizing, name, getattr(limits, name), notional, _revalued(entry, sizing, asked))
+
+
+def _sized_at(entry: Entry, sizing: Sizing) -> Decimal:
+    """Return the price that turns a notional into units: a trigger or a sale's limit that lies ahead, or the last."""
+    if sizing.trigger_price:
+        return (max if entry.side > 0 else min)(entry.price, sizing.trigger_price)
+    return max(entry.price, sizing.limit_price) if sizing.limit_price and entry.side < 0 else entry.price
+
+
+def _revalued(entry: Entry, sizing: Sizing, notional: Decimal) -> Decimal:
+    """Return what the units that a notional pays for count under the limits, which take the highest price in sight."""
+    unit = entry.view.unit(entry.index, _sized_at(entry, sizing))
+    if unit == entry.unit:
+        return notional
+    return multiply(floor_to_step(divide(notional, unit), entry.instrument.lot_size), entry.unit)
 
 
 def _asked(entry: Entry, sizing: Sizing) -> Decimal | Denial:
@@ -179,6 +199,8 @@ def _asked(entry: Entry, sizing: Sizing) -> Decimal | Denial:
         budget_pct, risk = limits.target_volatility_pct, _yearly_volatility(view, sizing)
     else:
         budget_pct, risk = limits.risk_per_trade_pct, loss_at_stop(view, sizing)
+        if not isinstance(risk, Denial):  # it is a share of the notional at the last price
+            risk *= float(entry.price) / float(_sized_at(entry, sizing))
     return risk if isinstance(risk, Denial) else divide(percent_of(equity, exact(budget_pct)), exact(risk))
 
 

@@ -363,3 +363,21 @@ def test_the_future_changes_nothing_that_a_rule_with_a_position_has_done(seed: i
     first, *others = ([e for e in replay(SEEING, closes[:20] + each) if e.observed_at <= at(20)] for each in futures)
     assert all_of(OrderFilled, first)
     assert all(sorted(map(repr, each)) == sorted(map(repr, first)) for each in others)
+
+
+BY_RISK = {"sizing": "risk_per_trade", "risk_per_trade_pct": 1, "order_pct": 50}
+
+
+@pytest.mark.parametrize(
+    ("answer", "risk", "quantities"),
+    [
+        ("Want(SHORT, trigger=80)", {}, [125]),
+        ("[Want(LONG, trigger=200), Want(SHORT, trigger=80)]", {}, [50, 125]),
+        ("[Want(0.5, trigger=200), Want(1, trigger=125)]", {}, [25, 40]),
+        ("[Want(LONG, trigger=125, stop=115), Want(SHORT, trigger=80, stop=90)]", BY_RISK, [100, 100]),
+    ],
+)
+def test_a_stop_entry_is_sized_at_its_own_trigger(answer: str, risk: dict[str, Any], quantities: list[int]) -> None:
+    events = replay(f"return {answer} if n == 20 else last", [101, 100] * 11, risk={"max_position_pct": 90, **risk})
+    entries = [float(each.quantity) for each in all_of(OrderRequested, events) if each.role == "entry"]
+    assert entries == pytest.approx(quantities, abs=0.01)

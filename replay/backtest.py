@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.loading import require_series
 from quorum.agents.series.quoted import QUOTED
@@ -105,6 +105,7 @@ class Backtest(Engine):
         venue = SimulatedExchange(book) if venue is None else venue
         super().__init__(desk, venue, verdicts, NoLog() if sink is None else sink, model)
         self._data = data
+        self._published: dict[str, Published] = {}
         if data.passages and book.retrieves:
             self.retrieve = _journaled_passages(data.passages)
 
@@ -131,11 +132,20 @@ class Backtest(Engine):
             for name in self.desk.voting.chart.series:
                 if name not in frame.series and name not in QUOTED:
                     raise ArchiveError(f"the archive has no series {name!r} for the prompt; see `quorum import series`")
+            self._published = {name: frame.series[name] for name in names if name in frame.series}
             yield frame
         if set(unquoted) == {DEPTH_IMBALANCE}:
             raise ArchiveError(f"the archive has no depth for the series {DEPTH_IMBALANCE!r}; import it with --depth")
         if unquoted:
             raise ArchiveError(f"the archive has no quotes for the series {unquoted[0]!r}; see `quorum import ticks`")
+
+    def ended_series(self) -> Iterator[tuple[str, int]]:
+        """Yield each series of the book that has been silent for twice its longest pause, with its last time in ns."""
+        for name, rows in sorted(self._published.items()):
+            times = rows.observed_at
+            pause = int((times[1:] - times[:-1]).max(initial=0))
+            if pause and self.now - times[-1] > 2 * max(pause, self.desk.book.features.bar_s * NS_PER_S):
+                yield name, int(times[-1])
 
     def complete(self) -> None:
         """Replay all the data, with garbage collection paused."""

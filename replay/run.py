@@ -182,7 +182,7 @@ class Run:
         return jit.process.compiled_s - self._compiled_before_s
 
 
-def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[str, object]:
+def run_facts(engine: Backtest, gateway: ReplayGateway, source: Archive) -> dict[str, object]:
     """Return the inputs of a completed replay."""
     refused = Counter(source.refused) + Counter(duplicate=source.contradicting)
     return {
@@ -190,6 +190,7 @@ def run_facts(engine: Engine, gateway: ReplayGateway, source: Archive) -> dict[s
         "journal_entries": engine.seq,
         "fill_doubt": round(engine.exchange.doubt, 8),
         **({"beyond_depth": beyond} if (beyond := engine.exchange.beyond_depth) else {}),
+        **({"ended_series": ended} if (ended := dict(engine.ended_series())) else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
         "doubles_dropped": source.dropped,

@@ -163,6 +163,8 @@ class Ladder(msgspec.Struct, gc=False):
     """The stop and the target that it has last set on this side."""
     new_levels: Wanted | None = None
     """Those of them that the open position has not been given yet."""
+    has_warned: bool = False
+    """Whether an alert has said that the stop of a waiting rung does not protect the position."""
     awaits_fills: bool = False
     """Whether an order has just filled. Nothing is placed or moved until the other fills of that moment are known."""
 

@@ -37,9 +37,11 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.schemas.events.operations import AlertRaised
 
 SAME = 1e-9
 """Fractions that differ by less are the same."""
+STOP_WAITS = "has no stop, because a stop beside `limit` or `trigger` begins with that order's fill"
 _ORDER = attrgetter("want.position", "want.limit", "want.trigger")
 _FRACTION = attrgetter("fraction")
 
@@ -207,7 +209,17 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         waits = rung.trade or rung.from_bar > _bars(strategy, k) or _must_wait(strategy, k, ladder, change)
         if not waits and (answers := _propose(strategy, cause, k, rung, change, held)):
             return answers
-    return ()
+    return _warn_of_waiting_stop(strategy, cause, ladder, held) if held and not ladder.has_warned else ()
+
+
+def _warn_of_waiting_stop(strategy: Strategy, cause: Event, ladder: Ladder, held: Managed) -> Iterable[Event]:
+    """Alert once if the only stop is that of a rung that has not been reached. Its author may have meant it for now."""
+    waiting = (each.want for each in ladder.rungs if each.rests and each.trade and each.side == held.side)
+    if held.stop.is_finite() or not any(want.position and (want.stop > 0.0 or want.stop_pct) for want in waiting):
+        return ()
+    ladder.has_warned, key = True, strategy.view.instruments[held.index]
+    text = f"A position in {key} {STOP_WAITS}; to have one now, also return Want(side * fraction, stop=...)"
+    return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
 
 
 def _note_reversal(ladder: Ladder, held: Managed) -> None:

@@ -47,7 +47,7 @@ def of_trading(
     yield from watch.forced_closes(book.currency)
     yield from watch.unfunded(book, end).values()
     if not isinstance(book.strategy.rule, str):
-        yield from _of_warm_up(watch, start, end)
+        yield from _of_own_rule(watch, start, end)
     if book.votes_on_weights or not isinstance(book.strategy.rule, str):
         yield from _of_entries(book, watch)
     yield from _of_portfolio(watch)
@@ -127,7 +127,10 @@ def _of_trained(book: Book, start: int) -> Iterator[str]:
             )
 
 
-def _of_warm_up(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
+def _of_own_rule(watch: TradingWatch, start: int, end: int) -> Iterator[str]:
+    """Yield where a rule may not have done what its author expects."""
+    if watch.stop_waits:
+        yield f"{watch.stop_waits}."
     if watch.answered_at - start > WARM_UP_SHARE * (end - start):
         yield (
             f"The rule warmed up until {formats.moment(watch.answered_at)} UTC, for {_span(watch.answered_at - start)}"
@@ -191,6 +194,15 @@ def cold_start(book: Book, start: int, facts: Mapping[str, Any]) -> Iterator[str
         yield (
             f"The averages start at {formats.moment(start)} UTC, without the archive's earlier bars: the first"
             f"{count} bars only warm them up."
+        )
+
+
+def of_series(ended: Mapping[str, int]) -> Iterator[str]:
+    """Yield a warning for each series that ends long before the prices, given the time of its last value in ns."""
+    for name, at in ended.items():
+        yield (
+            f"The series {name!r} ends at {formats.moment(at)} UTC, and the book traded on its last value from then on;"
+            " import the rest, or end the run there with --to."
         )
 
 

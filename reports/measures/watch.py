@@ -18,6 +18,7 @@ import msgspec
 from quorum.agents.common.money import total
 from quorum.agents.common.sizing import When, proposed_again
 from quorum.agents.market.actions import NOT_APPLIED
+from quorum.agents.strategy.ladders import STOP_WAITS
 from quorum.agents.strategy.rule import NOT_SHORTABLE
 from quorum.formats import moment
 from quorum.reports.handlers import handlers_of
@@ -95,14 +96,14 @@ class Holdings:
     refused: Counter[str] = field(default_factory=Counter)
     """Numbers of refused entries, by reason and limit."""
     exit_at: int = 0
-    """When the oldest exit that is not filled yet was approved; 0 if there is none."""
+    """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
     _size: Decimal = Decimal(0)
     _size_after_exit: Decimal = Decimal(0)
 
     def approve(self, trade: TradeApproved) -> None:
         """Note an entry or an exit."""
         self.approved_at.append(trade.observed_at)
-        if trade.reduce_only and self._size:
+        if trade.reduce_only and self._size and not trade.limit_price:
             self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
 
     def book(self, change: PositionChanged) -> None:
@@ -163,6 +164,8 @@ class TradingWatch:
         """Number of entries that would have broken a limit at the price of their fill."""
         self.answered_at = 0
         """When the book's own rule first answered; 0 if it never did, or the log does not say."""
+        self.stop_waits = ""
+        """The first alert that a rule's stop did not cover its position yet."""
         self.scaled: Counter[str] = Counter()
         """Number of times that a limit has taken over 1 % from a portfolio's weights, or 10 % from its increases."""
         self.waited = self.unheld = 0
@@ -254,6 +257,8 @@ class TradingWatch:
             self.scaled[event.limit] += 1
 
     def on_alert_raised(self, event: AlertRaised) -> None:
+        if STOP_WAITS in event.text:
+            self.stop_waits = self.stop_waits or event.text
         if NOT_APPLIED in event.text and event.key in event.text:
             self.holdings[event.key].unapplied_at.append(event.observed_at)
 

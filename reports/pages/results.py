@@ -216,6 +216,7 @@ def _ended(
             *caveats.of_failures(book, questions, models, facts),
             *caveats.cold_start(book, start, facts),
             *caveats.of_lake(facts),
+            *caveats.of_series(facts.get("ended_series", {})),
             *caveats.of_depth(facts.get("beyond_depth", 0)),
         ),
         "stopped": watch.stop(start, end),

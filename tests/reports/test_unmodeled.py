@@ -280,3 +280,19 @@ def test_entries_that_a_passing_breaker_refused_are_counted(tmp_path: Path) -> N
     breakers = {"max_losing_streak": 2, "cooldown_min": 2880}
     summary = summary_of(write_book(tmp_path, ["A/USD@us"], "FLAT if last else LONG", breakers=breakers))
     assert "refused (breakers.max_losing_streak)" in str(summary["caveats"])
+
+
+@pytest.mark.parametrize(
+    ("later", "is_bare"),
+    [
+        ("Want(LONG, trigger=150, stop=95)", True),
+        ("Want(0.25, limit=150, stop=95)", True),
+        ("[Want(0.5, stop=90), Want(0.25, limit=150, stop=95)]", False),
+    ],
+)
+def test_a_stop_that_waits_for_its_order_is_named_but_no_resting_exit(
+    tmp_path: Path, later: str, is_bare: bool
+) -> None:
+    import_bars(tmp_path, COIN, EVERY_DAY, FLAT)
+    found = str(summary_of(write_book(tmp_path, [COIN], f"{later} if last else 0.5"))["caveats"])
+    assert (f"{COIN} has no stop" in found, "an exit" in found) == (is_bare, False)

@@ -61,3 +61,14 @@ def test_a_frame_with_its_own_times_is_a_series(tmp_path: Path, monkeypatch: pyt
 def test_bad_frames_get_a_sentence(arguments: dict[str, Any], refusal: str) -> None:
     with pytest.raises(api.QuorumError, match=refusal):
         api.replay(**{"bars": week()} | arguments)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("days", [2, 7])
+def test_a_series_that_ends_early_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, days: int) -> None:
+    monkeypatch.chdir(tmp_path)
+    times = week()["Date"][:days]
+    dated = pa.table({"time": times, "up": [True] * len(times)})
+    api.replay(bars=week(), rule="follow_signal", series={"signal": dated}, report=False, out="run")
+    assert ("series 'signal' ends" in (tmp_path / "run/summary.json").read_text()) == (days == 2)
+    assert quorum("audit", "run").code == 0

@@ -1,6 +1,6 @@
 """Run many books on one worker: `python -m benchmarks.books --books 1 10 50 200 500`.
 
-One `quorum live` process runs books with one instrument each, while trades arrive at a steady rate from its start. Once
+One `quorum live` runs books with one instrument each, while trades arrive at a steady rate from its start. Once
 every book is ready, this measures the worker's processor time per journal entry, and the lag of the slowest book: the
 age of the last entry that its desk has processed. The lag includes the time between two trades.
 """

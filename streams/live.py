@@ -1,7 +1,8 @@
 """One worker process: runs the requested roles, restarts each one that fails, and shuts them down in order.
 
 Every role except the desk runs in its own thread with its own Kafka clients. The desk is a Faust application in the
-main thread's event loop. Roles do not depend on each other, so each can run alone on its own machine.
+main thread's event loop. Roles do not depend on each other, so each can run in its own process, or on its own
+machine.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from functools import partial
 from logging import getLogger
 from operator import attrgetter
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 import faust
 from faust.exceptions import ConsumerNotStarted
@@ -22,7 +23,7 @@ from faust.exceptions import ConsumerNotStarted
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import JOURNAL, ORDERS
+from quorum.schemas.topics import JOURNAL, ORDERS, PARTITIONS
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import FollowingPart, Registry
@@ -37,11 +38,37 @@ from quorum.streams.models.predicting import Predictors
 from quorum.streams.monitoring.health import Health
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.shutdown import END_S
-from quorum.streams.supervision import Part, Probe, Threads, supervise
+from quorum.streams.supervision import Part, Probe, Threads, supervise, tune_interpreter
 
 Role = Literal["sequencer", "desk", "gateway", "executor"]
 ROLES: tuple[Role, ...] = ("sequencer", "desk", "gateway", "executor")
+BUSIEST: tuple[Role, ...] = ("desk", "sequencer", "executor")
+"""The order in which roles get their own process. The gateway gets none: it mostly waits."""
+BOOKS_PER_DESK = 50
+"""Number of books for which a further desk is worth its memory."""
 log = getLogger("quorum.worker")
+
+
+def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
+    """Return the default number of a worker's processes: one for each core that its roles and books can use."""
+    return min(cores, len(roles) + max(books - 1, 0) // BOOKS_PER_DESK)
+
+
+def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[Role, str]]]:
+    """Return the roles of a worker's own process, and each child's role with the suffix of its name.
+
+    Once each role has a process, the rest run further desks, which share the partitions as those of other workers do.
+    """
+    children = [(role, "") for role in BUSIEST if role in roles][: len(roles) - 1]
+    children += [(role, f".{n}") for role in roles if role == "desk" for n in range(2, PARTITIONS + 1)]
+    del children[max(processes - 1, 0) :]
+    return [role for role in roles if (role, "") not in children], children
+
+
+def run_role(kafka: Kafka, role: Role, health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
+    """Run one role in a child process. `options` are those of `Worker`."""
+    tune_interpreter()
+    Worker(kafka, Registry(KafkaLog(kafka)), [role], health, **options).run(stopping)
 
 
 class Worker:
@@ -57,15 +84,17 @@ class Worker:
         name: str = "",
         start: Literal["earliest", "latest"] = "latest",
         extra_roles: Mapping[str, Callable[[], Part]] | None = None,
+        may_idle: bool = False,
     ) -> None:
         """Create a worker; nothing runs yet.
 
         With a fixed `name`, the worker keeps its partitions across a restart. `extra_roles` maps further roles to their
-        factories.
+        factories. A desk that `may_idle`, as one of several, is ready even if other desks have all partitions.
         """
         self._kafka, self._registry, self._roles, self._health = kafka, registry, list(roles), health
         self._name, self._start, self._extra_roles = name, start, dict(extra_roles or {})
         self._desk: DeskPart | None = None
+        self._may_idle = may_idle
         self._gateway_partitions: Callable[[], list[int]] = list
         self._clock, self._pace, self._readers = SteadyClock(), Pace(), Readers()
         health.probe("clock", self._clock.reason)
@@ -109,9 +138,13 @@ class Worker:
                 lambda: self._desk.next_offsets() if self._desk else {},
                 lambda reason: self._desk.restart(reason) if self._desk else None,
             )
-            self._health.probe("journal", lag.reason)
+            self._health.probe("journal", lambda: "" if self._is_spare() else lag.reason())
             helpers["lag"] = lambda: lag
         return helpers
+
+    def _is_spare(self) -> bool:
+        desk = self._desk
+        return self._may_idle and desk is not None and desk.app is not None and not desk.next_offsets()
 
     def _make_desk(self) -> DeskPart:
         self._desk = DeskPart(self._kafka, self._name, clock=self._clock)

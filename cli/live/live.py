@@ -1,4 +1,4 @@
-"""`quorum live`: runs books on Kafka, with all roles in one process. `quorum ops worker` runs a single role."""
+"""`quorum live`: runs books on Kafka, with all roles in one worker. `quorum ops worker` runs a single role."""
 
 from __future__ import annotations
 
@@ -33,6 +33,9 @@ Start = Annotated[
     Literal["earliest", "latest"],
     typer.Option("--from", help="Where a new book, or a role without books, starts reading."),
 ]
+Processes = Annotated[
+    int | None, typer.Option(min=1, help="Maximum number of processes; default: one per core that the books can use.")
+]
 
 History = Annotated[
     str,
@@ -64,8 +67,9 @@ def live(
     feeds: Feeds = "",
     serve: Annotated[bool, typer.Option("--serve", help="Serve the web UI on this machine.")] = False,
     move: Annotated[bool, typer.Option("--move", help="Take the book over from `quorum paper`.")] = False,
+    processes: Processes = None,
 ) -> None:
-    """Trade live on Kafka, with all roles in one process.
+    """Trade live on Kafka, with all roles in one worker.
 
     Runs until Ctrl-C. New books start. A running book, recognized by its name, takes only the edits of its file since
     the last start: the command shows their effects, and asks. Other running books continue; see `quorum books`.
@@ -111,7 +115,8 @@ def live(
     begin = partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
     steps = [begin, service.add_page("127.0.0.1", None)] if serve else [begin]
     service.acts_as.append("operator")
-    service.run([role for role in ROLES if role != "executor" or executor == "paper"], start, *steps)
+    roles = [role for role in ROLES if role != "executor" or executor == "paper"]
+    service.run(roles, start, *steps, processes=processes, books=running)
 
 
 def _read(files: Sequence[Path], overrides: list[str] | None, *, as_shadows: bool) -> list[Book]:

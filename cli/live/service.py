@@ -7,7 +7,7 @@ from decimal import Decimal
 from functools import cache, partial
 from logging import getLogger
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Literal
 
 from quorum.cli.live.process import Process
 from quorum.cli.options import one_of
@@ -43,19 +43,35 @@ class Service(Process):
         roles: Sequence[Role] = (),
         start: Literal["earliest", "latest"] = "latest",
         *prepare: Callable[[], None],
+        processes: int | None = 1,
+        books: Iterable[Book] = (),
     ) -> None:
-        """Create missing topics, call `prepare`, and run the roles and parts once the cluster grants their rights."""
-        from quorum.streams.live import Worker
+        """Create missing topics, call `prepare`, and run the roles and parts once the cluster grants their rights.
+
+        If `processes` is None, their number follows the cores, the running books, and the `books` about to start.
+        """
+        from loky import cpu_count
+
+        from quorum.streams.live import Worker, run_role, spread, useful_processes
+        from quorum.streams.processes import Child, Job
 
         admin.create_topics(self.kafka)
         for step in prepare:
             step()
         with self, self.serving() as stopping:
-            if await_rights(self.kafka, list(dict.fromkeys([*roles, *self.acts_as])), self.health, stopping):
-                worker = Worker(
-                    self.kafka, self.registry, roles, self.health, name=self.worker, start=start, extra_roles=self.parts
-                )
-                worker.run(stopping)
+            if not await_rights(self.kafka, list(dict.fromkeys([*roles, *self.acts_as])), self.health, stopping):
+                return
+            if processes is None:
+                self.registry.load()
+                processes = useful_processes(roles, len({x.name for x in (*self.registry.books, *books)}), cpu_count())
+            own, children = spread(roles, processes)
+            options: dict[str, Any] = {"start": start, "may_idle": any(suffix for _, suffix in children)}
+            for role, suffix in children:
+                work = partial(run_role, self.kafka, role, name=self.worker and self.worker + suffix, **options)
+                job = Job(work, self._name, self._secrets, has_metrics=bool(self._address[0]))
+                self.parts[role + suffix] = partial(Child, role + suffix, job, self.health)
+            options |= {"name": self.worker, "extra_roles": self.parts}
+            Worker(self.kafka, self.registry, own, self.health, **options).run(stopping)
 
     def run_alerts(self, routes: Path) -> None:
         """Deliver alerts. Unlike other roles, this one starts without Kafka, to report that it is missing."""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 import typer
 
 from quorum.cli.live.executing import AccountOptions, execute
-from quorum.cli.live.live import Every, Host, Lake, Name, Port, Start
+from quorum.cli.live.live import Every, Host, Lake, Name, Port, Processes, Start
 from quorum.cli.options import Overrides, amount, one_of, refuse_options
 from quorum.cli.printing import say
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
@@ -25,6 +25,7 @@ _ONLY_FOR = {
     **dict.fromkeys(_OF_AN_ACCOUNT, ("executor",)),
     "start": ("sequencer", "bars", "sentiment"),
     "feeds": ("feed",),
+    "processes": ("desk",),
     "overrides": ("sequencer", "desk", "gateway", "executor", "feed"),
 }
 """Parameter to the roles that use it."""
@@ -61,6 +62,7 @@ def worker(
     cannot_withdraw: CannotWithdraw = False,
     shadow: Shadow = False,
     overrides: Overrides = None,
+    processes: Processes = None,
 ) -> None:
     """Run one role of live trading, to spread it over machines.
 
@@ -105,19 +107,19 @@ def worker(
             service.add_processor(role, start, cap)
         elif role == "archiver":
             service.add_archiver(lake, every_s, tuple(topics or ()))
-        _run(service, role, start)
+        _run(service, role, start, processes if role == "desk" else 1)
 
 
 def _is_book(subject: str) -> bool:
     return subject.endswith((".yaml", ".yml"))
 
 
-def _run(service: Service, role: str, start: Start) -> None:
+def _run(service: Service, role: str, start: Start, processes: int | None) -> None:
     from quorum.streams.live import ROLES
     from quorum.streams.supervision import tune_interpreter
 
     tune_interpreter()
-    service.run([each for each in ROLES if each == role], start)
+    service.run([each for each in ROLES if each == role], start, processes=processes)
 
 
 def check_options(ctx: typer.Context) -> None:

@@ -56,6 +56,9 @@ class PartStatus(msgspec.Struct, frozen=True):
         return (now if self.state == "restarting" else self.since) - self.troubled_since >= TROUBLED_S
 
 
+Included = Callable[[], tuple[dict[str, PartStatus], dict[str, str]]]
+
+
 class Health:
     """State of the worker's parts, as reported by the code that runs them. Any thread may report and query."""
 
@@ -65,6 +68,7 @@ class Health:
         self._parts: dict[str, PartStatus] = {}
         self._probes: dict[str, Callable[[], str]] = {}
         self._shown: dict[str, Callable[[], object]] = {}
+        self._included: dict[str, Included] = {}
         self._lock = threading.Lock()
 
     def starting(self, part: str) -> None:
@@ -103,6 +107,11 @@ class Health:
         with self._lock:
             self._shown[name] = value
 
+    def include(self, process: str, state: Included) -> None:
+        """Count the `state` of another process as this worker's, under `PROCESS/NAME`. It must not block."""
+        with self._lock:
+            self._included[process] = state
+
     def _set(self, part: str, state: State, detail: str = "", restarts: int = 0) -> None:
         now = self._clock()
         with self._lock:
@@ -117,27 +126,36 @@ class Health:
 
     def healthz(self) -> tuple[bool, dict[str, object]]:
         """Return the process's health and the page. A part that keeps restarting makes it unhealthy."""
-        now = self._clock()
-        with self._lock:
-            parts = dict(self._parts)
+        now, (parts, _) = self._clock(), self._with_included()
         if any(part.is_stuck(now) for part in parts.values()):
             return False, self._page("restarting", parts)
         return True, self._page("ok", parts)
 
     def readyz(self) -> tuple[bool, dict[str, object]]:
         """Return the worker's readiness and the page. It is ready if every part runs and no probe objects."""
+        parts, reasons = self.state()
+        return not reasons, self._page("not ready" if reasons else "ready", parts) | {"reasons": reasons}
+
+    def state(self) -> tuple[dict[str, PartStatus], dict[str, str]]:
+        """Return the parts, and the reasons why the worker is not ready."""
+        parts, reasons = self._with_included()
         with self._lock:
-            parts, probes = dict(self._parts), dict(self._probes)
-        reasons = {name: f"{part.state} {part.detail}".rstrip() for name, part in parts.items()}
-        reasons = {name: reason for name, reason in reasons.items() if parts[name].state != "running"}
-        for name, probe in probes.items():
-            reason = probe()
-            if reason:
-                reasons[name] = reason
+            probes = dict(self._probes)
+        reasons |= {name: f"{x.state} {x.detail}".rstrip() for name, x in parts.items() if x.state != "running"}
+        reasons |= {name: reason for name, probe in probes.items() if (reason := probe())}
         if not parts:
             reasons["worker"] = "no part has started"
-        page = self._page("not ready" if reasons else "ready", parts)
-        return not reasons, page | {"reasons": reasons}
+        return parts, reasons
+
+    def _with_included(self) -> tuple[dict[str, PartStatus], dict[str, str]]:
+        """Return the parts of all processes, and the reasons of the others."""
+        with self._lock:
+            parts, included, reasons = dict(self._parts), dict(self._included), dict[str, str]()
+        for process, state in included.items():
+            their_parts, their_reasons = state()
+            parts |= {f"{process}/{name}": part for name, part in their_parts.items()}
+            reasons |= {f"{process}/{name}": reason for name, reason in their_reasons.items()}
+        return parts, reasons
 
     def _page(self, status: str, parts: dict[str, PartStatus]) -> dict[str, object]:
         with self._lock:

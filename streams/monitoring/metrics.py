@@ -81,6 +81,21 @@ SEGMENTS = Total("quorum_archived_segments", "Segments added to the lake.", ["to
 UNARCHIVED_S = Gauge("quorum_unarchived_age_seconds", "Age of the oldest record not yet archived.", ["topic"])
 CLOCK_JUMP = Gauge("quorum_clock_jump_seconds", "How far this machine's clock is ahead of the workers' time.")
 RESTARTS = Total("quorum_part_restarts", "Restarts of the worker's parts.", ["part"])
+OF_CHILDREN: dict[str, list[prometheus.Metric]] = {}
+"""What each of the worker's other processes has last reported."""
+
+
+class AllProcesses:
+    """The metrics of the whole worker. Those of a child have the label `process`, since it restarts by itself."""
+
+    def collect(self) -> Iterable[prometheus.Metric]:
+        """Return each metric once, with the series of all processes."""
+        merged = {metric.name: metric for metric in REGISTRY.collect()}
+        for process, reported in OF_CHILDREN.copy().items():
+            for metric in (each for each in reported if each.name in merged):
+                for sample in metric.samples:
+                    merged[metric.name].add_sample(sample.name, sample.labels | {"process": process}, sample.value)
+        return merged.values()
 
 
 class SequencerMeter:

@@ -102,7 +102,7 @@ def is_allowed_host(host: str, names: Collection[str]) -> bool:
 
 
 def _metrics() -> web.Response:
-    return web.Response(body=generate_latest(metrics.REGISTRY), headers={"Content-Type": CONTENT_TYPE_LATEST})
+    return web.Response(body=generate_latest(metrics.AllProcesses()), headers={"Content-Type": CONTENT_TYPE_LATEST})
 
 
 def _answer(good: bool, page: dict[str, object]) -> web.Response:  # noqa: FBT001 - private

@@ -142,8 +142,10 @@ class Session:
         words = arguments[1:] if arguments[0] == "ops" else arguments
         name = "-".join(takewhile(str.isalpha, words[:2]))
         path = self.folder / f"{name}-{len(self._workers)}.log"
+        in_one_process = {"LOKY_MAX_CPU_COUNT": "1"} if prelude else {}  # a prelude does not reach a worker's children
+        environment = self.environment(*arguments) | in_one_process
         with path.open("wb") as log:
-            worker = subprocess.Popen(command, cwd=self.root, env=self.environment(*arguments), stdout=log, stderr=log)
+            worker = subprocess.Popen(command, cwd=self.root, env=environment, stdout=log, stderr=log)
         self._workers.append(worker)
         self._logs[worker.pid] = path
         return worker

@@ -2,16 +2,24 @@
 
 from __future__ import annotations
 
+import json
+import os
+import signal
 import time
+from contextlib import closing, suppress
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 
+from deploy.kafka.broker import free_port
+from quorum.crashes import CRASHED
 from quorum.replay.audit.run import audit
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, sample_events, write_live_book
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.nightly
 
@@ -51,3 +59,35 @@ def test_a_worker_takes_over_the_books_of_a_killed_one(kafka: Kafka, tmp_path: P
         types = session.count_types(tmp_path / book.name)
         assert sum(types[kind] for kind in ("BarClosed", "TweetPosted", "NewsPublished")) == sent
         assert types["OrderAccepted"] + types["OrderRejected"] == types["OrderRequested"] > 0
+
+
+def test_a_worker_replaces_its_killed_processes(kafka: Kafka, tmp_path: Path) -> None:
+    book, port = write_live_book(tmp_path / "alpha.yaml", "alpha"), free_port()
+    events = sample_events(book, 300)
+
+    def page(name: str) -> str:
+        with suppress(OSError), urlopen(f"http://127.0.0.1:{port}/{name}") as answer:
+            return str(answer.read().decode())
+        return ""
+
+    with closing(Session(kafka, tmp_path)) as session:
+        session.books = [tmp_path / "alpha.yaml"]
+        worker = session.start("live", "--worker=a", "--processes=5", f"--port={port}")
+        session.wait_for_clocks(book)
+        session.send_events(events, pause_s=0.005, limit=200)
+        session.wait_until_processed(book)
+        started = [json.loads(line) for line in session.log_of(worker).splitlines() if "process started" in line]
+        assert sorted(each["part"] for each in started) == ["desk", "desk.2", "executor", "sequencer"]
+        for each in started:
+            os.kill(each["pid"], signal.SIGKILL)
+        session.send_events(events)
+        session.wait_until_settled(book)
+        session.wait_for("all are ready", lambda: "desk.2/desk" in page("readyz"))
+        assert 'quorum_journal_entries_total{book="alpha",process="sequencer"}' in page("metrics")
+        worker.terminate()
+        assert worker.wait(PATIENCE_S) == CRASHED
+        export(KafkaLog(kafka), book.name, tmp_path / "run")
+    audit(tmp_path / "run")
+    types = session.count_types(tmp_path / "run")
+    assert types["BarClosed"] == 300
+    assert types["OrderAccepted"] + types["OrderRejected"] == types["OrderRequested"]

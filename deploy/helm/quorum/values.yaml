@@ -46,7 +46,7 @@ feeds: {}
 # BOOK.yaml. Add `keyCannotWithdraw: true` once you have checked that, at a venue that does not say.
 realAccounts: []
 
-# A worker uses one core at most.
+# A worker has one process here, and uses one core at most. For more, add replicas.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}

@@ -9,6 +9,7 @@
   {{- $worker := dict "args" (list $role) }}
   {{- if has $role (list "desk" "gateway" "executor") }}
     {{- $worker = dict "args" (list $role) "reads" $code "trusts" true }}
+    {{- if eq $role "desk" }}{{ $_ := set $worker "args" (list $role "--processes" "1") }}{{ end }}
   {{- else if eq $role "archiver" }}
     {{- $worker = dict "args" (list $role "--lake" $.Values.lake) }}
   {{- else if eq $role "alerts" }}

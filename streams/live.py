@@ -20,6 +20,7 @@ from typing import Any, Literal
 import faust
 from faust.exceptions import ConsumerNotStarted
 
+from quorum.collector import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import prepare_decoding
 from quorum.schemas.errors import KafkaError
@@ -68,6 +69,7 @@ def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tupl
 def run_role(kafka: Kafka, role: Role, health: Health, stopping: threading.Event, **options: Any) -> None:  # noqa: ANN401
     """Run one role in a child process. `options` are those of `Worker`."""
     tune_interpreter()
+    freeze()
     Worker(kafka, Registry(KafkaLog(kafka)), [role], health, **options).run(stopping)
 
 

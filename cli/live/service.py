@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from quorum.cli.live.process import Process
 from quorum.cli.options import one_of
+from quorum.collector import freeze
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import TOPIC_OF
@@ -71,6 +72,7 @@ class Service(Process):
                 job = Job(work, self._name, self._secrets, has_metrics=bool(self._address[0]))
                 self.parts[role + suffix] = partial(Child, role + suffix, job, self.health)
             options |= {"name": self.worker, "extra_roles": self.parts}
+            freeze()  # a full collection of all modules would stop every role for over 100 ms
             Worker(self.kafka, self.registry, own, self.health, **options).run(stopping)
 
     def run_alerts(self, routes: Path) -> None:

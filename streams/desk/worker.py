@@ -34,7 +34,7 @@ from quorum.streams.records import Record, refusal
 SNAPSHOT_EVERY_NS = 30 * NS_PER_S
 SNAPSHOT_BYTES_A_ROUND = 200_000
 """A larger state skips rounds. One with 100,000 closed trades would otherwise write over 10 GB a day."""
-SNAPSHOTS_AT_ONCE = 3
+SNAPSHOTS_AT_ONCE = 1
 """Books saved between two fetches. The rest of a round waits, because no book decides while one is saved."""
 log = getLogger("quorum.desk")
 

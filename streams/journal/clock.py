@@ -65,7 +65,7 @@ class SteadyClock:
             self._lock.release()
 
     def _advance(self) -> None:
-        at = self._uptime()
+        at, jump_before = self._uptime(), self._jump_ns
         elapsed, self._at = at - self._at, at
         self._now += elapsed
         self._latest += elapsed
@@ -78,7 +78,8 @@ class SteadyClock:
         elif self._is_lasting(ahead):
             self._follow(ahead, max(ahead, -elapsed // 2))
         self._latest = max(self._latest, self._now)
-        metrics.CLOCK_JUMP.set(self._jump_ns / NS_PER_S)
+        if self._jump_ns != jump_before:
+            metrics.CLOCK_JUMP.set(self._jump_ns / NS_PER_S)
         self._reading = self._now, at
 
     def latest(self) -> int:

@@ -43,6 +43,8 @@ BOOK_S = 0.000_25
 """Seconds that it reserves for each book with new inputs."""
 MAX_WAIT_S = 0.25
 """Maximum time from the start of one transaction to the sequencer's next turn, in seconds."""
+MAX_YIELD_S = 0.1
+"""The same, as far as slow transactions cause it. Those of a distant broker are slow on an idle machine too."""
 RECENT = 8
 """Number of transactions that show how busy the machine is."""
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
@@ -76,8 +78,9 @@ class Pace:
         with self._lock:
             self._took_s.append(took_s)
             usual_s = min(took_s, median_low(self._took_s))
-            cost_s = max(2 * usual_s - TRANSACTION_S, TRANSACTION_S + BOOK_S * books)
-            self._free_at_s = min(max(self._free_at_s, began_s) + cost_s, began_s + MAX_WAIT_S)
+            free_s = max(self._free_at_s, began_s)
+            yielded_s = min(free_s + 2 * usual_s - TRANSACTION_S, began_s + MAX_YIELD_S)
+            self._free_at_s = min(max(free_s + TRANSACTION_S + BOOK_S * books, yielded_s), began_s + MAX_WAIT_S)
             return self._free_at_s
 
 

@@ -35,10 +35,10 @@ ENDS_S = 1.0
 
 
 class _Batch:
-    """The records of one read, in order, and the position after them."""
+    """The records of one read, in order, and the positions before and after them."""
 
-    def __init__(self, records: list[tuple[Record, Head]], end: Position) -> None:
-        self._records, self.end, self.size = records, end, BATCH_BYTES
+    def __init__(self, records: list[tuple[Record, Head]], start: Position, end: Position) -> None:
+        self._records, self.start, self.end, self.size = records, start, end, BATCH_BYTES
         self._prices: dict[str, list[int]] = {}
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
@@ -213,7 +213,7 @@ class Subscription:
             records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
             if time.monotonic() > reader.fetched_at_s + ENDS_S:
                 reader.fetched_ends, reader.fetched_at_s = list(reader.inputs.ends()), time.monotonic()
-            batch = _Batch(records, reader.inputs.position)
+            batch = _Batch(records, reader.end, reader.inputs.position)
         finally:
             with self._readers.lock:
                 if batch is not None and batch.end != reader.end:
@@ -234,11 +234,10 @@ class Subscription:
             if len(records) >= MAX_RECORDS:
                 self.is_behind = True
                 break
-            records += [
-                record
-                for record, head in batch.about(instruments)
-                if record.offset >= offsets[record.topic][str(record.partition)] and is_relevant(record.topic, head)
-            ]
+            found = batch.about(instruments)
+            if not all(map(le, self._position, batch.start)):  # it has read some of these with another reader
+                found = [(x, head) for x, head in found if x.offset >= offsets[x.topic][str(x.partition)]]
+            records += [record for record, head in found if is_relevant(record.topic, head)]
             position, taken = batch.end, taken + 1
         if taken:
             self._advance(tuple(map(max, self._position, position)))

@@ -21,6 +21,8 @@ from quorum.streams.monitoring.logs import CLIENT_LOG
 ENVIRONMENT = "QUORUM_KAFKA_"
 SESSION_MS = 8_000
 """Milliseconds of silence after which a worker loses its partitions."""
+FETCH_WAIT_MS = 100
+"""Milliseconds for which a broker holds a fetch that finds no records."""
 METADATA_MS = 10_000
 """Interval in ms at which clients refresh the leaders of their partitions.
 
@@ -84,7 +86,7 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             enable_auto_commit=False,
             isolation_level="read_committed",
             auto_offset_reset="error",
-            fetch_wait_max_ms=100,
+            fetch_wait_max_ms=FETCH_WAIT_MS,
             fetch_queue_backoff_ms=5,
             queued_max_messages_kbytes=65_536,
             logger=CLIENT_LOG,

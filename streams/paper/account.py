@@ -219,6 +219,8 @@ class PaperBook:
 
     @property
     def _arrived(self) -> int:
+        if not self._orders:
+            return self.orders
         return self.orders + sum(order.seq <= self._desk_seq for _, order in self._orders.values())
 
     def drop_unexpected_orders(self, decided: Iterable[str]) -> list[str]:

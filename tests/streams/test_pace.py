@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorum.streams.journal.sequencer import BOOK_S, MAX_WAIT_S, TRANSACTION_S, Pace
+from quorum.streams.journal.sequencer import BOOK_S, MAX_WAIT_S, MAX_YIELD_S, TRANSACTION_S, Pace
 
 
 def periods_s(sequencers: int, books: int, took_s: float = 0.001) -> list[float]:
@@ -23,6 +23,10 @@ def test_busy_sequencers_share_the_time_equally(sequencers: int, books: int) -> 
 
 def test_slow_transactions_leave_nearly_half_the_time_to_others() -> None:
     assert periods_s(1, 1, took_s=0.03) == pytest.approx([0.06 - TRANSACTION_S])
+
+
+def test_a_distant_broker_hardly_slows_the_schedule_of_many_books() -> None:
+    assert max(periods_s(8, 25, took_s=0.03)) == pytest.approx(MAX_YIELD_S)
 
 
 def test_no_number_of_books_makes_inputs_wait_longer_than_the_limit() -> None:

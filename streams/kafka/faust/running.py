@@ -22,7 +22,7 @@ from mode import CrashingSupervisor
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams.kafka.faust import batches
-from quorum.streams.kafka.settings import Kafka
+from quorum.streams.kafka.settings import FETCH_WAIT_MS, Kafka
 from quorum.streams.shutdown import end_process
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped
 
@@ -45,9 +45,13 @@ class CommittedThread(AIOKafkaConsumerThread):
     def _create_worker_consumer(self, transport: Any) -> aiokafka.AIOKafkaConsumer:  # noqa: ANN401
         self.consumer.in_transaction = True
         try:
-            return super()._create_worker_consumer(transport)
+            consumer = super()._create_worker_consumer(transport)
         finally:
             self.consumer.in_transaction = False
+        # Once records have waited for 100 ms, aiokafka fetches without their partition. If the others are quiet, that
+        # takes the whole wait, which Faust fixes at 1.5 s: a short pause of an agent would become a long one.
+        consumer._fetch_max_wait_ms = FETCH_WAIT_MS  # noqa: SLF001 - Faust has no setting for it
+        return consumer
 
 
 class CommittedConsumer(Consumer):

@@ -25,7 +25,7 @@ from faust.types import TP
 from faust.types.tuples import ConsumerMessage
 
 from quorum.schemas.book.book import Book
-from quorum.schemas.topics import JOURNAL
+from quorum.schemas.topics import JOURNAL, PARTITIONS
 from quorum.streams.desk.worker import DeskPartition
 from quorum.streams.kafka.faust import running as fausthost
 from quorum.streams.kafka.faust.running import CommittedConsumer, CommittedThread
@@ -94,6 +94,8 @@ def make_app(kafka: Kafka, desk: DeskAgent, *, worker: str = "", data_dir: Path 
         kafka.name(JOURNAL), key_type=bytes, value_type=bytes, key_serializer="raw", value_serializer="raw"
     )
 
+    app.on_partitions_assigned.connect(cast("Any", desk.on_assigned), weak=True)  # receivers outlive their app
+
     @app.agent(journal, concurrency=1)
     async def decide(stream: faust.StreamT[bytes]) -> None:
         loop, ended = asyncio.get_running_loop(), threading.Event()
@@ -125,12 +127,19 @@ class DeskAgent:
         self._kafka, self._books = kafka, books
         self._publisher = Publisher(kafka, clock)
         self.partitions: dict[int, DeskPartition] = {}
+        self._elsewhere, self._outdated = set[int](), set[int]()
+        """Partitions that other desks have now, and those that they have had since this one last processed them."""
         self.is_idle = True
         """Whether no record is being processed and all resulting events have been sent; False after a failure."""
 
     def close(self) -> None:
         """Stop publishing decisions. A record in progress fails."""
         self._publisher.close()
+
+    async def on_assigned(self, _app: object, assigned: set[TP], **_: object) -> None:
+        """Note which partitions this desk has after a rebalance."""
+        self._elsewhere = set(range(PARTITIONS)) - {place.partition for place in assigned}
+        self._outdated |= self._elsewhere
 
     def process(self, partition: int, records: Iterable[JournalRecord]) -> None:
         """Process consecutive records of a journal partition."""
@@ -139,12 +148,16 @@ class DeskAgent:
         if desk is None:
             desk = self.partitions[partition] = DeskPartition(self._kafka, partition, self._books, self._publisher)
         desk.process(records)
+        if partition not in self._elsewhere:
+            self._outdated.discard(partition)
         self.is_idle = True
 
     def save(self) -> None:
         """Save every book's state, so that the next worker resumes from here even if it runs another version.
 
-        After a failed record nothing is saved, because the state may reflect events that were never published.
+        After a failed record nothing is saved, because the state may reflect events that were never published. Nor
+        is an outdated state, which would hide the one that another desk has saved.
         """
-        for desk in self.partitions.values() if self.is_idle else ():
-            desk.close()
+        for partition, desk in self.partitions.items():
+            if self.is_idle and partition not in self._outdated:
+                desk.close()

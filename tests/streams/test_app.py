@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from types import SimpleNamespace
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar
+from unittest.mock import Mock
 
 import pytest
 from faust.types import TP
@@ -37,7 +38,7 @@ async def positions(offsets: list[int]) -> tuple[list[int], list[int]]:
 
     Return, after every `TURN` records, the offset that it would commit and the number of offsets still in memory.
     """
-    app: Any = make_app(Kafka(), cast("DeskAgent", None))
+    app: Any = make_app(Kafka(), Mock())
     app.loop = asyncio.get_running_loop()
     app.finalize()
     app.topics.acks_enabled_for = lambda _: True  # as if the agent were listening
@@ -72,3 +73,19 @@ def test_transaction_markers_neither_delay_commits_nor_use_memory(steps: list[in
     committed, retained = asyncio.run(positions(offsets))
     assert committed == [offset + 1 for offset in offsets[TURN - 1 :: TURN]]
     assert not any(retained)
+
+
+def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.streams.desk.app.Publisher", Mock())
+    agent, desks = DeskAgent(Kafka()), {n: Mock() for n in range(4)}
+    agent.partitions.update(desks)
+
+    async def rebalance() -> None:
+        app: Any = make_app(Kafka(), agent)
+        for assigned, processed in (([0], 1), ([0, 1, 2], 2)):  # a record of 1 was on its way
+            await app.on_partitions_assigned.send({TP(JOURNAL, n) for n in assigned})
+            agent.process(processed, [])
+
+    asyncio.run(rebalance())
+    agent.save()
+    assert [n for n, desk in desks.items() if desk.close.called] == [0, 2]

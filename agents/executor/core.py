@@ -27,6 +27,7 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     SEND_WITHIN_NS,
+    WATCH_NS,
     Amendment,
     Backoff,
     InstrumentState,
@@ -185,7 +186,18 @@ def _changes(state: State, inst: InstrumentState) -> list[Task]:
     tasks += protection.tasks(state, inst)
     if all(task.rank is Rank.POLL for task in tasks) and not state.is_stopping:
         tasks += entries.tasks(state, inst)
+    if inst.market.is_one_sided and state.now > inst.listed_at + WATCH_NS:
+        look = m.ReadOrders(inst.market.instrument)
+        return [task._replace(what=look) if _needs_look(state, look, task) else task for task in tasks]
     return tasks
+
+
+def _needs_look(state: State, look: m.ReadOrders, task: Task) -> bool:
+    """Return whether a task depends on the owner's open orders. Only an entry waits for a list that fails."""
+    what, has_failed = task.what, _endpoint(state, look) in state.backoffs
+    if isinstance(what, list):
+        return what[0].order.role == "entry" or (what[0].order.retry_at > 0 and not has_failed)
+    return isinstance(what, Placed) and (what.order.role, what.status) == ("stop", "open") and not has_failed
 
 
 def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
@@ -199,7 +211,7 @@ def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
         yield Task(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
     for count in trades.to_count(state, inst):
         yield Task(Rank.CLARIFY, count)
-    if (inst.live or inst.forgotten) and inst.orders_at <= state.now:
+    if (inst.live or inst.forgotten or inst.blocker) and inst.orders_at <= state.now:
         yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
     if inst.opened_at and inst.trades_at <= state.now and (inst.is_stale or inst.live or inst.position):
         read = m.ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)

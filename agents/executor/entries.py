@@ -13,7 +13,7 @@ from quorum.agents.common.money import ZERO, floor_to_step, plain, to_cent, to_t
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.triggers import has_reached, level_of
 from quorum.agents.executor.log import accept, end
-from quorum.agents.executor.messages import Find, ReadQuote
+from quorum.agents.executor.messages import Find, ReadOrders, ReadQuote
 from quorum.agents.executor.protection import KEPT, covers
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -35,6 +35,7 @@ MARGIN = Decimal("1.002")
 MAX_UNRECONCILED_NS = 5 * RECONCILE_NS
 UNREADABLE = "the venue has sent an answer that is not understood"
 AGAINST_OWNER = "the account's owner holds a position on the other side, which the entry would close"
+BESIDE_OWNER = "the account's owner has an open order here, for which the venue could refuse the stop and the exit"
 
 
 def settle(state: State, inst: InstrumentState) -> None:
@@ -64,7 +65,7 @@ def _why_withdrawn(state: State, inst: InstrumentState, order: Order) -> str:
     if state.is_stopping and _stops(inst, order):
         return "the executor was stopped, and a fill would have had no stop"
     if any(placed.order is order and placed.is_steady for placed in in_the_way(inst)):
-        return "the venue takes no stop while an entry is open"
+        return BESIDE_OWNER if inst.foreign else "the venue takes no stop while an entry is open"
     return AGAINST_OWNER if _is_against_owner(inst, order) else ""
 
 
@@ -75,7 +76,7 @@ def exposed(inst: InstrumentState) -> list[Placed]:
 
 def in_the_way(inst: InstrumentState) -> list[Placed]:
     """Return the entries that must leave a one-sided market before it takes a stop."""
-    is_needed = inst.market.is_one_sided and any(cover.order.role == "stop" for cover in covers(inst))
+    is_needed = inst.market.is_one_sided and (inst.foreign or any(each.order.role == "stop" for each in covers(inst)))
     return [placed for placed in inst.live.values() if is_needed and placed.order.role == "entry"]
 
 
@@ -95,7 +96,11 @@ def lookups(state: State) -> Iterator[Task]:
     watched = (inst for inst in state.instruments.values() if inst.market.lookup_s and inst.is_reachable)
     resting = [(inst, p) for inst in watched for p in inst.live.values() if p.order.role == "entry" and p.is_steady]
     for inst, placed in resting:
-        if (every := inst.market.lookup_s * len(resting) * NS_PER_S) < POLL_NS:
+        if (every := inst.market.lookup_s * len(resting) * NS_PER_S) >= POLL_NS:
+            continue
+        if inst.market.is_one_sided:  # the list also shows the owner's orders
+            yield Task(Rank.POLL, ReadOrders(inst.market.instrument), inst.listed_at + every)
+        else:
             yield Task(Rank.POLL, Find(placed.placement), max(placed.found_at, placed.changed_at) + every)
 
 
@@ -224,6 +229,8 @@ def _ban(state: State, inst: InstrumentState, order: Order) -> str:
         return f"the venue has {inst.market.status} the instrument"
     if state.now < inst.unreadable_until:
         return UNREADABLE
+    if inst.foreign and state.now <= inst.listed_at + WATCH_NS:  # an older list is read again first
+        return BESIDE_OWNER
     for found in state.lasting:
         if found.halts or found.instrument == inst.market.instrument:
             return f"book and venue differ: {found.text}"

@@ -118,6 +118,7 @@ def obey_halts(state: State, inst: InstrumentState) -> None:
 
 def settle(state: State, inst: InstrumentState) -> None:
     """Accept stops and targets, trigger those that the venue has not, write off dust, and end finished exits."""
+    _report_blocker(state, inst)
     _reject_moves(state, inst)
     active = covers(inst)
     for cover in active:
@@ -131,6 +132,15 @@ def settle(state: State, inst: InstrumentState) -> None:
                 accept(state, order)
         elif order.role == "exit" and not inst.placed(order):
             _settle_exit(state, inst, order)
+
+
+def _report_blocker(state: State, inst: InstrumentState) -> None:
+    order = inst.blocker
+    if order and order.venue_order != inst.reported_blocker:
+        text = f"your open order {order.venue_order} ({order.side} {plain(order.quantity)}) blocks new stops and exits"
+        advice = "Cancel it at the venue now: the position may have no stop. The executor then carries on by itself."
+        report(state, Difference("stop", inst.market.instrument, text, advice, halts=False))
+    inst.reported_blocker = order.venue_order if order else ""
 
 
 def _reject_moves(state: State, inst: InstrumentState) -> None:
@@ -154,7 +164,7 @@ def _awaits_venue(inst: InstrumentState, cover: Cover) -> bool:
 def _stands_in(inst: InstrumentState, old: Order, cover: Cover) -> bool:
     """Return whether a replaced stop stays at the venue for now. Only with reduce-only may both rest at once."""
     is_replaced = cover.order.request.replaces == old.request.id and _awaits_venue(inst, cover)
-    return is_replaced and (inst.is_guarded or not inst.may_close)
+    return is_replaced and (inst.is_guarded or not inst.may_close or _is_pinned(inst))
 
 
 def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
@@ -286,7 +296,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     closer, quantity = _closer(state, inst, active)
     stops = [cover for cover in active if cover.order.role == "stop"]
     awaited = (p for p in inst.live.values() if p.may_be_lost and not inst.is_guarded)
-    is_blocked = _is_suspended(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
+    is_blocked = _is_pinned(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
     if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
         stops = [each for each in stops if not (each.order.is_triggered or _displaces(inst, closer, each.order))]
     for placed in inst.live.values():
@@ -346,7 +356,7 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
     for placed in inst.live.values():
         if placed.order.role != "entry" and placed.is_immediate:
             return placed.order, ZERO
-    if inst.has_unknown_closer or _is_suspended(inst):
+    if inst.has_unknown_closer or _is_pinned(inst):
         return None, ZERO
     wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
     for order in inst.orders.values():
@@ -360,9 +370,10 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)
 
 
-def _is_suspended(inst: InstrumentState) -> bool:
-    """Return whether a stop rests in a suspended market, where it could not be placed again."""
-    return inst.market.status == "suspended" and any(placed.order.role == "stop" for placed in inst.live.values())
+def _is_pinned(inst: InstrumentState) -> bool:
+    """Return whether a stop rests that could not be placed again."""
+    is_shut = inst.market.status == "suspended" or inst.blocker is not None
+    return is_shut and any(placed.order.role == "stop" for placed in inst.live.values())
 
 
 def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> bool:
@@ -418,7 +429,7 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
         if slices and all(placed.is_steady for placed in slices):
             smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
             grown = _tradable(inst, smallest.left + max(lacking, ZERO), cover.trigger)
-            if lacking < ZERO or grown >= smallest.left * (1 + MIN_GROWTH):
+            if lacking < ZERO or (grown >= smallest.left * (1 + MIN_GROWTH) and not _is_pinned(inst)):
                 size = _tradable(inst, max(smallest.left + lacking, ZERO), cover.trigger)
                 fits = size and smallest.order is stop and lacking <= max(_free(inst, stop.request.side), ZERO)
                 yield Task(Rank.CANCEL, smallest, instead=Amendment(stop, size, cover.trigger) if fits else None)

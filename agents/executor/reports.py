@@ -76,9 +76,10 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
     """Apply the list of open orders. One of ours that is missing from it is looked up.
 
     If lookups fail, a second list without the order stands in for them, and the trades then show what it has filled.
-    The owner's orders are ignored. One that only a lost part of the log explains may have traded once it is gone.
+    An order that only a lost part of the log explains may have traded once it is gone.
     """
     inst.orders_at, inst.listed_turn, forgotten = state.now + POLL_NS, state.turn, []
+    inst.foreign = []
     for placed in inst.live.values():
         if _should_be_listed(state, inst, placed):
             placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
@@ -92,6 +93,8 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         elif ours or sealed(state.book, listed.id) == listed.id:
             forgotten.append(listed)
             inst.client_ids[listed.venue_order] = listed.id
+        elif inst.market.is_one_sided and not _may_be_attached(inst, listed):
+            inst.foreign.append(listed)
     if any(each not in (inst.forgotten or ()) for each in forgotten):
         inst.seek()
     if forgotten != inst.forgotten:
@@ -101,6 +104,12 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         cannot_find = state.backoffs.get((Find, placed.placement.id), Backoff()).failures >= MAX_FAILURES
         if cannot_find and _should_be_listed(state, inst, placed) and 0 < placed.unlisted_at <= state.now - POLL_NS:
             _miss(state, inst, placed)
+
+
+def _may_be_attached(inst: InstrumentState, listed: OrderReport) -> bool:
+    """Return whether an order has the terms of an entry's stop. Only a lookup after the entry's fill gives its id."""
+    stops = (p.placement.attached for p in (*inst.live.values(), *inst.past.values()) if p.placement.stop_id)
+    return any((stop.side, stop.trigger_price) == (listed.side, listed.trigger_price) for stop in stops)
 
 
 def _should_be_listed(state: State, inst: InstrumentState, placed: Placed) -> bool:
@@ -186,8 +195,8 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         end(state, order, OrderRejected, refusal.reason)
         return
     inst.doubt()  # the position may be smaller than it seems
-    if inst.market.status == "suspended":  # nothing is given up for that
-        order.retry_at = state.now + RECONCILE_NS
+    if inst.market.status == "suspended" or inst.blocker:  # nothing is given up for that
+        order.retry_at = state.now + (WATCH_NS if inst.blocker else RECONCILE_NS)
     elif refusal.kind == "funds" and any(each.may_be_lost for each in inst.live.values()):
         order.retry_at = state.now + WATCH_NS  # that one may have arrived, and locks the coins
     elif placed.partner:

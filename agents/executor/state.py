@@ -296,6 +296,10 @@ class InstrumentState(Struct):
     """Whether holdings have shown what is left to close, since the start and since an order last vanished."""
     forgotten: list[OrderReport] | None = None
     """Open orders that an executor has placed and the log lacks. None until the orders are listed."""
+    foreign: list[OrderReport] = []
+    """The owner's open orders, if the market is one-sided."""
+    reported_blocker: str = ""
+    """The venue's id of the `blocker` for which an alert has been raised."""
 
     def placed(self, order: Order) -> list[Placed]:
         """Return the live placements of an order."""
@@ -353,6 +357,20 @@ class InstrumentState(Struct):
         if self.quote is None or now - self.quoted_at >= WATCH_NS:
             return None
         return self.quote.ask if side == "buy" else self.quote.bid
+
+    @property
+    def listed_at(self) -> int:
+        """When the open orders were last listed, or long ago if that list is in doubt."""
+        return self.orders_at - POLL_NS
+
+    @property
+    def blocker(self) -> OrderReport | None:
+        """An order of the owner's that keeps out the position's stop and exit: it opposes them, or locks its shares."""
+        if not (self.foreign and self.position):
+            return None
+        opposed = (order for order in self.foreign if (order.side == "buy") == (self.position > ZERO))
+        is_locked = total(order.quantity - order.filled for order in self.foreign) > abs(self.other)
+        return next(opposed, self.foreign[0] if is_locked else None)
 
     @property
     def is_listed(self) -> bool:

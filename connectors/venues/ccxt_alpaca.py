@@ -49,7 +49,7 @@ class AlpacaVenue(TableVenue):
         "any": {"symbol": "symbol"},
         "placed": {"number": "id"},
         "order": {"id": "client_order_id", "number": "id", "side": "side", "status": "status"}
-        | {"quantity": "qty|", "filled": "filled_qty"},
+        | {"quantity": "qty|", "filled": "filled_qty", "trigger": "stop_price|"},
         "trade": {"id": "id", "number": "order_id", "side": "side", "quantity": "qty", "price": "price"}
         | {"type": "type", "at": "transaction_time"},
         "quote": {"bid": "trade.p", "ask": "trade.p"},

@@ -533,6 +533,7 @@ class Alpaca(OneMarket):
         duplicate=_alpaca(40010001, "client_order_id must be unique"),
         would_trigger=_alpaca(42210000, "stop price must be less than current price"),
         funds=_alpaca(40310000, "insufficient buying power"),
+        wash=_alpaca(40310000, "potential wash trade detected. use complex orders"),
     )
 
     def authenticate(self, request: Request) -> None:
@@ -587,13 +588,11 @@ class Alpaca(OneMarket):
     def place(self, p: Row) -> Row:
         self.market(p["symbol"])
         p.setdefault("client_order_id", "")
-        if any(each.placement.side != p["side"] for each in self.engine.resting.values()):
-            raise _alpaca(42210000, "potential wash trade detected. use complex orders")
         prices = p.get("limit_price"), p.get("stop_price")
         id, closes = p["client_order_id"], p.get("position_intent") == f"{p['side']}_to_close"
         is_oto = p.get("order_class") == "oto"
         stop = dict(stop_id=f"leg-{id}", stop_price=D(p["stop_loss"]["stop_price"])) if is_oto else {}
-        self.engine.markets[self.m.instrument] = replace(self.m, locks_position=True)
+        self.engine.markets[self.m.instrument] = replace(self.m, locks_position=True, is_one_sided=True)
         return self.row(self.submit(id, p["side"], p["qty"], *prices, p["time_in_force"], closes, **stop))
 
     def lookup(self, p: Row) -> Row:

@@ -21,7 +21,9 @@ from quorum.schemas.venue import FundingReport, Holdings, Market, Placement, Quo
 from quorum.testkit.venue.account import UNIT, ZERO, Account, Order, Status
 from quorum.testkit.venue.tape import Print
 
-Why = Literal["symbol", "lot", "tick", "notional", "duplicate", "would_trigger", "would_take", "funds", "reduce_only"]
+Why = Literal[
+    "symbol", "lot", "tick", "notional", "duplicate", "would_trigger", "would_take", "funds", "reduce_only", "wash"
+]
 TAPE_LENGTH = 100_000
 
 
@@ -273,6 +275,9 @@ class Engine:
         twin = self._by_id.get(placement.id) if placement.id else None
         if twin and self.unique_ids in ("all", twin.status):
             raise RejectedError("duplicate")
+        opposed = (each.placement.instrument for each in self.resting.values() if each.placement.side != placement.side)
+        if self.markets[placement.instrument].is_one_sided and placement.instrument in opposed:
+            raise RejectedError("wash")
         if placement.trigger_price is not None:
             if self._triggers(placement) and not may_trigger:
                 raise RejectedError("would_trigger")

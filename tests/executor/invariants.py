@@ -105,10 +105,13 @@ def check_agreement(world: World) -> None:
         is_too_small = "minimum" in found.text and world.has_changed(found.key)
         assert is_too_small or _most_failed_stops(world) >= 3, f"false halt: {found.text}"
     is_halted = any(event.rule == "invariant" for event in world.written(BreakerTripped))
+    orders = world.engine.orders.values() if world.markets[world.key].is_one_sided else ()
+    blockers = [f"your open order {each.number} " for each in orders if each.placement.id.startswith("web_")]
     alerts = [
         event.text
         for event in world.written(AlertRaised)
         if event.severity == "critical" and event.key != "book" and not world.has_changed(event.key)
+        if not any(name in event.text for name in blockers)
     ]
     if is_taken:
         assert is_halted, "someone else closed the position, and the book was not halted"

@@ -10,6 +10,7 @@ from typing import Any
 
 from quorum.agents.common.money import floor_to_step, total
 from quorum.schemas.events.execution import OrderRequested, Side
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.venue import Market, Placement
 from quorum.testkit.venue.engine import RejectedError
 from tests.executor.invariants import change_of, is_foreign, owned
@@ -51,6 +52,13 @@ class Owner:
             self._rest_or_cancel(market, amount)
         elif market.status == "trading":
             self._trade(market, amount)
+
+    def heed_alerts(self) -> None:
+        """Cancel an order, but only once an alert has named it."""
+        for order in [each for each in self.engine.resting.values() if each.placement.id.startswith("web_")]:
+            alerts = self.world.written(AlertRaised) if self.world.markets[self.world.key].is_one_sided else ()
+            if any(f"your open order {order.number} " in each.text for each in alerts):
+                self.counts["blocking orders"] += self.engine.cancel(order)
 
     def _part(self, market: Market, amount: Decimal) -> Decimal:
         """Return some or all of the owner's holding, or exactly as much as the book has."""

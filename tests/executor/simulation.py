@@ -74,11 +74,10 @@ class _FreezingVenue(DirectVenue):
         super().cancel(placement, venue_order)
 
 
-def _abilities(seed: int, *, others: bool) -> dict[str, bool]:
-    """No market is like Alpaca's with `others`: the owner's open orders can keep a stop out there for any time."""
+def _abilities(seed: int) -> dict[str, bool]:
     is_able = bool(seed // len(KINDS) % 2)
     able = {"amends_stops": is_able, "attaches_stops": is_able, "has_unique_ids": is_able and seed % 3 == 0}
-    is_like_alpaca = able["has_unique_ids"] and list(KINDS)[seed % len(KINDS)] == "margin" and not others
+    is_like_alpaca = able["has_unique_ids"] and list(KINDS)[seed % len(KINDS)] == "margin"
     return able | {"locks_position": is_like_alpaca, "is_one_sided": is_like_alpaca}
 
 
@@ -100,10 +99,7 @@ class Session:
         """
         random = self.random = Random(seed)
         kind, self.clock = list(KINDS)[seed % len(KINDS)], Clock()
-        markets = [
-            market_of(kind, base, **_abilities(seed, others=others))
-            for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]
-        ]
+        markets = [market_of(kind, base, **_abilities(seed)) for base in ("BTC", "ETH")[: random.choice((1, 1, 2))]]
         savings = Decimal(random.choice((0, 50)) if markets[0].kind == "spot" else 0)
         balances = {"USDT": PLENTY / 100, "BNB": Decimal(100), "BTC": savings}
         fee_in = random.choice(("quote", "received", "BNB"))
@@ -177,6 +173,7 @@ class Session:
         assert world.driver
         world.driver.submit(Kill(self.clock.now))
         world.run(10)
+        self.owner.heed_alerts()
         world.run(80, 10)
         self._write_off_the_rest()
         check_agreement(world)
@@ -295,6 +292,7 @@ class Session:
         world, random, struck = self.world, self.random, self.wire.struck.total()
         self._move()
         self._run_standbys()
+        self.owner.heed_alerts()
         if self.owner_rate and random.random() < self.owner_rate:
             self.owner.act()
         if self._strikes("kills", 0.01):

@@ -8,16 +8,20 @@ from functools import partial
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from quorum.agents.executor.entries import BESIDE_OWNER
 from quorum.agents.executor.messages import Kill
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import Placement
+from quorum.testkit.venue.account import Order
 from tests.agents.builders import BTC
 from tests.executor.invariants import check_agreement, check_ownership
 from tests.executor.test_duties import Case, every_kind
+from tests.executor.test_moved_stops import move_stop
 
 D = Decimal
 
@@ -207,3 +211,58 @@ def test_the_desk_does_not_book_a_trade_of_others_that_would_open_a_position() -
     kill(case)
     exits = [(order.side, order.quantity) for order in case.written(OrderRequested) if order.role == "exit"]
     assert [status(case), exits] == [(2, [(2, 90)], "invariant"), [("sell", 2)]]
+
+
+def one_sided() -> Case:
+    case = Case("margin")
+    case.engine.markets[BTC] = replace(case.engine.markets[BTC], lookup_s=1)
+    return case.able(locks_position=True, is_one_sided=True)
+
+
+def owners_order(case: Case, side: Any = "buy") -> Order:
+    """Rest an order without the check for wash trades, which Alpaca skips for brackets."""
+    terms: dict[str, Any] = {"order_type": "limit", "limit_price": D(50 if side == "buy" else 150), "send_by": 0}
+    return case.engine._accept(Placement(id="web_1", instrument=BTC, side=side, quantity=D(1), **terms))
+
+
+@pytest.mark.parametrize("rests", [False, True])
+def test_nothing_is_opened_beside_an_order_that_would_keep_the_stop_out(rests: bool) -> None:
+    case = one_sided()
+    case.run(5)
+    if rests:
+        case.order(limit_price=D(99))
+    order = owners_order(case)
+    case.run(1) if rests else case.order()
+    assert (case.last().partition(" ")[2], case.engine.open_orders(), case.held()) == (BESIDE_OWNER, [order], D(0))
+    case.engine.cancel(order)
+    case.run(3)
+    case.order("second")
+    assert (case.held(), case.differences()) == (D(2), [])
+
+
+@pytest.mark.parametrize("side", ["buy", "sell"])
+def test_a_stop_that_an_order_keeps_out_raises_one_alert_and_follows_its_cancel(side: str) -> None:
+    case = one_sided()
+    case.order()
+    order = owners_order(case, side)
+    case.stop()
+    for seconds in (3, 90):
+        case.run(seconds)
+        assert case.differences() == ["stop"]
+    assert f"your open order 2 ({side} 1)" in case.written(AlertRaised)[-1].text
+    case.engine.cancel(order)
+    case.run(3)
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])
+
+
+@pytest.mark.parametrize(("change", "left"), [(Case.exit, []), (move_stop, [(2, 95)])])
+def test_no_stop_is_taken_down_that_could_not_be_placed_again(change: Callable[[Case], object], left: object) -> None:
+    case = one_sided().long()
+    case.run(3)
+    order = owners_order(case)
+    change(case)
+    case.run(30)
+    assert (case.stops(), case.differences()) == ([(2, 90)], ["stop"])
+    case.engine.cancel(order)
+    case.run(11)
+    assert (case.stops(), bool(case.held())) == (left, bool(left))

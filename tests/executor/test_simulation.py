@@ -60,7 +60,7 @@ def test_sessions_with_an_owner_and_a_changing_venue_keep_every_invariant(first:
     assert all(counts[name] for name in ("owner's trades", "owner's coins", "venue's lot size", "write-offs"))
 
 
-@pytest.mark.parametrize("seed", [347, 822, 1122, 1513, 1987, 2120, 2147])
+@pytest.mark.parametrize("seed", [347, 822, 1122, 1368, 1513, 1987, 2120, 2147])
 def test_sessions_in_which_the_owner_once_came_between_the_books_orders(seed: int) -> None:
     Session(seed, others=True).run()
 

@@ -30,6 +30,7 @@ from quorum.reports.state import BookState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.control import BacklogFound
 from quorum.schemas.events.decisions import (
     BreakerReset,
     BreakerTripped,
@@ -98,7 +99,11 @@ class Terminal:
                 if not isinstance(event, CancelRequested):
                     self._print(_line(event))
                 elif isinstance(order := timeline.get(event.order), OrderRequested) and order.role == "entry":
-                    self._print(f"{moment(event.observed_at)}  Canceling the entry in {event.key}: {event.reason}")
+                    # While the book catches up, its time is that of old prices, but the cancel goes out afterwards.
+                    at = max(
+                        [event.observed_at, *(each.until for each in timeline.up_to(event.seq, 1, (BacklogFound,)))]
+                    )
+                    self._print(f"{moment(at)}  Canceling the entry in {event.key}: {event.reason}")
             self._seq, state = max(seq, self._seq), timeline.state_at(seq)
             waits = why_not(timeline, seq, state.at + 1).instruments
             title = _title(state, health.status if health else state.status, timeline.book)

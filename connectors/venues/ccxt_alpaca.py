@@ -26,6 +26,7 @@ class AlpacaVenue(TableVenue):
 
     BURST_S = 15.0  # limits are per minute
     HAS_DERIVATIVES = False
+    HAS_PUSHES = True
     TESTNET = "set_sandbox_mode"
     CALLS: ClassVar = {
         "place": Call("traderPrivatePostV2Orders", _ORDER),
@@ -103,7 +104,10 @@ class AlpacaVenue(TableVenue):
         return next((replace(self._report(name, leg), id=placement.id) for leg in legs), None)
 
     def _load_markets(self) -> None:
-        self._listings = {each.id: {"id": each.id.partition("@")[0]} for each in self.instruments}
+        self._listings = {
+            each.id: dict.fromkeys(("id", "symbol", "base"), each.id.partition("@")[0]) | {"spot": True, "quote": "USD"}
+            for each in self.instruments
+        }
         markets = {}
         for name in self._listings:
             with suppress(ccxt.BadSymbol):

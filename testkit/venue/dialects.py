@@ -85,8 +85,12 @@ class OneMarket(Dialect):
     def rates(self, time: str, rate: str) -> list[Row]:
         return [{time: at // NS_PER_MS, rate: value} for at, value in self.engine.rates[self.m.instrument]]
 
-    def lever(self, to: str) -> Row:
-        self.position.leverage = D(to)
+    @property
+    def liquidation(self) -> Decimal | None:
+        return self.engine.account.liquidation_price(self.m)
+
+    def lever(self, to: str, mode: str = "") -> Row:
+        self.position.leverage, self.position.margin_mode = D(to), mode or self.position.margin_mode
         return {}
 
     def balances(self) -> list[tuple[str, Decimal, Decimal]]:
@@ -206,12 +210,21 @@ class Bybit(OneMarket):
     def positions(self, _: Row) -> list[Row]:
         held = self.position.quantity
         side = "Buy" if held > 0 else "Sell" if held else ""
-        return [dict(positionIdx=0, size=abs(held), side=side, leverage=self.position.leverage, liqPrice="")]
+        return [
+            dict(
+                positionIdx=0,
+                size=abs(held),
+                side=side,
+                leverage=self.position.leverage,
+                liqPrice=self.liquidation or "",
+            )
+        ]
 
     def place(self, p: Row) -> Row:
         self.market(p["symbol"])
         if self.is_spot and (p["side"], p["orderType"]) == ("Buy", "Market") and p["marketUnit"] != "baseCoin":
             raise self.malformed("marketUnit must be baseCoin")
+        self.position.margin_mode = "isolated"
         p = dict(orderLinkId="", timeInForce="GTC") | p
         prices = p.get("price"), p.get("triggerPrice")
         order = self.submit(p["orderLinkId"], p["side"], p["qty"], *prices, p["timeInForce"], p.get("reduceOnly"))
@@ -292,7 +305,10 @@ class Okx(OneMarket):
             "GET asset/currencies": ("account", lambda _: []),
             "GET account/config": ("account", lambda _: [config]),
             "GET account/balance": ("account", self.wallet),
-            "GET account/positions": ("account", lambda _: [dict(pos=self.position.quantity, posSide="net")]),
+            "GET account/positions": (
+                "account",
+                lambda _: [dict(pos=self.position.quantity, posSide="net", liqPx=self.liquidation or "")],
+            ),
             "GET account/leverage-info": ("account", lambda _: [dict(lever=self.position.leverage)]),
             "POST account/set-leverage": ("account", lambda p: [self.lever(p["lever"])]),
             "GET account/bills-archive": ("account", self.bills),
@@ -341,6 +357,7 @@ class Okx(OneMarket):
         self.market(p["instId"])
         if self.is_spot and (p["side"], p["ordType"]) == ("buy", "market") and p["tgtCcy"] != "base_ccy":
             raise self.malformed("tgtCcy must be base_ccy")
+        self.position.margin_mode = p["tdMode"]
         prices = p.get("px"), p.get("slTriggerPx")
         stops = [
             dict(stop_id=s["attachAlgoClOrdId"], stop_price=D(s["slTriggerPx"])) for s in p.get("attachAlgoOrds") or ()
@@ -429,7 +446,10 @@ class Hyperliquid(OneMarket):
             "clearinghouseState": ("account", self.state),
             "spotClearinghouseState": ("account", self.wallet),
             "userFunding": ("account", self.funding),
-            "updateLeverage": ("account", lambda p: self.lever(p["action"]["leverage"])),
+            "updateLeverage": (
+                "account",
+                lambda p: self.lever(p["action"]["leverage"], "cross" if p["action"]["isCross"] else "isolated"),
+            ),
             "order": ("place", self.place),
             "cancel": ("cancel", self.cancel),
             "cancelByCloid": ("cancel", self.cancel),
@@ -465,7 +485,9 @@ class Hyperliquid(OneMarket):
 
     def state(self, _: Row) -> Row:
         profit = self.engine.unrealized(self.m.instrument)
-        position = dict(coin=self.coin, szi=self.position.quantity, unrealizedPnl=profit, liquidationPx=None)
+        position = dict(
+            coin=self.coin, szi=self.position.quantity, unrealizedPnl=profit, liquidationPx=self.liquidation
+        )
         summary = dict(accountValue=self.engine.account.balances["USDC"] + profit)
         return dict(assetPositions=[dict(position=position)], marginSummary=summary)
 

@@ -30,6 +30,11 @@ class Stream(NamedTuple):
     """Writes a side."""
 
 
+def _alpaca(market: Market, row: Row) -> Row:
+    order = row | {"symbol": market.base, "type": "limit"}
+    return {"stream": "trade_updates", "data": {"event": "fill", "order": order}}
+
+
 def _binance(market: Market, row: Row) -> Row:
     row |= {"s": market.base + market.quote, "x": "TRADE"}
     if market.kind == "spot":
@@ -63,6 +68,16 @@ _BINANCE = Stream(
     str.upper,
 )
 STREAMS = {
+    "alpaca": Stream(
+        "trade_updates",
+        lambda asked: (
+            {"stream": "listening", "data": asked["data"]}
+            if asked["action"] == "listen"
+            else {"stream": "authorization", "data": {"status": "authorized"}}
+        ),
+        "execution_id id side filled_qty filled_avg_price",
+        _alpaca,
+    ),
     "binance": _BINANCE,
     "binanceusdm": _BINANCE._replace(subscription=""),
     "bybit": Stream(

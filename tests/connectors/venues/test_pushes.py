@@ -69,6 +69,7 @@ def test_a_push_from_the_test_data_of_others_names_its_instrument(name: str, pat
 @pytest.mark.parametrize(
     ("name", "word"),
     [
+        ("alpaca", "paper-api"),
         ("binance", "demo"),
         ("binanceusdm", "demo|binancefuture"),
         ("bybit", "demo"),
@@ -92,3 +93,10 @@ def test_a_testnets_key_goes_to_the_testnets_websocket(name: str, word: str) -> 
         venue.listen(Semaphore(), stopping)
         venue.close()
     assert all(any(each in url for each in word.split("|")) for url in asked), asked
+
+
+def test_alpaca_pushes_the_fill_of_a_stock_although_ccxt_lists_none() -> None:
+    with RIGS["alpaca"]() as rig, rig.listening():
+        rig.place(rig.order())
+        rig.await_push()
+        assert rig.venue.pushed() == (rig.instrument,)

@@ -184,3 +184,13 @@ def test_an_unmatched_order_at_hyperliquid_expires_and_is_not_refused(is_listed:
         rig.dialect.answer = Mock(side_effect=[placed, Response(200, found if is_listed else {"status": "unknownOid"})])
         report = rig.place(order)
         assert (report.status, report.filled, report.venue_order) == ("expired", Decimal(0), "7" * is_listed)
+
+
+@pytest.mark.parametrize("name", ["bybit", "okx", "hyperliquid"])
+def test_an_isolated_position_is_liquidated_when_its_own_margin_is_gone(name: str) -> None:
+    with RIGS[name]() as rig:
+        rig.venue.prepare(rig.venue.instruments[0])
+        rig.place(rig.order())
+        assert round(rig.venue.holdings().liquidation_prices[rig.instrument]) == 4017  # 5001 * (1 - 1 / 5) / 0.996
+        rig.move(4016)
+        assert not rig.engine.position(rig.instrument)

@@ -6,6 +6,9 @@ strikes the request that places the stop. Without the log, the worse of two fill
 gone, and one ten minutes later. A push takes 50 ms too, and finds the executor idle for its longest time. With
 `--polling` the WebSockets are down, as they always are for the market entry, where a push would race the answer.
 
+`rate_limit` refuses every request for 3 s, which are included. A `hanging` request gets no answer on an open
+connection, and costs the real time until the adapter gives up.
+
 An entry that carries its stop fills only in part, since a complete fill would leave no gap. Where the first fill ends
 the entry, as at Alpaca, the fill after ten minutes has a session of its own.
 """
@@ -27,7 +30,7 @@ from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement
 from tests.executor.world import KilledError, World
 
-CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before")
+CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before", "hanging")
 REQUEST_S, GIVE_UP_S = 0.05, 300
 
 
@@ -91,7 +94,9 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
             until(rig, work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
             if limit:
                 fill(rig, quantity, is_pushed=bool(has_pushes))
-            if case in CASES[3:]:
+            if case == "hanging":
+                rig.hang_next_stop(is_timed=True)
+            elif case in CASES[3:]:
                 rig.faults.inject(cast("Fault", case), "place")
             if not until(rig, work, lambda: is_covered(rig)):
                 return None

@@ -75,6 +75,7 @@ def bridge(mt5: Any, token: str, options: argparse.Namespace) -> HTTPServer:  # 
 
         def do_POST(self) -> None:
             body = self.rfile.read(min(abs(int(self.headers.get("Content-Length", 0))), 1 << 16))
+            self.handle_expect_100()  # a receipt, by which the executor tells a slow broker from a lost request
             if hmac.compare_digest(self.headers.get("Authorization", "").encode(), f"Bearer {token}".encode()):
                 status, answer = call(mt5, options.login, self.path.rpartition("/")[2], json.loads(body))
             else:

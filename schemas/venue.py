@@ -55,7 +55,7 @@ class Market(Record, frozen=True, kw_only=True):
     Nothing can be asked about a delisted one."""
     in_flight_s: int = IN_FLIGHT_S
     """Time after which a request that was sent can no longer take effect, and an order that exists is visible."""
-    lookup_s: int = 0
+    lookup_s: float = 0
     """Interval at which the rate limit lets the account look up one resting entry; 0 if it has no room for that."""
 
     @property
@@ -96,6 +96,8 @@ class Placement(Record, frozen=True, kw_only=True):
     """Client order id and trigger of the stop that is attached to an entry."""
     parent: str = ""
     """Of an attached stop: the client order id of its entry. Alpaca knows it by nothing else."""
+    is_repeatable: bool = False
+    """Whether it is a stop whose answer need not be waited for, since a second one could do no harm."""
     send_by: int
     """The adapter must not send it later, by the local clock, and passes the limit on if the venue takes one."""
 

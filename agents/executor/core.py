@@ -242,13 +242,15 @@ def _place(state: State, drafts: list[Draft]) -> m.Place:
     names = [sealed(state.book, derived_id(d.order.request.id, "placement", d.order.placements)) for d in drafts]
     order = drafts[0].order
     inst = state.instruments[order.request.instrument]
+    is_alone = all(each.order.lot == order.lot and each.status != "sent" for each in inst.live.values())
+    is_repeatable = drafts[0].order_type == "stop" and inst.may_repeat_stop and is_alone and not order.unplaced
     if state.cut_off_at:
         series = unlogged.own_series(state, inst, order)
         names, order.unsought = [order.unlogged_id(state.book, series)], [series]
     for draft, name, partner in zip(drafts, names, reversed(names), strict=True):
         send_by = min(state.now + SEND_WITHIN_NS, draft.order.place_by)
         log.start(state, draft, name, send_by, "" if partner == name else partner)
-    return m.Place(tuple(inst.live[name].placement for name in names))
+    return m.Place(tuple(replace(inst.live[name].placement, is_repeatable=is_repeatable) for name in names))
 
 
 def _cancel(state: State, placed: Placed) -> m.Cancel:
@@ -337,9 +339,11 @@ def _pace(state: State, command: m.Command, result: object) -> None:
             waits = [(state.backoffs.setdefault(endpoint, Backoff()), 2)]
             if isinstance(result, Refusal) or not state.is_known_to_fail(command):
                 waits.append((state.pause, 1))
+            has_waited = isinstance(command, m.Place) and isinstance(result, m.Failure)  # a timeout is pause enough
+            since = state.asked_at if has_waited else now
             for backoff, factor in waits:
                 wait_s = max(factor * PAUSES_S[min(backoff.failures, len(PAUSES_S) - 1)], asked_s)
-                backoff.failures, backoff.until = backoff.failures + 1, now + int(wait_s * NS_PER_S)
+                backoff.failures, backoff.until = backoff.failures + 1, since + int(wait_s * NS_PER_S)
             return
     state.pause.failures = 0
     state.backoffs.pop(endpoint, None)

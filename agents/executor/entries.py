@@ -96,7 +96,7 @@ def lookups(state: State) -> Iterator[Task]:
     watched = (inst for inst in state.instruments.values() if inst.market.lookup_s and inst.is_reachable)
     resting = [(inst, p) for inst in watched for p in inst.live.values() if p.order.role == "entry" and p.is_steady]
     for inst, placed in resting:
-        if (every := inst.market.lookup_s * len(resting) * NS_PER_S) >= POLL_NS:
+        if (every := int(inst.market.lookup_s * len(resting) * NS_PER_S)) >= POLL_NS:
             continue
         if inst.market.is_one_sided:  # the list also shows the owner's orders
             yield Task(Rank.POLL, ReadOrders(inst.market.instrument), inst.listed_at + every)

@@ -295,7 +295,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     active = covers(inst)
     closer, quantity = _closer(state, inst, active)
     stops = [cover for cover in active if cover.order.role == "stop"]
-    awaited = (p for p in inst.live.values() if p.may_be_lost and not inst.is_guarded)
+    awaited = (p for p in inst.live.values() if p.may_be_lost and not (inst.is_guarded or inst.may_repeat_stop))
     is_blocked = _is_pinned(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
     if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
         stops = [each for each in stops if not (each.order.is_triggered or _displaces(inst, closer, each.order))]
@@ -397,7 +397,8 @@ def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
         return quantity <= _free(inst, side) or _may_overlap(inst, closer)
     spares_no_lot = closer.role == "exit" or inst.closable(side) - quantity < inst.market.lot_size
     is_stuck = all(p.may_be_lost or (p.status == "canceling" and p.cancels >= MAX_CANCELS) for p in in_the_way)
-    return inst.is_guarded and spares_no_lot and is_stuck
+    is_harmless = inst.is_guarded or (inst.may_repeat_stop and all(placed.may_be_lost for placed in in_the_way))
+    return is_harmless and spares_no_lot and is_stuck
 
 
 def _closing(inst: InstrumentState, side: Side) -> list[Placed]:
@@ -417,7 +418,7 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
     if inst.may_repeat_stop:  # one that may be lost is not waited for; if it turns up, one goes
-        leaving += [p for p in slices if p.order is stop and p.may_be_lost][:1]
+        leaving += [p for p in slices if p.may_be_lost and p not in leaving][:1]
     yield from _repairs(state, inst, cover)
     slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)

@@ -75,7 +75,7 @@ class Client:
         self._statuses: list[int | None] = []
         """Of the request that carried the order and of any after it. None: no readable response."""
         self._paid_until = self._barred_until = 0
-        self._is_urgent = False
+        self._is_urgent, self._timeout_s = False, 0.0
         self.status: int | None = None
         """HTTP status of the last request; None if it got no response."""
         self.answer = ""
@@ -92,9 +92,12 @@ class Client:
             self._is_urgent = False
 
     @contextmanager
-    def placing(self, placements: Sequence[Placement]) -> Iterator[None]:
-        """Within the block, send nothing after `send_by` and no order without its client id."""
-        self._placing, self._statuses = placements, []
+    def placing(self, placements: Sequence[Placement], timeout_s: float) -> Iterator[None]:
+        """Within the block, send nothing after `send_by` and no order without its client id.
+
+        Unless it is 0, `timeout_s` limits the wait for the order's answer, though not for a connection.
+        """
+        self._placing, self._statuses, self._timeout_s = placements, [], timeout_s
         try:
             with self.urgently():
                 yield
@@ -179,6 +182,7 @@ class Client:
             raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
         if is_order and not self._statuses:
             self._statuses.append(None)
+            more["timeout"] = more["timeout"], self._timeout_s or more["timeout"]
         url = self.address(url)
         response = self._transmit(method, url, allow_redirects=False, **more)
         body = response.content.decode(errors="replace")

@@ -25,7 +25,7 @@ from msgspec.structs import replace
 from quorum.connectors.venues.ccxt_client import Client, exact
 from quorum.connectors.venues.ccxt_pushes import follow, streaming
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import Venue
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
@@ -91,7 +91,7 @@ class CcxtVenue(Venue):
         url: str | None = None,
         clock: Callable[[], int] = time.time_ns,
     ) -> None:
-        self.instruments, self._clock = instruments, clock
+        self.instruments, self._clock, self.patience_s = instruments, clock, PATIENCE_S
         is_spot = all(instrument.kind == "spot" for instrument in instruments)
         self._is_spot, self._is_testnet = is_spot, account.testnet
         options = {"defaultType": "spot" if is_spot else "swap", **self.OPTIONS}
@@ -144,7 +144,7 @@ class CcxtVenue(Venue):
             return Refusal(kind="busy", reason=str(error))
         if problem := market.objection(placements):  # ccxt would round without saying so
             return Refusal(kind="invalid", reason=problem)
-        with self._client.placing(placements):
+        with self._client.placing(placements, self.patience_s if placements[0].is_repeatable else 0):
             try:
                 return self._place(placements)
             except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything

@@ -17,7 +17,7 @@ from ib_async import Contract, ExecutionFilter, Order
 from ib_async.util import UNSET_DOUBLE
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import Venue, reads_strictly
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue, reads_strictly
 from quorum.connectors.venues.tws import Messages, Tws
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import Account
@@ -83,7 +83,7 @@ class IbVenue(Venue):
         if missing := [each.id for each in instruments if each.id not in account.contracts]:
             raise VenueError(f"{missing[0]} has no contract at IB; add it to `contracts` of its account")
         self._account, self.instruments, self._clock = account, instruments, clock
-        self._number = credentials.key
+        self._number, self.patience_s = credentials.key, PATIENCE_S
         if account.testnet and self._number and not self._number.startswith(PAPER_PREFIX):
             raise VenueError(f"ib: `testnet` needs a paper account, whose number begins with {PAPER_PREFIX}")
         self._free_id = 0
@@ -118,7 +118,7 @@ class IbVenue(Venue):
                 multiplier=_decimal(details.contract.multiplier or 1),
                 has_oco=True,
                 has_unique_ids=True,
-                lookup_s=1,
+                lookup_s=0.5,
             )
             for instrument, details in self._details.items()
         ]
@@ -343,6 +343,7 @@ class IbVenue(Venue):
         client.updateReqId(self._free_id)
         oldest = placement.send_by - NS_PER_MIN
         self._order_ids = {each: number for each, number in self._order_ids.items() if each.send_by > oldest}
+        is_first_stop = placement.order_type == "stop" and placement not in self._order_ids
         order_id = self._order_ids.setdefault(placement, client.getReqId())
         contract = self._details[placement.instrument].contract
         order = Order(
@@ -360,6 +361,8 @@ class IbVenue(Venue):
         )
         self._free_id = max(self._free_id, order_id + 1)
         client.placeOrder(order_id, contract, order)
+        if is_first_stop:  # once TWS has it, IB may take its time
+            self._tws.flush(self.patience_s)
 
         def outcomes(messages: Messages) -> list[OrderReport | Refusal]:
             refusals = [

@@ -18,13 +18,14 @@ from contextlib import closing
 from decimal import Decimal
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from select import select
 from typing import Any, Literal
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import Venue, reads_strictly
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue, reads_strictly
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
@@ -88,7 +89,7 @@ class MetaTraderVenue(Venue):
         if not credentials.key:
             raise VenueError(f"the bridge's token is missing: set QUORUM_VENUE_{account.name.upper()}_KEY")
         self._url, self._token, self._clock = urlsplit(url or BRIDGE_URL), credentials.key, clock
-        self.instruments = instruments
+        self.instruments, self.patience_s = instruments, PATIENCE_S
         self._names = {_symbol(each.id): each.id for each in instruments}
         self.last_answer: list[object] = []
         """The last two results, newest first: most calls need two."""
@@ -133,7 +134,7 @@ class MetaTraderVenue(Venue):
                     status="suspended" if info["trade_mode"] == DISABLED else "trading",
                     has_unique_ids=self._sends_once,
                     in_flight_s=IN_FLIGHT_S,
-                    lookup_s=1,
+                    lookup_s=0.5,
                 )
             )
         return found
@@ -161,7 +162,8 @@ class MetaTraderVenue(Venue):
         if isinstance(request, Refusal):
             return request
         send_by_ms = placement.send_by // NS_PER_MS + self._skew_ms
-        status, answer = self._post("order_send", {"args": [request], "send_by_ms": send_by_ms})
+        body = {"args": [request], "send_by_ms": send_by_ms}
+        status, answer = self._post("order_send", body, is_urgent=placement.order_type == "stop" and self._sends_once)
         result, error = answer.get("result"), answer.get("error")
         if status != HTTPStatus.OK:
             return Refusal(kind=BRIDGE_REFUSALS.get(status, "busy"), reason=str(error))
@@ -295,7 +297,7 @@ class MetaTraderVenue(Venue):
             raise VenueError(f"MetaTrader's {function} failed: {answer.get('error')}")
         return answer["result"]
 
-    def _post(self, function: str, body: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+    def _post(self, function: str, body: dict[str, Any], *, is_urgent: bool = False) -> tuple[int, dict[str, Any]]:
         """Return the bridge's own answer. `http.client` neither retries, nor follows redirects, nor uses proxies."""
         connect = HTTPSConnection if self._url.scheme == "https" else HTTPConnection
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
@@ -304,6 +306,8 @@ class MetaTraderVenue(Venue):
                 connection.request(
                     "POST", f"{self._url.path.rstrip('/')}/mt5/{function}", json.dumps(body).encode(), headers
                 )
+                if is_urgent and not select([connection.sock], [], [], self.patience_s)[0]:
+                    raise TimeoutError("no receipt")  # after its `100 Continue`, the broker may take its time
                 with connection.getresponse() as response:
                     # 15 digits drop the noise of binary sums, as in a volume of 0.30000000000000004.
                     answer = json.load(response, parse_float=lambda text: Decimal(f"{float(text):.15g}"))

@@ -24,6 +24,8 @@ from quorum.schemas.venue import (
 )
 
 MAX_ANSWER_CHARS = 2_000
+PATIENCE_S = 1.0
+"""Time after which a stop's request counts as hanging, so that the executor can look it up and repeat it."""
 T = TypeVar("T")
 
 

@@ -83,15 +83,19 @@ class Tws:
         self._inbox.messages = {}
         return self._client
 
-    def flush(self) -> Messages:
+    def flush(self, timeout_s: float = TIMEOUT_S) -> Messages:
         """Make one round trip, and return the messages since `begin`."""
         self._inbox.messages.pop("nextValidId", None)
         if self._client.isReady():
             self._client.reqIds(1)
-        return self.answer("nextValidId")
+        return self.answer("nextValidId", timeout_s=timeout_s)
 
     def answer(
-        self, end: str, request: int = NO_REQUEST, is_enough: Callable[[Messages], bool] = lambda _: False
+        self,
+        end: str,
+        request: int = NO_REQUEST,
+        is_enough: Callable[[Messages], bool] = lambda _: False,
+        timeout_s: float = TIMEOUT_S,
     ) -> Messages:
         """Wait for the message that ends the answer to a query, or until enough of the answer has come."""
 
@@ -105,14 +109,14 @@ class Tws:
                 request == NO_REQUEST or each[0] == request for each in messages.get(end, ())
             )
 
-        return self.wait(has_ended)
+        return self.wait(has_ended, timeout_s)
 
-    def wait(self, is_complete: Callable[[Messages], bool]) -> Messages:
+    def wait(self, is_complete: Callable[[Messages], bool], timeout_s: float = TIMEOUT_S) -> Messages:
         """Return the messages since `begin` once they are complete. A failure drops the connection, so that a late
         answer cannot be taken for the next one.
         """
         try:
-            self._runner.run(self._receive(is_complete))
+            self._runner.run(self._receive(is_complete, timeout_s))
         except VenueError:
             self._disconnect()
             raise
@@ -124,9 +128,9 @@ class Tws:
         self._runner.close()
         self._runner = asyncio.Runner(loop_factory=asyncio.new_event_loop)
 
-    async def _receive(self, is_complete: Callable[[Messages], bool]) -> None:
+    async def _receive(self, is_complete: Callable[[Messages], bool], timeout_s: float) -> None:
         try:
-            async with asyncio.timeout(TIMEOUT_S):
+            async with asyncio.timeout(timeout_s):
                 while not is_complete(self._inbox.messages):
                     self._inbox.changed.clear()
                     if not self._client.isReady():
@@ -134,7 +138,7 @@ class Tws:
                     await self._inbox.changed.wait()
         except TimeoutError:
             said = "".join(f"; it said: {each[2]}" for each in self._inbox.messages.get("error", [])[-1:])
-            raise VenueError(f"{self._name} did not answer within {TIMEOUT_S:g} s{said}") from None
+            raise VenueError(f"{self._name} did not answer within {timeout_s:g} s{said}") from None
         if not self._client.isReady():
             raise VenueError(f"{self._name} closed the connection")
 

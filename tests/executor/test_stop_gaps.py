@@ -196,17 +196,35 @@ def test_a_stop_that_locks_the_coins_unseen_closes_nothing() -> None:
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
 
 
-@pytest.mark.parametrize(("kind", "left"), [("spot", [(2, 90)]), ("perpetual", [])])
-def test_an_exit_takes_the_repeated_stop_down_only_when_it_can_trade(kind: str, left: list[tuple[int, int]]) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["binance", "hyperliquid", "alpaca", "ib", "metatrader"])
+def test_a_stop_whose_request_hangs_is_repeated_without_a_pause(name: str) -> None:
+    with RIGS[name]() as rig:
+        world = World(rig.engine, rig.venue, rig.wait)
+        world.run(1)
+        world.want("long", max_quantity=D(2), stop_price=4900.0, limit_price=4950.0)
+        world.run(1)
+        rig.move(4940, depth=1)
+        rig.hang_next_stop(is_timed=False)
+        world.execute()
+        assert world.driver
+        assert world.driver.failure
+        assert is_protected(world, world.key)
+        world.run(30, 10)
+        check_agreement(world)
+
+
+@pytest.mark.parametrize("kind", ["spot", "spot with OCO", "perpetual"])
+@pytest.mark.parametrize("moves", [False, True])
+def test_a_lost_stop_holds_up_neither_an_exit_nor_a_move(kind: str, moves: bool) -> None:
     case = Case(kind)
     case.order()
     case.faults.inject("lost_before", "place")
     case.stop()
     case.run(1)
-    case.exit()
-    assert (case.stops(), bool(case.held())) == (left, bool(left))
+    move_stop(case) if moves else case.exit()
+    assert (case.stops(), case.held()) == (([(2, 95)], D(2)) if moves else ([], D(0)))
     assert_logged(case)
-    assert not case.held()
 
 
 @pytest.mark.slow

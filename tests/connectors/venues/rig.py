@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from decimal import Decimal
 from functools import partial
-from threading import Semaphore
+from threading import Event, Semaphore
 from typing import Any
 
 from msgspec.structs import replace
@@ -16,7 +17,7 @@ from quorum.connectors.venues.ccxt_venue import CcxtVenue
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.ib import IbVenue
 from quorum.connectors.venues.metatrader import MetaTraderVenue
-from quorum.connectors.venues.protocol import Venue
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.account import Account, IbContract
 from quorum.schemas.book.instrument import Instrument
@@ -24,7 +25,7 @@ from quorum.schemas.venue import Market, OrderReport, Placement, Refusal
 from quorum.streams.supervision import Threads
 from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
-from quorum.testkit.venue.faults import Faults
+from quorum.testkit.venue.faults import Call, FaultError, Faults
 from quorum.testkit.venue.metatrader import MetaTrader
 from quorum.testkit.venue.pushes import Pushes, pushes_at
 from quorum.testkit.venue.server import Dialect, serve
@@ -71,6 +72,35 @@ class Rig:
     dialect: Any = None
     pushes: Pushes | None = None
     placed: int = 0
+
+    def __post_init__(self) -> None:
+        vars(self.venue)["patience_s"] = 60  # a busy machine is no fault of the venue's
+
+    def hang_next_stop(self, *, is_timed: bool) -> None:
+        """Leave the next order unanswered until the adapter gives up. If `is_timed`, the clock follows the real one."""
+
+        def run(call: Call, action: Callable[[], object]) -> object:
+            if call != "place":
+                return usual(call, action)
+            started.append(time.monotonic())
+            if given_up.wait(None if is_timed else 9):  # a test's adapter must not wait for its usual timeout
+                raise FaultError("lost")
+            return usual(call, action)
+
+        def place(placements: Sequence[Placement]) -> object:
+            del vars(self.venue)["place"]
+            try:
+                return self.venue.place(placements)
+            finally:
+                wait_for(lambda: started)
+                vars(self.faults)["run"] = usual
+                self.__post_init__()
+                given_up.set()
+                self.wait(time.monotonic() - started[0] if is_timed else PATIENCE_S)
+
+        usual, given_up, started = self.faults.run, Event(), list[float]()
+        vars(self.faults)["run"] = run
+        vars(self.venue).update(place=place, patience_s=PATIENCE_S if is_timed else 0.01)
 
     @contextmanager
     def listening(self) -> Iterator[bool]:

@@ -10,7 +10,8 @@ gone, and one ten minutes later. A push takes 50 ms too, and finds the executor 
 connection, and costs the real time until the adapter gives up.
 
 An entry that carries its stop fills only in part, since a complete fill would leave no gap. Where the first fill ends
-the entry, as at Alpaca, the fill after ten minutes has a session of its own.
+the entry, as at Alpaca, the fill after ten minutes has a session of its own. At IB and MetaTrader there is none, since
+the executor has canceled the entry by then.
 """
 
 from __future__ import annotations
@@ -90,6 +91,8 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
             rig.wait(wait_s)
             while work():
                 pass
+            if wait_s and market.has_fence and engine.orders[1].status == "canceled":
+                break
             calls.clear()
             until(rig, work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
             if limit:

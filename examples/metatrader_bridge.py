@@ -31,8 +31,10 @@ FUNCTIONS = {
 MIN_TOKEN_CHARS = 16
 QUIET_S = 10
 """Wait at the start, until the deadline of every order that an earlier bridge has passed on is over."""
-passed_on: set[int] = set()
-"""Magic numbers of the orders so far. The executor repeats a stop that gets no answer, and two could both trade."""
+passed_on: set[str] = set()
+"""Names of the orders so far. The executor repeats a stop that gets no answer, and two could both trade."""
+alone: set[str] = set()
+"""The session that has sent the last order, unless another has called since. Only it may send one without its log."""
 
 
 def plain(value: Any) -> Any:  # noqa: ANN401
@@ -54,12 +56,16 @@ def call(mt5: Any, login: int, function: str, body: dict[str, Any]) -> tuple[int
     # Offline, the terminal lists outdated orders. And a person can switch it to another account at any time.
     if not (terminal and terminal["connected"] and account and account["login"] == login):
         return 409, {"error": f"the terminal is not connected to account {login}"}
+    alone.intersection_update({body.get("session")})
     if "send_by_ms" in body:
         if time.time() * 1000 > body["send_by_ms"]:
             return 410, {"error": "the request came too late"}
-        if (magic := body["args"][0]["magic"]) in passed_on:
+        if body["once"] in passed_on:
             return 423, {"error": "this order has been sent before"}
-        passed_on.add(magic)
+        if body["unlogged"] and not alone:
+            return 409, {"error": "another executor may have taken over"}
+        passed_on.add(body["once"])
+        alone.add(body["session"])
     try:
         result = getattr(mt5, function)(*body["args"])
     except OSError as error:  # any other status would mean that no order exists
@@ -86,7 +92,7 @@ def bridge(mt5: Any, token: str, options: argparse.Namespace) -> HTTPServer:  # 
             self.send_response(status)
             self.send_header("Content-Type", "application/json")
             self.end_headers()
-            self.wfile.write(json.dumps(answer | clock | {"sends_once": True}).encode())
+            self.wfile.write(json.dumps(answer | clock | {"guards": True}).encode())
 
     return HTTPServer(("127.0.0.1", options.port), Handler)
 

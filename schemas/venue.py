@@ -44,6 +44,8 @@ class Market(Record, frozen=True, kw_only=True):
     """Whether closing orders lock the position, as on spot, so that it refuses one for more than is left."""
     has_unique_ids: bool = False
     """Whether a placement that one process sends twice before its `send_by` makes one order at most."""
+    has_fence: bool = False
+    """Whether an unlogged stop is refused if another executor may have used the account since the last logged order."""
     amends_stops: bool = False
     """Whether a resting stop can get another quantity and trigger, and keeps its ids."""
     attaches_stops: bool = False
@@ -62,6 +64,11 @@ class Market(Record, frozen=True, kw_only=True):
     def has_harmless_stops(self) -> bool:
         """Whether stops rest at the venue, and can only close what the account holds."""
         return self.has_stops and (self.has_reduce_only or self.locks_position or self.kind == "spot")
+
+    @property
+    def has_unlogged_stops(self) -> bool:
+        """Whether an executor may place stops here while it has no log."""
+        return self.has_harmless_stops or self.has_fence
 
     def objection(self, placements: Sequence[Placement]) -> str:
         """Return why an order, or the two of an OCO pair, cannot be sent as they are; empty if they can."""
@@ -96,6 +103,8 @@ class Placement(Record, frozen=True, kw_only=True):
     """Client order id and trigger of the stop that is attached to an entry."""
     parent: str = ""
     """Of an attached stop: the client order id of its entry. Alpaca knows it by nothing else."""
+    is_unlogged: bool = False
+    """Whether it is a stop that is sent before it is recorded."""
     is_repeatable: bool = False
     """Whether it is a stop whose answer need not be waited for, since a second one could do no harm."""
     send_by: int

@@ -201,7 +201,7 @@ def _needs_look(state: State, look: m.ReadOrders, task: Task) -> bool:
 
 
 def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
-    yield from (Task(Rank.PROTECT, lookup) for lookup in unlogged.lookups(state, inst))
+    yield from (Task(Rank.PROTECT, each, unlogged.sought_from(state, inst)) for each in unlogged.lookups(state, inst))
     for placed in inst.live.values():
         if placed.find_at <= state.now:
             yield Task(Rank.CLARIFY, m.Find(placed.placement), placed.find_at)

@@ -272,6 +272,7 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
         stop_id=stop.attached_id(state.book) if stop else "",
         stop_price=event.stop_price,
         parent=next((each.placement.id for each in earlier if each.placement.stop_id == event.id), ""),
+        is_unlogged=order.is_unlogged(event.id),
         send_by=event.send_by,
     )
     inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)

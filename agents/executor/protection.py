@@ -426,7 +426,8 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
         return  # a stop in an older, finer lot size stays
     lacking = min(lacking, inst.market.max_quantity or lacking)
     most = MAX_SLICES if stop.lot in inst.orders else MAX_SLICES + 1
-    if lacking < ZERO or len(slices) >= most or not _tradable(inst, lacking, cover.trigger):
+    is_full = len(slices) >= most and not (state.cut_off_at and inst.market.has_fence)
+    if lacking < ZERO or is_full or not _tradable(inst, lacking, cover.trigger):
         if slices and all(placed.is_steady for placed in slices):
             smallest = min(slices, key=lambda placed: (placed.cancel_at == NEVER, placed.left))
             grown = _tradable(inst, smallest.left + max(lacking, ZERO), cover.trigger)

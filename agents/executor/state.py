@@ -320,7 +320,7 @@ class InstrumentState(Struct):
 
     def seek(self) -> None:
         """Have unlogged stops looked up, in each stop order's first series and in every other that has been seen."""
-        for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_harmless_stops):
+        for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_unlogged_stops):
             seen = map(series_of, filter(stop.is_unlogged, (*self.client_ids.values(), *self.unrecorded)))
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged, *seen)))
 

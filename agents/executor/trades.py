@@ -140,7 +140,7 @@ def _needs_client_id(state: State, inst: InstrumentState, seen: Sighting) -> boo
     trade, may_be_forgotten_until = seen.trade, state.started_at + inst.market.in_flight_s * NS_PER_S
     is_unknown = trade.venue_order not in inst.client_ids and _placement_of(inst, trade) is None
     has_stop = any(order.role == "stop" and order.request.side == trade.side for order in inst.orders.values())
-    may_be_unlogged = has_stop and inst.market.has_harmless_stops
+    may_be_unlogged = has_stop and inst.market.has_unlogged_stops
     return is_unknown and (may_be_unlogged or trade.at <= may_be_forgotten_until) and _is_recent(state, inst, seen)
 
 

@@ -7,6 +7,9 @@ the other. Venues forget canceled orders, so the search goes on while an open or
 
 For the same reason, no lookup proves that an id is free, so two executors never share a series of ids. The first series
 belongs to the one that placed the entry. That of a successor becomes known through an open order or a trade.
+
+At a broker, a stop too many would open a position, so its terminal is the fence. Only the first series is used there,
+and no stop is canceled, since the fence may close before the next one is placed.
 """
 
 from __future__ import annotations
@@ -41,8 +44,13 @@ from quorum.schemas.venue import OrderReport, Placement
 
 def is_needed(state: State) -> bool:
     """Return whether there is something to do without the log, or soon may be."""
-    instruments = state.instruments.values()
-    return any(_may_lack_stop(inst) if inst.takes_unlogged_stops else entries.exposed(inst) for inst in instruments)
+    return any(
+        _may_lack_stop(inst) if _may_place(inst) else entries.exposed(inst) for inst in state.instruments.values()
+    )
+
+
+def _may_place(inst: InstrumentState) -> bool:
+    return inst.takes_unlogged_stops or (inst.market.has_fence and inst.market.status == "trading")
 
 
 def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> State:
@@ -74,15 +82,17 @@ def _may_lack_stop(inst: InstrumentState) -> bool:
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     """Yield the steps that bring each stop to its quantity. Just before each, open orders and trades are read.
 
-    An entry is canceled if it keeps a stop out, or if its fills would get none and the outage lasts.
+    An entry is canceled if it keeps a stop out, or if its fills might get none and the outage lasts.
     """
-    if not inst.takes_unlogged_stops:
-        if inst.is_listed and state.now >= state.cut_off_at + POLL_NS:
-            yield from (Task(Rank.CANCEL, placed) for placed in entries.exposed(inst))
-        return
-    yield from (Task(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
-    if inst.unsought():
-        return
+    if inst.takes_unlogged_stops:
+        yield from (Task(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
+    elif inst.is_listed and state.now >= state.cut_off_at + POLL_NS:
+        yield from (Task(Rank.CANCEL, placed) for placed in entries.exposed(inst))
+    if _may_place(inst) and not inst.unsought():
+        yield from _stops(state, inst)
+
+
+def _stops(state: State, inst: InstrumentState) -> Iterator[Task]:
     inst.is_contested |= any(not inst.known(order.id) for order in inst.forgotten or ())
     if inst.is_contested or inst.is_stale or inst.unbooked or inst.actions or inst.releases or not inst.may_close:
         return
@@ -93,10 +103,13 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         return
     protection.keep_stops(inst)
     for cover in protection.covers(inst):
-        stop = cover.order
-        if stop.role == "stop" and stop.unlogged_id(state.book, own_series(state, inst, stop)) not in inst.live:
+        stop, series = cover.order, own_series(state, inst, cover.order)
+        if stop.role != "stop" or stop.unlogged_id(state.book, series) in inst.live:
+            continue
+        if inst.takes_unlogged_stops:
             yield from (Task(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing)
-            for task in protection.rest(state, inst, cover, []):
+        for task in protection.rest(state, inst, cover, []):
+            if inst.takes_unlogged_stops or (task.rank is Rank.PROTECT and series == stop.series()):
                 yield task._replace(what=_next_look(state, inst) or task.what)
 
 
@@ -140,6 +153,12 @@ def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:
                 send_by=request.observed_at,  # adapters search the venue's history from here on
             )
         )
+
+
+def sought_from(state: State, inst: InstrumentState) -> int:
+    """Return when the lookups may start. Until then, a predecessor's last logged order could open the fence for it."""
+    may_race = inst.market.has_fence and any(stop.lot in inst.inherited for stop in inst.unsought())
+    return state.started_at + SEND_WITHIN_NS if may_race and not state.is_read_only else 0
 
 
 def _sought(state: State, inst: InstrumentState) -> dict[str, Order]:
@@ -211,7 +230,8 @@ def _record_unexpected(state: State, inst: InstrumentState, listed: OrderReport)
 def is_catching_up(state: State, inst: InstrumentState) -> bool:
     """Return whether to change nothing yet: a stop would be placed twice, or canceled before its fill is booked."""
     backoffs = (state.backoffs.get((Find, name), Backoff()) for name in _sought(state, inst))
-    return any(each.failures < MAX_FAILURES for each in backoffs) or (
+    is_blind = inst.market.has_fence and inst.orders_at <= state.now  # only a recent list stands in for lookups
+    return any(is_blind or each.failures < MAX_FAILURES for each in backoffs) or (
         state.now < inst.adopted_at + POLL_NS
         and (inst.is_stale or bool(inst.unbooked) or not all(placed.find_at for placed in inst.live.values()))
     )

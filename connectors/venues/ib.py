@@ -2,6 +2,7 @@
 
 The client order id is `orderRef`, and the venue's id is `permId`. An `orderId` identifies nothing: IB reuses them.
 TWS takes a known one for a change of that order, or refuses it, so a repeated request makes no second order.
+It allows one connection per client id, so no other executor can have traded for as long as ours has lasted.
 """
 
 from __future__ import annotations
@@ -90,6 +91,8 @@ class IbVenue(Venue):
         """Outlasts a lost connection, whose last order TWS may not have counted yet."""
         self._order_ids: dict[Placement, int] = {}
         """The `orderId` of each placement that has been sent lately."""
+        self._holder: object = None
+        """The connection that has carried the last logged order."""
         self._tws = Tws(host, port, self._client_id)
 
     @property
@@ -118,6 +121,7 @@ class IbVenue(Venue):
                 multiplier=_decimal(details.contract.multiplier or 1),
                 has_oco=True,
                 has_unique_ids=True,
+                has_fence=True,
                 lookup_s=0.5,
             )
             for instrument, details in self._details.items()
@@ -340,6 +344,9 @@ class IbVenue(Venue):
             return Refusal(kind="busy", reason=str(error))
         if self._clock() > placement.send_by:
             return Refusal(kind="late", reason="the time to send the order has passed")
+        if placement.is_unlogged and client is not self._holder:
+            return Refusal(kind="busy", reason="another executor may have connected to TWS since the last order")
+        self._holder = client
         client.updateReqId(self._free_id)
         oldest = placement.send_by - NS_PER_MIN
         self._order_ids = {each: number for each, number in self._order_ids.items() if each.send_by > oldest}

@@ -12,6 +12,7 @@ import base64
 import hashlib
 import json
 import re
+import secrets
 import time
 from collections.abc import Callable, Sequence
 from contextlib import closing
@@ -95,8 +96,8 @@ class MetaTraderVenue(Venue):
         """The last two results, newest first: most calls need two."""
         self._offset_s = self._skew_ms = 0
         """How far the broker's time zone is ahead of UTC, and the bridge's clock ahead of ours."""
-        self._sends_once = False
-        """Whether the bridge says that it refuses a magic number that it has passed on."""
+        self._session, self._has_guards = secrets.token_hex(8), False
+        """Our name at the bridge, and whether that refuses repeated orders and a replaced executor's unlogged ones."""
 
     def access(self) -> Access:
         """Check the account's mode and currency. The terminal cannot withdraw."""
@@ -132,7 +133,8 @@ class MetaTraderVenue(Venue):
                     multiplier=info["trade_contract_size"],
                     max_quantity=info["volume_max"],
                     status="suspended" if info["trade_mode"] == DISABLED else "trading",
-                    has_unique_ids=self._sends_once,
+                    has_unique_ids=self._has_guards,
+                    has_fence=self._has_guards,
                     in_flight_s=IN_FLIGHT_S,
                     lookup_s=0.5,
                 )
@@ -162,8 +164,9 @@ class MetaTraderVenue(Venue):
         if isinstance(request, Refusal):
             return request
         send_by_ms = placement.send_by // NS_PER_MS + self._skew_ms
-        body = {"args": [request], "send_by_ms": send_by_ms}
-        status, answer = self._post("order_send", body, is_urgent=placement.order_type == "stop" and self._sends_once)
+        body = {"args": [request], "send_by_ms": send_by_ms, "unlogged": placement.is_unlogged}
+        body["once"] = f"{placement.id}/{placement.send_by}"  # an unlogged stop keeps its id after a refusal
+        status, answer = self._post("order_send", body, is_urgent=placement.order_type == "stop" and self._has_guards)
         result, error = answer.get("result"), answer.get("error")
         if status != HTTPStatus.OK:
             return Refusal(kind=BRIDGE_REFUSALS.get(status, "busy"), reason=str(error))
@@ -299,6 +302,7 @@ class MetaTraderVenue(Venue):
 
     def _post(self, function: str, body: dict[str, Any], *, is_urgent: bool = False) -> tuple[int, dict[str, Any]]:
         """Return the bridge's own answer. `http.client` neither retries, nor follows redirects, nor uses proxies."""
+        body = body | {"session": self._session}
         connect = HTTPSConnection if self._url.scheme == "https" else HTTPConnection
         headers = {"Authorization": f"Bearer {self._token}", "Content-Type": "application/json"}
         try:
@@ -314,7 +318,7 @@ class MetaTraderVenue(Venue):
             self._offset_s, self._skew_ms = answer["offset_s"], answer["now_ms"] - self._clock() // NS_PER_MS
         except (OSError, HTTPException, ValueError, KeyError, TypeError) as error:
             raise VenueError(f"the MetaTrader bridge at {self._url.netloc} gave no usable answer: {error}") from None
-        found, self._sends_once = answer.get("result"), answer.get("sends_once") is True
+        found, self._has_guards = answer.get("result"), answer.get("guards") is True
         if isinstance(found, dict):
             found = {name: found[name] for name in found if name not in ("login", "name")}
         self.last_answer = [found, *self.last_answer[:1]]

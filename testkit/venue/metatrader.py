@@ -59,7 +59,7 @@ class MetaTrader(Dialect):
         engine.unique_ids = "none"
         self.labels: dict[int, Row] = {}
         """Magic number and comment by ticket."""
-        self._passed_on: set[int] = set()
+        self._passed_on, self._alone = set[str](), set[str]()
 
     @property
     def _markets(self) -> dict[str, Market]:
@@ -74,8 +74,7 @@ class MetaTrader(Dialect):
         response = super().answer(request._replace(method="REMOVE") if is_cancel else request)
         if response and isinstance(response.body, dict):
             return response._replace(
-                body=response.body
-                | {"now_ms": self.engine.now() // NS_PER_MS, "offset_s": OFFSET_S, "sends_once": True}
+                body=response.body | {"now_ms": self.engine.now() // NS_PER_MS, "offset_s": OFFSET_S, "guards": True}
             )
         return response
 
@@ -182,12 +181,16 @@ class MetaTrader(Dialect):
         return done | {"order": order.number, "deal": deal, "volume": float(order.filled or placement.quantity)}
 
     def _call(self, params: Row) -> object:
+        self._alone &= {params.get("session")}
         if "send_by_ms" in params:
             if self.engine.now() // NS_PER_MS > params["send_by_ms"]:
                 raise ResponseError(410, {"error": "the request came too late"})
-            if (magic := params["args"][0]["magic"]) in self._passed_on:
+            if params["once"] in self._passed_on:
                 raise ResponseError(423, {"error": "this order has been sent before"})
-            self._passed_on.add(magic)
+            if params["unlogged"] and not self._alone:
+                raise ResponseError(409, {"error": "another executor may have taken over"})
+            self._passed_on.add(params["once"])
+            self._alone.add(params["session"])
         return {"result": getattr(self, params["*"])(*params["args"]), "error": None}
 
     def _row(self, order: Order) -> Row:

@@ -78,6 +78,8 @@ def _abilities(seed: int) -> dict[str, bool]:
     is_able = bool(seed // len(KINDS) % 2)
     able = {"amends_stops": is_able, "attaches_stops": is_able, "has_unique_ids": is_able and seed % 3 == 0}
     is_like_alpaca = able["has_unique_ids"] and list(KINDS)[seed % len(KINDS)] == "margin"
+    is_broker = KINDS[list(KINDS)[seed % len(KINDS)]]["kind"] in ("margin", "future")
+    able["has_fence"] = is_broker and not is_like_alpaca and seed % 4 > 0
     return able | {"locks_position": is_like_alpaca, "is_one_sided": is_like_alpaca}
 
 
@@ -302,6 +304,8 @@ class Session:
             if not self.is_stormy or random.random() < 0.5:
                 with suppress(VenueError):
                     world.restart()
+                    if self.markets[0].has_fence:
+                        self.standbys = []
         elif self.zombies and random.random() < 0.2:
             self._wake_zombie()
         if self._strikes("resends", 0.02):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from copy import copy
 from decimal import Decimal
 from unittest.mock import Mock
 
@@ -291,3 +292,53 @@ def test_a_shutdown_gives_up_on_a_venue_that_is_down() -> None:
     case.order(limit_price=D(99))
     case.faults.inject("maintenance", seconds=600)
     assert shut_down(case) == [BTC]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["ib", "metatrader"])
+@pytest.mark.parametrize("then", ["nothing", "hit", "successor"])
+def test_a_broker_gets_stops_without_the_log_until_another_executor_may_have_come(name: str, then: str) -> None:
+    with RIGS[name]() as rig:
+        world, engine = World(rig.engine, rig.venue, rig.wait), rig.engine
+        world.run(1)
+        world.want("long", max_quantity=D(6), stop_price=4900.0, limit_price=4950.0)
+        world.run(1)
+        assert world.driver
+        if then == "successor":
+            other = copy(rig.venue)
+            vars(other)["_session"] = "other"
+            rig.dialect.restart() if name == "ib" else other.holdings()
+        for _ in range(5):
+            engine.fill(engine.orders[1], D(1))
+            stand_by(world, world.driver.standby, 1)
+            assert is_protected(world, world.key) != (then == "successor")
+        stand_by(world, world.driver.standby)
+        assert engine.orders[1].status == "canceled"
+        rig.move(4890 if then == "hit" else 5000)
+        world.restart()
+        world.run(30, 5)
+        assert sum(each.left for each in engine.open_orders()) == engine.position(world.key) == 5 * (then != "hit")
+        check_agreement(world)
+
+
+@pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility", "maintenance"])
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("exits", [False, True])
+def test_an_unlogged_stop_in_doubt_gets_no_twin_at_a_broker(fault: Fault, restarts: bool, exits: bool) -> None:
+    case = Case("future with OCO").able(has_fence=True)
+    driver, standby = case.driver, cut_off(case)
+    fill(case)
+    case.faults.inject(fault, "place")
+    while not case.faults.struck:
+        stand_by(case, standby, 1)
+    case.faults.inject("lost_before", "orders", times=7 * (fault == "lost_after"))
+    case.driver = driver
+    if restarts:
+        case.restart()
+    if exits:
+        case.exit()
+    for _ in range(60):
+        case.run(1)
+        assert sum(left for left, _ in case.stops()) <= case.held()
+    assert_logged(case)
+    assert case.stops() == ([] if exits else [(2, 90)])

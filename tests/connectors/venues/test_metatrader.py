@@ -120,12 +120,16 @@ def test_the_example_bridge_trades_and_checks_token_account_zone_and_deadline(ri
             MetaTraderVenue(account_at(), instruments, Credentials(key), url) for key in ("right", "x")
         )
         order = rig.order(send_by=time.time_ns() + NS_PER_DAY)
+        first, second = (rig.order(limit=4000, is_unlogged=True, send_by=order.send_by) for _ in range(2))
         try:
             rig.place(order)
             assert rig.state(order) == ("filled", 2)
             assert (rig.venue.markets()[0].has_unique_ids, rig.refusal(order)) == (True, "duplicate")
             with pytest.raises(VenueError, match="wrong token"):
                 stranger.holdings()
+            rig.place(first)
+            MetaTraderVenue(account_at(), instruments, Credentials("right"), url).holdings()
+            assert rig.refusal(second) == "busy"
             options.plus_hours = 3
             with pytest.raises(VenueError, match="--zone"):
                 rig.venue.quote(rig.instrument)

@@ -14,7 +14,7 @@ from quorum.connectors.venues.ccxt_table import NARROW_BAND, Call, TableVenue
 from quorum.connectors.venues.ccxt_venue import DAY_MS, Row
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
-from quorum.schemas.venue import Access, Market, OrderReport, Placement
+from quorum.schemas.venue import Access, Market, OrderReport, Placement, TradeReport
 
 _MARKET: Row = {"category": "$category", "symbol": "$symbol"}
 _NAMED = _MARKET | {"orderLinkId": "$id"}
@@ -139,6 +139,13 @@ class BybitVenue(TableVenue):
                 last = exact(self._rows("quote", order.instrument)[0]["lastPrice"])
             if last and (last <= trigger if order.side == "sell" else last >= trigger):
                 raise ccxt.OrderImmediatelyFillable(f"the last price, {last}, has reached the stop at {trigger}")
+
+    def _fill(self, instrument: str, row: Row) -> TradeReport | None:
+        """Name a spot fee's currency if Bybit does not: a fee is in what was received, a rebate in what was paid."""
+        if self._is_spot and not row.get("feeCurrency"):
+            market, is_base = self._markets[instrument], (row["side"] == "Buy") == (exact(row["execFee"]) > 0)
+            row = row | {"feeCurrency": market.base if is_base else market.quote}
+        return super()._fill(instrument, row)
 
     def _values(self, instrument: str, order: Placement | None) -> Row:
         return super()._values(instrument, order) | {"direction": order and {"buy": 1, "sell": 2}[order.side]}

@@ -153,6 +153,34 @@ def test_rows_are_read_as_ccxt_reads_them_or_refused(opened: Open, name: str, so
     assert reasons == refused
 
 
+def test_hyperliquids_old_trades_lack_nothing_but_their_id(opened: Open) -> None:
+    rig = opened("hyperliquid")
+    rows = [row for row in documents("sdk:.*by_time") if "px" in row and "tid" not in row]
+    assert len(rows) == 500
+    for row in rows:
+        ours, theirs = rig.venue._fill(rig.instrument, row | {"tid": 1}), rig.venue.exchange.parse_trade(row)
+        assert (ours.venue_order, ours.side, ours.at // 10**6) == (theirs["order"], theirs["side"], theirs["timestamp"])
+        assert [ours.quantity, ours.price, ours.fee] == [
+            *map(D, (theirs["amount"], theirs["price"], theirs["fee"]["cost"]))
+        ]
+
+
+def test_a_spot_fee_without_a_currency_is_read_as_ccxt_reads_it(opened: Open) -> None:
+    rig = opened("bybit-spot")
+    trade = next(
+        row for row in documents("static:response/bybit") if "execFee" in row and row["execId"].endswith("087120")
+    )
+    for row in (trade | {"side": side, "execFee": fee} for side in ("Buy", "Sell") for fee in ("0.1", "-0.1")):
+        theirs = rig.venue.exchange.parse_trade(row, rig.venue._listings[rig.instrument])
+        assert rig.venue._fill(rig.instrument, row).fee_currency == theirs["fee"]["currency"]
+
+
+@pytest.mark.parametrize("name", ["hyperliquid", "hyperliquid-spot"])
+def test_stops_rest_at_hyperliquid_wherever_ccxt_knows_of_any(opened: Open, name: str) -> None:
+    rig = opened(name)
+    assert rig.venue.markets()[0].has_stops == rig.venue._feature(rig.instrument, "createOrder")["stopLossPrice"]
+
+
 # Whole answers
 
 ANSWERS = [
@@ -187,6 +215,11 @@ ANSWERS = [
         "trades",
         "buy 1.267 160.32 0.00088689 SOL",
     ),
+    ("bybit", "demo:bybit/fetch_balance", "", "balances", "USDC 50000"),
+    ("bybit", "demo:bybit/fetch_positions.json", "BTC-25JUN27-150000-C-USDT", "position", "0.01"),
+    ("okx", "demo:okx/fetch_positions.json", "BTC-USD-260724-67000-C", "position", "1"),
+    ("hyperliquid", "demo:hyperliquid/fetch_balance", "", "balances", "USDC 998.484463"),
+    ("alpaca", "demo:alpaca/fetch_balance", "", "balances", "USD 100000"),
     ("alpaca", "alpaca:account-v2", "", "balances", "USD -23140.2"),
     ("alpaca", "alpaca:account-v2", "", "access", "True None"),
     ("alpaca", "alpaca:position.yaml", "AAPL ", "position", "5"),  # the space is the example's
@@ -198,6 +231,7 @@ ANSWERS = [
 @pytest.mark.parametrize(("name", "where", "symbol", "call", "expected"), ANSWERS)
 def test_an_answer_is_read(opened: Open, name: str, where: str, symbol: str, call: str, expected: str) -> None:
     answer, rig = next(documents(where)), opened(name)
+    answer = answer["body"] if where.startswith("demo:") else answer
     venue, key, now = rig.venue, rig.instrument, rig.engine.now()
     last_page = {"retCode": 0, "result": {"list": []}}
     rig.dialect.answer = lambda request: Response(200, last_page if "cursor" in request.params else answer)

@@ -51,6 +51,14 @@ def fill(rig: Rig, quantity: int, *, is_pushed: bool) -> None:
         rig.wait(REQUEST_S + IDLE_S)
 
 
+def strike(rig: Rig, case: str) -> None:
+    """Plan the case's fault, if it has one."""
+    if case == "hanging":
+        rig.hang_next_stop(is_timed=True)
+    elif case in CASES[3:]:
+        rig.faults.inject(cast("Fault", case), "place")
+
+
 def is_covered(rig: Rig) -> bool:
     """Return whether there is a position, and stops rest for all of it."""
     stops = (order.left for order in rig.engine.resting.values() if order.placement.order_type == "stop")
@@ -97,10 +105,7 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
             until(rig, work, lambda: not limit or ("orders" if market.lookup_s else "trades") in calls)
             if limit:
                 fill(rig, quantity, is_pushed=bool(has_pushes))
-            if case == "hanging":
-                rig.hang_next_stop(is_timed=True)
-            elif case in CASES[3:]:
-                rig.faults.inject(cast("Fault", case), "place")
+            strike(rig, case)
             if not until(rig, work, lambda: is_covered(rig)):
                 return None
             gaps.append((engine.orders[len(engine.orders)].at - engine.fills[-1].at) / NS_PER_S)

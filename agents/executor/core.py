@@ -211,7 +211,9 @@ def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
         yield Task(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
     for count in trades.to_count(state, inst):
         yield Task(Rank.CLARIFY, count)
-    if (inst.live or inst.forgotten or inst.blocker) and inst.orders_at <= state.now:
+    if inst.blocker:
+        yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.listed_at + WATCH_NS)
+    elif (inst.live or inst.forgotten) and inst.orders_at <= state.now:
         yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
     if inst.opened_at and inst.trades_at <= state.now and (inst.is_stale or inst.live or inst.position):
         read = m.ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)

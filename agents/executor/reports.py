@@ -79,7 +79,7 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
     An order that only a lost part of the log explains may have traded once it is gone.
     """
     inst.orders_at, inst.listed_turn, forgotten = state.now + POLL_NS, state.turn, []
-    inst.foreign = []
+    unknown: list[OrderReport] = []
     for placed in inst.live.values():
         if _should_be_listed(state, inst, placed):
             placed.find_at, placed.unlisted_at = 0, placed.unlisted_at or state.now
@@ -93,8 +93,9 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
         elif ours or sealed(state.book, listed.id) == listed.id:
             forgotten.append(listed)
             inst.client_ids[listed.venue_order] = listed.id
-        elif inst.market.is_one_sided and not _may_be_attached(inst, listed):
-            inst.foreign.append(listed)
+        else:
+            unknown.append(listed)
+    _note_foreign(inst, unknown)
     if any(each not in (inst.forgotten or ()) for each in forgotten):
         inst.seek()
     if forgotten != inst.forgotten:
@@ -106,10 +107,15 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
             _miss(state, inst, placed)
 
 
-def _may_be_attached(inst: InstrumentState, listed: OrderReport) -> bool:
-    """Return whether an order has the terms of an entry's stop. Only a lookup after the entry's fill gives its id."""
+def _note_foreign(inst: InstrumentState, unknown: list[OrderReport]) -> None:
+    """Keep the owner's orders. An attached stop is known only by its terms until its entry's fill is booked."""
+    if not inst.market.is_one_sided:
+        return
     stops = (p.placement.attached for p in (*inst.live.values(), *inst.past.values()) if p.placement.stop_id)
-    return any((stop.side, stop.trigger_price) == (listed.side, listed.trigger_price) for stop in stops)
+    attached, was_blocked = {(stop.side, stop.trigger_price) for stop in stops}, inst.blocker
+    inst.foreign = [order for order in unknown if (order.side, order.trigger_price) not in attached]
+    for order in inst.orders.values() if was_blocked and not inst.blocker else ():
+        order.retry_at = 0
 
 
 def _should_be_listed(state: State, inst: InstrumentState, placed: Placed) -> bool:
@@ -196,7 +202,7 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         return
     inst.doubt()  # the position may be smaller than it seems
     if inst.market.status == "suspended" or inst.blocker:  # nothing is given up for that
-        order.retry_at = state.now + (WATCH_NS if inst.blocker else RECONCILE_NS)
+        order.retry_at = state.now + RECONCILE_NS
     elif refusal.kind == "funds" and any(each.may_be_lost for each in inst.live.values()):
         order.retry_at = state.now + WATCH_NS  # that one may have arrived, and locks the coins
     elif placed.partner:

@@ -304,8 +304,7 @@ class Session:
             if not self.is_stormy or random.random() < 0.5:
                 with suppress(VenueError):
                     world.restart()
-                    if self.markets[0].has_fence:
-                        self.standbys = []
+                    self.standbys = [] if self.markets[0].has_fence else self.standbys
         elif self.zombies and random.random() < 0.2:
             self._wake_zombie()
         if self._strikes("resends", 0.02):

@@ -407,7 +407,7 @@ def test_orders_are_held_until_the_open_and_the_stop_stays_meanwhile(kind: str) 
     assert (case.held(), case.stops()) == (D(0), [])
 
 
-@pytest.mark.parametrize(("cancel_s", "differences"), [(7, []), (30, ["stop"])])
+@pytest.mark.parametrize(("cancel_s", "differences"), [(7, []), (30, ["stop", "stop"])])  # the exit fails too
 def test_a_stop_waits_a_while_for_the_cancel_of_an_entry_in_its_way(cancel_s: int, differences: list[str]) -> None:
     case = Case("margin")
     case.change(is_one_sided=True, lookup_s=1)

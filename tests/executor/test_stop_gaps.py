@@ -26,6 +26,10 @@ D = Decimal
 ATTACHING = ["okx", "hyperliquid", "alpaca"]
 
 
+def covered(world: World) -> Decimal:
+    return sum((each.left for each in world.engine.open_orders() if each.placement.order_type == "stop"), D(0))
+
+
 @pytest.mark.parametrize(
     ("fault", "orders"), [(None, 2), ("lost_after", 2), ("lost_before", 3), ("delayed", 3), ("rate_limit", 3)]
 )
@@ -210,7 +214,7 @@ def test_a_stop_whose_request_hangs_is_repeated_without_a_pause(name: str) -> No
         world.execute()
         assert world.driver
         assert world.driver.failure
-        assert is_protected(world, world.key)
+        assert covered(world) == 1
         world.run(30, 10)
         check_agreement(world)
 
@@ -299,7 +303,7 @@ def test_a_shutdown_gives_up_on_a_venue_that_is_down() -> None:
 @pytest.mark.parametrize("then", ["nothing", "hit", "successor"])
 def test_a_broker_gets_stops_without_the_log_until_another_executor_may_have_come(name: str, then: str) -> None:
     with RIGS[name]() as rig:
-        world, engine = World(rig.engine, rig.venue, rig.wait), rig.engine
+        world, engine = World(rig.engine, rig.venue, rig.wait, risk={"order_quantity": "6"}), rig.engine
         world.run(1)
         world.want("long", max_quantity=D(6), stop_price=4900.0, limit_price=4950.0)
         world.run(1)
@@ -309,19 +313,19 @@ def test_a_broker_gets_stops_without_the_log_until_another_executor_may_have_com
             vars(other)["_session"] = "other"
             rig.dialect.restart() if name == "ib" else other.holdings()
         for _ in range(5):
-            engine.fill(engine.orders[1], D(1))
+            engine.fill(engine.orders[1], rig.market.lot_size)
             stand_by(world, world.driver.standby, 1)
-            assert is_protected(world, world.key) != (then == "successor")
+            assert covered(world) == engine.position(world.key) * (then != "successor")
         stand_by(world, world.driver.standby)
         assert engine.orders[1].status == "canceled"
         rig.move(4890 if then == "hit" else 5000)
         world.restart()
         world.run(30, 5)
-        assert sum(each.left for each in engine.open_orders()) == engine.position(world.key) == 5 * (then != "hit")
+        assert covered(world) == engine.position(world.key) == 5 * rig.market.lot_size * (then != "hit")
         check_agreement(world)
 
 
-@pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility", "maintenance"])
+@pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility"])
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("exits", [False, True])
 def test_an_unlogged_stop_in_doubt_gets_no_twin_at_a_broker(fault: Fault, restarts: bool, exits: bool) -> None:

@@ -230,6 +230,7 @@ def test_a_restart_finds_what_happened_meanwhile(rig: Rig, world: World, price: 
     rig.move(price)
     rig.wait(600)
     world.restart()
+    world.run(5 * world.markets[world.key].has_fence)  # it shuts its predecessor out first
     world.run(4)
     assert_flat(world)
     assert len(world.written(FundingPaid)) == (rig.market.kind == "perpetual")
@@ -240,6 +241,7 @@ def test_a_kill_between_request_and_response_leaves_one_order(world: World) -> N
     buy(world)
     world.dies_before = lambda _: False
     world.restart()
+    world.run(5 * world.markets[world.key].has_fence)  # it shuts its predecessor out first
     world.run(2)
     assert_long(world)
 

@@ -30,7 +30,7 @@ from quorum.replay.past import Past
 from quorum.replay.settings import Progress, Reached, Settings
 from quorum.reports.measures import caveats
 from quorum.reports.measures.prices import PriceSampler
-from quorum.reports.measures.watch import TradingWatch
+from quorum.reports.measures.tally import Tally
 from quorum.reports.pages.outputs import finish, write_summary
 from quorum.reports.pages.results import NO_EVENT, Summary, Unlogged, trial_of_run, unlogged
 from quorum.schemas.book.book import Book
@@ -39,7 +39,7 @@ from quorum.schemas.errors import ArchiveError, StoppedError
 from quorum.schemas.events.operations import failure_of
 from quorum.storage.archive.sources import Archive, open_archive
 from quorum.storage.log import DecisionLog, NoLog, open_log
-from quorum.storage.rundir import BOOK, LOG, new_run
+from quorum.storage.rundir import BOOK, LOG, RunDir, new_run
 from quorum.storage.trials import record_trials
 from quorum.strategies.model import predictor_of
 
@@ -132,10 +132,11 @@ class Run:
         predictor = predictor_of(self.book)  # may fail, so before writing
         (out / BOOK).write_bytes(msgspec.json.format(encode(self.book), indent=2) + b"\n")
         self._replayed.write(out)
-        watch, prices = TradingWatch(), PriceSampler(self.book, has_candles=settings.report and settings.log != "none")
-        log = open_log(out, settings.log, watch.apply)
+        tally = Tally(RunDir(out, is_trusted=True), self.book)
+        prices = PriceSampler(self.book, has_candles=settings.report and settings.log != "none")
+        log = open_log(out, settings.log, tally.watch.apply)
         if not isinstance(log, NoLog):
-            log.keep()
+            log.follow = tally.follow
         gateway = ReplayGateway(self.book, self._recorded, offline_voters(self.book), self._asked)
         data = Data.streamed(self.book, source, past, settings.passages)
         engine = self.engine = Backtest(self.book, data, gateway, sink=log, predictor=lambda _: predictor)
@@ -163,7 +164,7 @@ class Run:
             if log.started_at is None:
                 raise ArchiveError(f"{settings.out}: {NO_EVENT}")
             summary = unlogged(
-                self.book, log, watch, prices.prices(), engine.now, float(engine.desk.view.equity()), facts
+                self.book, log, tally.watch, prices.prices(), engine.now, float(engine.desk.view.equity()), facts
             )
             write_summary(summary, out)
             return summary
@@ -172,7 +173,7 @@ class Run:
         pa.default_memory_pool().release_unused()  # the figures of a large run need the room
         if isinstance(log, DecisionLog):
             facts["started_at"] = log.started_at
-        return finish(out, facts, report=settings.report, written=log, prices=sampled, candles=candles)
+        return finish(out, facts, report=settings.report, written=log, tally=tally, prices=sampled, candles=candles)
 
     def _clock_s(self) -> float:
         """Return the time on a clock that stands still while kernels compile."""

@@ -27,7 +27,7 @@ from quorum.agents.risk.breakers.invariants import MOST_MOVE
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.reports.measures.outcome import Outcome
-from quorum.reports.measures.watch import Held, Holdings
+from quorum.reports.measures.watch import Holdings
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import Side
@@ -193,7 +193,9 @@ class Shortcut:
         opens, ends = has_filled & (reached != 0), has_filled & (before != 0)
         costs = _floats(accounts[1:, 1][opens], instrument.lot_size) * _floats(fills[opens], instrument.tick_size)
         holdings = Holdings(
-            held=list(map(Held, at[opens].tolist(), costs.tolist(), [*at[ends].tolist(), LATEST_NS])),
+            since=at[opens].tolist(),
+            cost=costs.tolist(),
+            until=[*at[ends].tolist(), LATEST_NS],
             approved_at=self._times[rows].repeat(abs(wanted - before)).tolist(),
             expired_at=at[(wanted != reached) & (rows < following)].tolist(),
         )

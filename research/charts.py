@@ -17,7 +17,6 @@ from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages import figures, sweep
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.scripts import WEB
-from quorum.reports.pages.tables import numbered_trades
 from quorum.research.table import Table
 from quorum.schemas.events.decisions import BreakerTripped
 
@@ -60,12 +59,13 @@ def run_chart(results: Results, instrument: str) -> Figure:
 def _trades(results: Results, instrument: str) -> Iterator[dict[str, Any]]:
     """Yield the entries, the exits, and the lines that join them."""
     ends, lines = defaultdict[str, list[Point]](list), defaultdict[str, list[Point]](list)
-    for _, trip, why_entered, why_exited in numbered_trades(results.trading, results.reasons):
+    for trip in results.trading.trips():
         if trip.instrument == instrument:
-            entry = trip.opened_at, float(trip.entry_price * trip.shares), why_entered  # prices here are not adjusted
+            entry = trip.opened_at, float(trip.entry_price * trip.shares), trip.why_entered  # at unadjusted prices
             ends[trip.side].append(entry)
             if trip.closed_at and trip.exit_price is not None:
-                color, end = "profit" if trip.net > 0 else "loss", (trip.closed_at, float(trip.exit_price), why_exited)
+                color = "profit" if trip.net > 0 else "loss"
+                end = trip.closed_at, float(trip.exit_price), trip.why_exited
                 ends[color].append(end)
                 lines[color] += entry, end, (trip.closed_at, np.nan, "")
     for color, points in lines.items():

@@ -19,13 +19,13 @@ from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import (
     AMOUNT,
     COUNT,
+    FILLS,
     ROUND_TRIPS,
     TEXT,
     TIME,
     Columns,
     arrow_table,
     attributes,
-    fill_columns,
     numbered_trades,
 )
 from quorum.research.books import Location
@@ -88,12 +88,12 @@ class Run(Displayed):
     @cached_property
     def trades(self) -> Table:
         """One row per round trip, from flat to flat, as in round_trips.csv."""
-        return Table.of(ROUND_TRIPS, numbered_trades(self._results.trading, self._results.reasons))
+        return Table.of(ROUND_TRIPS, numbered_trades(self._results.trading.trips()))
 
     @cached_property
     def fills(self) -> Table:
         """One row per fill or delisting, as in trades.csv."""
-        return Table.of(fill_columns(self._results.reasons), self._results.fills)
+        return Table.of(FILLS, self._results.fills())
 
     @cached_property
     def orders(self) -> Table:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Iterable, Sequence
 from html import escape
 from importlib import import_module
 from types import ModuleType
@@ -33,7 +33,7 @@ class Table:
         self._arrow = arrow.cast(pa.schema(fields), safe=False)
 
     @classmethod
-    def of(cls, columns: Columns[T], items: Collection[T]) -> Table:
+    def of(cls, columns: Columns[T], items: Iterable[T]) -> Table:
         """Return a table with a row for each item."""
         return cls(arrow_table(columns, items))
 

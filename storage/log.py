@@ -7,32 +7,21 @@ a run with `sha256sum -c`. A run keeps a full log, only its decisions, or no log
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Mapping
 from hashlib import sha256
 from pathlib import Path
-from typing import Any, ClassVar, Literal, Protocol
-
-from msgspec.structs import replace
+from typing import ClassVar, Literal, Protocol
 
 from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode, encode_lines
-from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged, PredictionsScored
-from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, TradeApproved, TradeProposed
-from quorum.schemas.events.execution import OrderFilled, OrderRequested
-from quorum.schemas.events.weights import PortfolioScaled
+from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
 JOURNAL = "journal"
 SUMS = "SHA256SUMS"
-BATCH_EVENTS = 256
-"""Number of events per topic to encode, hash and write at once. Each batch takes a system call."""
-
-KEPT: set[type[Event]] = {TradeProposed, OrderRequested, OrderFilled, PositionChanged, EquityMarked, OutcomeMeasured}
-KEPT |= {TradeApproved, PortfolioScaled, BreakerTripped, BreakerReset}
-"""Events that a run's outputs read. Approvals are kept without their `checks`, which are most of their size."""
-MAX_KEPT = 150_000
-"""Number of them in one topic from which they are read from the file instead."""
+BATCH_EVENTS = 1_024
+"""Number of events from which they are encoded, hashed and written. A batch never splits a journal entry's events."""
 
 DERIVED_TOPICS: tuple[str, ...] = tuple(
     topic.name
@@ -108,46 +97,46 @@ class FileLog:
         self._events: dict[str, list[Event]] = {topic: [] for topic in self.topics}
         self._sums = {topic: sha256() for topic in self.topics}
         self._error: OSError | None = None
-        self._types: dict[str, set[type[Event]]] = {topic: set() for topic in self.topics}
-        self._kept: dict[str, list[Event]] = {}
-
-    def keep(self) -> None:
-        """Remember the `KEPT` events for `recall`. Call it before the first event."""
-        self._kept = {topic: [] for topic in self.topics}
-
-    def recall(self, topic: str, types: Iterable[type[Event]]) -> Iterator[Any] | None:
-        """Return a closed log's events of these types in a topic, or None if only its file has them all."""
-        if topic not in self._kept or not (wanted := self._types[topic].intersection(types)) <= KEPT:
-            return None
-        return (each for each in (self._kept[topic] if wanted else ()) if type(each) in wanted)
+        self._count = self._seq = 0
+        self.types: set[type[Event]] = set()
+        """Types of the events that have been written."""
+        self.follow: Callable[[Mapping[str, list[Event]]], None] = lambda _: None
+        """Receives each batch, by topic, once it is written."""
 
     def journal(self, event: Event) -> None:
         """Log an input."""
-        events = self._events[JOURNAL]
-        events.append(event)
-        if len(events) >= BATCH_EVENTS:
-            self._write(JOURNAL)
+        if self._count >= BATCH_EVENTS:
+            self._hand_over(self._flush())
+        self._count, self._seq = self._count + 1, event.seq
+        self._events[JOURNAL].append(event)
 
     def derived(self, event: Event) -> None:
         """Log a derived event."""
-        topic = TOPIC_OF[type(event)]
-        events = self._events[topic]
-        events.append(event)
-        if len(events) >= BATCH_EVENTS:
-            self._write(topic)
+        if self._count >= BATCH_EVENTS and event.seq != self._seq:
+            self._hand_over(self._flush())
+        self._count, self._seq = self._count + 1, event.seq
+        self._events[TOPIC_OF[type(event)]].append(event)
 
-    def _write(self, topic: str) -> None:
+    def _hand_over(self, batch: Mapping[str, list[Event]]) -> None:
+        """A follower that has failed gets no more, or `close` would hide its error behind another."""
+        follow, self.follow = self.follow, lambda _: None
+        follow(batch)
+        self.follow = follow
+
+    def _flush(self) -> dict[str, list[Event]]:
+        """Write the batch, and return it."""
         if self._error is not None:
             raise self._error
-        events = self._events[topic]
+        batch = self._events.copy()
+        for topic, events in batch.items():
+            self._events[topic] = []
+            self._write(topic, events)
+        self._count = 0
+        return batch
+
+    def _write(self, topic: str, events: list[Event]) -> None:
         lines = memoryview(encode_lines(events))
-        if topic in self._kept:
-            self._types[topic].update(map(type, events))
-            kept = [each for each in events if type(each) in KEPT]
-            self._kept[topic] += [replace(x, checks=()) if type(x) is TradeApproved and x.checks else x for x in kept]
-            if len(self._kept[topic]) > MAX_KEPT:
-                del self._kept[topic]
-        events.clear()
+        self.types.update(map(type, events))
         self._sums[topic].update(lines)
         try:
             while lines:
@@ -159,13 +148,13 @@ class FileLog:
     def close(self) -> str:
         """Write the remaining lines and the checksums, and return `log_sha256`."""
         try:
-            for topic in self.topics:
-                self._write(topic)
+            last = self._flush()
         finally:
             for file in self._files.values():
                 file.close()
         sums = {topic: total.hexdigest() for topic, total in self._sums.items()}
         (self.root / SUMS).write_bytes(sums_text(sums).encode())
+        self._hand_over(last)
         return digest_of(sums)
 
 

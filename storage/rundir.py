@@ -6,7 +6,6 @@ decoded. Values are not validated again, because Quorum wrote the log.
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -54,9 +53,6 @@ FIGURES = (SUMMARY, "trades.csv", TRIPS, "equity.parquet", "prices.parquet", WEI
 """Files that are computed from a completed run."""
 
 _TYPE = b'{"type":"'
-_ID = b'","id":"'
-_ESCAPED = re.compile(rb'(?:[^"\\]|\\.)*')
-"""Matches the contents of a JSON string."""
 
 
 def open_run(folder: Path) -> RunDir:
@@ -98,7 +94,7 @@ class RunDir:
     def __init__(self, root: Path, *, is_trusted: bool = False, written: FileLog | None = None) -> None:
         """Open a run. `is_trusted`: this program has just written the folder, which may then contain links.
 
-        Events that the `written` log recalls are not decoded again. Its approvals have no `checks`.
+        With the `written` log, no file is searched for types of events that it does not contain.
         """
         if not is_trusted:
             check_plain(root)
@@ -127,26 +123,23 @@ class RunDir:
 
         A log of decisions has no journal. Its inputs are read instead, one topic after the other.
         """
-        if self._written and (recalled := self._written.recall(topic, types)):
-            return recalled
+        if self._written and self._written.types.isdisjoint(types):
+            return iter(())
         heads = _heads(types)
         return self._decoded(topic, types, (line for line in self._lines(topic) if line.startswith(heads)))
 
     def pick(self, topic: str, ids: Collection[str], *types: type[E]) -> dict[str, E]:
-        """Return the events of these types whose id is in `ids`, by id."""
-        return self.pick_as(topic, ids, types, cast("Any", reduce(or_, types)))
-
-    def pick_as(self, topic: str, ids: Collection[str], types: Sequence[type[Event]], kind: type[S]) -> dict[str, S]:
-        """Like `pick`, but only the fields of `kind`, which include `id`, are sure to be there."""
-        if not ids:
-            return {}
-        if self._written and (recalled := self._written.recall(topic, types)):
-            wanted = set(ids)
-            return {each.id: each for each in recalled if each.id in wanted}
+        """Return the events of these types whose id is in `ids`, by id. Of a repeated id, the first counts."""
         heads = _heads(types)
-        written = {msgspec.json.encode(id)[1:-1] for id in ids}
-        lines = (line for line in self._lines(topic) if line.startswith(heads) and _written_id(line) in written)
-        return {cast("Event", each).id: each for each in self._decoded(topic, (kind,), lines)}
+        starts = [head + msgspec.json.encode(id)[1:] for head in heads for id in ids]
+        width, wanted = min(map(len, starts), default=0), set(ids)
+        likely = {start[:width] for start in starts}
+        lines = (line for line in self._lines(topic) if line[:width] in likely and line.startswith(heads))
+        found: dict[str, E] = {}
+        for event in self._decoded(topic, types, lines) if wanted else ():
+            if event.id in wanted:
+                found.setdefault(event.id, event)
+        return found
 
     def holding(self, topic: str, marks: Collection[bytes], *types: type[E]) -> Iterator[E]:
         """Return the events of these types whose line contains any of the `marks`, in order."""
@@ -220,13 +213,3 @@ class RunDir:
 def _heads(types: Sequence[type[Event]]) -> tuple[bytes, ...]:
     """Return the first bytes of lines with events of these types."""
     return tuple(_TYPE + cls.__name__.encode() + b'","id":"' for cls in types)
-
-
-def _written_id(line: bytes) -> bytes:
-    """Return the id in a canonical line as written, including escapes."""
-    start = line.index(_ID) + len(_ID)
-    end = line.index(b'"', start)
-    if line[end - 1 : end] != b"\\":
-        return line[start:end]
-    escaped = _ESCAPED.match(line, start)  # the quote may be escaped and part of the id
-    return escaped[0] if escaped else b""

@@ -6,18 +6,18 @@ import asyncio
 from decimal import localcontext
 from io import StringIO
 
-from msgspec import convert
 from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT
-from quorum.reports.explain.evidence import Approval, Proposal, Reasons
+from quorum.reports.explain.evidence import LINKS, Reason
 from quorum.reports.measures.trades import Trading
 from quorum.reports.pages.tables import ROUND_TRIPS, numbered_trades, write_rows
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book
+from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.execution import Booking, OrderRequested
+from quorum.schemas.events.execution import Booking
 from quorum.schemas.events.lifecycle import BookChanged
 
 AT_ONCE = 100
@@ -31,8 +31,8 @@ class Trades:
         self.book = timeline.book
         books = [*(decoded_book(each.settings) for each in timeline.of(BookChanged)), self.book]
         ever = {each.id: each for book in books for each in book.instruments}
-        self._trading = Trading(replace(self.book, instruments=tuple(ever.values())), {})
-        self._reasons, self._seq, self._csv, self._lock = Reasons({}, {}, {}, {}, {}), 0, "", asyncio.Lock()
+        self._trading = Trading(replace(self.book, instruments=tuple(ever.values())))
+        self._seq, self._csv, self._lock = 0, "", asyncio.Lock()
 
     async def csv(self, timeline: Timeline) -> str:
         """Return the round trips so far, as a replay writes them."""
@@ -47,16 +47,14 @@ class Trades:
             return self._csv
 
     def _add(self, timeline: Timeline, position: PositionChanged) -> None:
+        def find(topic: str, id: str) -> Event | None:
+            found = None if topic == "signals" else timeline.get(id, (topic,))  # the table has no votes
+            return found if type(found) in LINKS[topic] else None
+
         if isinstance(event := timeline.get(position.cause, ("fills", "orders")), Booking | ActionApplied):
-            self._trading.add(event, position)
-        if isinstance(order := timeline.get(position.order, ("orders",)), OrderRequested):
-            self._reasons.orders[order.id] = order
-            if found := timeline.get(order.approval, ("risk-decisions",)):
-                approval = self._reasons.approvals[found.id] = convert(found, Approval, from_attributes=True)
-                if found := timeline.get(approval.proposal, ("proposals",)):
-                    self._reasons.proposals[found.id] = convert(found, Proposal, from_attributes=True)
+            self._trading.add(event, position, Reason.of(position.order, find))
 
     def _written(self) -> str:
         with localcontext(CONTEXT), StringIO() as file:
-            write_rows(file, ROUND_TRIPS, numbered_trades(self._trading, self._reasons))
+            write_rows(file, ROUND_TRIPS, numbered_trades(self._trading.trips()))
             return file.getvalue()

@@ -39,8 +39,7 @@ def calibration(
 
     Example: quorum models calibration runs/2017 runs/2022 --by regime --by timeframe
     """
-    from quorum.reports.measures.calibration import calibrations
-    from quorum.reports.measures.scorecard import scorecard
+    from quorum.reports.measures.scorecard import Outcomes
     from quorum.schemas.events.accounting import OutcomeMeasured
     from quorum.storage.log import NOT_AUDITABLE
     from quorum.storage.rundir import RunDir
@@ -52,8 +51,8 @@ def calibration(
             raise ArchiveError(
                 f"{run.root}: {NOT_AUDITABLE[run.log_mode()].split(',')[0]}, so there are no outcomes; replay it"
             )
-    outcomes = [outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured)]
-    found, card = calibrations(outcomes), scorecard(outcomes, [split.value for split in by or ()])
+    outcomes = Outcomes(outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured))
+    found, card = outcomes.calibrations(), outcomes.scorecard([split.value for split in by or ()])
     if as_json:
         print_json(card if by else found)
     elif found:

@@ -6,17 +6,17 @@ contain the texts and prices and cite their ids. A log is read once for any numb
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from decimal import Decimal
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
-from typing import NamedTuple, get_args
+from typing import Any, NamedTuple, get_args
 
 import msgspec
 
 from quorum.reports.explain.describe import describe_vote, one_line
+from quorum.schemas.base import Event
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, TradeApproved, TradeProposed, Vote
-from quorum.schemas.events.execution import PARTIAL_EXITS, OrderAnswer, OrderRequested, Side, forced_by
+from quorum.schemas.events.execution import OrderAnswer, OrderRequested, forced_by
 from quorum.schemas.events.trades import TradesRecalled
 from quorum.schemas.events.verdicts import (
     QuestionAsked,
@@ -32,6 +32,14 @@ Answer = VerdictGiven | VerdictFailed
 Signal = ConsensusReached | ConsensusFailed
 
 SHORT_REASONING_CHARS = 160
+LINKS: dict[str, tuple[type[Event], ...]] = {
+    "orders": (OrderRequested,),
+    "risk-decisions": (TradeApproved,),
+    "proposals": (TradeProposed,),
+    "signals": get_args(Signal),
+    JOURNAL: get_args(Answer),
+}
+"""The events of a `Reason`, by topic."""
 
 
 class Evidence(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,7 +61,7 @@ class Evidence(msgspec.Struct, frozen=True, kw_only=True):
 def explain(run_dir: Path, order_id: str) -> Evidence:
     """Return the evidence of one order of a run. Raises ArchiveError if the run has no such order."""
     run = RunDir(run_dir)
-    trail = Reasons.read(run, [order_id]).trail(run, [order_id])
+    trail = Trail.read(run, [order_id])
     if not trail.orders:
         raise ArchiveError(f"{run_dir}: no order {order_id}; order ids are in log/orders.jsonl and trades.csv")
     entries, requests = (
@@ -72,27 +80,6 @@ def explain(run_dir: Path, order_id: str) -> Evidence:
     )
 
 
-class Approval(msgspec.Struct, frozen=True, gc=False):
-    """What is needed of a `TradeApproved` for every fill. The whole event takes four times the memory."""
-
-    id: str
-    seq: int
-    instrument: str
-    proposal: str
-    side: Side
-    price: Decimal
-
-
-class Proposal(msgspec.Struct, frozen=True, gc=False):
-    """The same of a `TradeProposed`."""
-
-    id: str
-    observed_at: int
-    instrument: str
-    reason: str = ""
-    consensus: str = ""
-
-
 class Trail(NamedTuple):
     """The whole events behind some orders."""
 
@@ -103,52 +90,47 @@ class Trail(NamedTuple):
     answers: list[Answer]
     questions: Collection[QuestionAsked]
 
+    @classmethod
+    def read(cls, run: RunDir, order_ids: Collection[str]) -> Trail:
+        """Read the events behind these orders, back to the questions, with one pass over each topic."""
 
-class Reasons(NamedTuple):
-    """The decisions behind a set of orders, by id, without the questions: what `trades.csv` needs for every fill."""
+        def picked(topic: str, ids: Iterable[str]) -> list[Any]:
+            found = run.pick(topic, wanted := dict.fromkeys(filter(None, ids)), *LINKS[topic])
+            return [found[id] for id in wanted if id in found]
 
-    orders: dict[str, OrderRequested]
-    approvals: dict[str, Approval]
-    proposals: dict[str, Proposal]
-    signals: dict[str, Signal]
-    answers: dict[str, Answer]
+        orders = picked("orders", order_ids)
+        approvals = run.pick("risk-decisions", {each.approval for each in orders}, TradeApproved).values()
+        proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
+        signals = picked("signals", (each.consensus for each in proposals))
+        answers = picked(JOURNAL, (vote.verdict for each in signals for vote in each.votes))
+        questions = run.pick("verdict-requests", {each.cause for each in answers}, QuestionAsked).values()
+        return cls(orders, approvals, proposals, signals, answers, questions)
+
+
+class Reason(msgspec.Struct, frozen=True, gc=False):
+    """The decisions behind one order. From the first link that is missing from the log, all are None."""
+
+    order_id: str
+    order: OrderRequested | None = None
+    approval: TradeApproved | None = None
+    proposal: TradeProposed | None = None
+    votes: list[tuple[Vote, Answer | None]] | None = None
 
     @classmethod
-    def read(cls, run: RunDir, order_ids: Collection[str]) -> Reasons:
-        """Read the chain behind these orders, with one pass over each topic."""
-        orders = run.pick("orders", order_ids, OrderRequested)
-        approvals = run.pick_as("risk-decisions", {o.approval for o in orders.values()}, [TradeApproved], Approval)
-        proposals = run.pick_as("proposals", {a.proposal for a in approvals.values()}, [TradeProposed], Proposal)
-        consensuses = {p.consensus for p in proposals.values() if p.consensus}
-        signals: dict[str, Signal] = run.pick("signals", consensuses, ConsensusReached, ConsensusFailed)
-        verdicts = {vote.verdict for signal in signals.values() for vote in signal.votes if vote.verdict}
-        answers: dict[str, Answer] = run.pick(JOURNAL, verdicts, VerdictGiven, VerdictFailed)
-        return cls(orders, approvals, proposals, signals, answers)
+    def of(cls, order_id: str, find: Callable[[str, str], Any]) -> Reason:
+        """Follow the `LINKS`. `find` takes a topic and an id, and returns the event or None."""
+        order = find("orders", order_id)
+        approval = order and find("risk-decisions", order.approval)
+        proposal = approval and find("proposals", approval.proposal)
+        signal = find("signals", proposal.consensus) if proposal and proposal.consensus else None
+        votes = [(x, find(JOURNAL, x.verdict) if x.verdict else None) for x in signal.votes] if signal else None
+        return cls(order_id, order, approval, proposal, votes)
 
-    def trail(self, run: RunDir, order_ids: Iterable[str]) -> Trail:
-        """Read the whole events behind some of the orders, back to the questions."""
-        orders = [self.orders[id] for id in dict.fromkeys(order_ids) if id in self.orders]
-        files = RunDir(run.root, is_trusted=True)  # only they are sure to have the checks
-        approvals = files.pick("risk-decisions", {each.approval for each in orders}, TradeApproved).values()
-        proposals = run.pick("proposals", {each.proposal for each in approvals}, TradeProposed).values()
-        signals = {x.consensus: self.signals[x.consensus] for x in proposals if x.consensus in self.signals}.values()
-        answers = [found for each in signals for vote in each.votes if (found := self.answers.get(vote.verdict))]
-        questions = run.pick("verdict-requests", {each.cause for each in answers}, QuestionAsked).values()
-        return Trail(orders, approvals, proposals, signals, answers, questions)
-
-    def chain(self, order_id: str) -> tuple[Approval | None, Proposal | None, Signal | None]:
-        """Return what led to an order. From the first link that is missing from the log, all are None."""
-        approval = self.approvals.get(self.orders[order_id].approval) if order_id in self.orders else None
-        proposal = self.proposals.get(approval.proposal) if approval else None
-        return approval, proposal, self.signals.get(proposal.consensus) if proposal else None
-
-    def why(self, order_id: str) -> str:
-        """Return the reason for an order, in the words of its proposal."""
-        order = self.orders.get(order_id)
-        if order is None:
-            return forced_by(order_id) or "the order is not in the log"
-        proposal = self.chain(order_id)[1]
-        reason = proposal.reason if proposal else "the proposal is not in the log"
+    def why(self) -> str:
+        """Return the reason for the order, in the words of its proposal."""
+        if (order := self.order) is None:
+            return forced_by(self.order_id) or "the order is not in the log"
+        reason = self.proposal.reason if self.proposal else "the proposal is not in the log"
         if order.exit_kind:
             return f"{order.purpose}{f' at {order.trigger_price:f}' if order.trigger_price else ''}: {reason}"
         if order.trigger_price is not None and order.role != "entry":
@@ -158,32 +140,16 @@ class Reasons(NamedTuple):
             return f"{order.role} {distance} from the entry, placed with it: {reason}"
         return reason
 
-    def why_closed(self, exits: tuple[str, ...]) -> str:
-        """Return the reason for a position's first full exit, after the kinds of the partial exits before it."""
-        reasons: list[str] = []
-        for order_id in exits:
-            order = self.orders.get(order_id)
-            if order is None or order.exit_kind not in PARTIAL_EXITS:
-                reasons.append(self.why(order_id))
-                break
-            reasons.append(order.purpose)
-        return ", then ".join(dict.fromkeys(reasons))
+    def why_and_who(self) -> str:
+        """Return one line that says why the order was placed, and who voted for it."""
+        role = f"{self.order.role}: " if self.order and self.order.role in ("entry", "exit") else ""
+        votes = f" | {'; '.join(_describe_vote(*each) for each in self.votes)}" if self.votes else ""
+        return one_line(role + self.why() + votes)
 
-    def votes(self, order_id: str) -> tuple[Vote, ...]:
-        """Return the votes behind an order."""
-        signal = self.chain(order_id)[2] if self.signals else None
-        return signal.votes if signal else ()
 
-    def why_and_who(self, order_id: str) -> str:
-        """Return one line that says why an order was placed, and who voted for it."""
-        order, votes = self.orders.get(order_id), "; ".join(map(self._describe_vote, self.votes(order_id)))
-        role = f"{order.role}: " if order and order.role in ("entry", "exit") else ""
-        return one_line(role + self.why(order_id) + (f" | {votes}" if votes else ""))
-
-    def _describe_vote(self, vote: Vote) -> str:
-        answer = self.answers.get(vote.verdict)
-        reasoning = shorten(answer.reasoning, SHORT_REASONING_CHARS) if isinstance(answer, VerdictGiven) else ""
-        return describe_vote(vote) + (f" ({reasoning})" if reasoning else "")
+def _describe_vote(vote: Vote, answer: Answer | None) -> str:
+    reasoning = shorten(answer.reasoning, SHORT_REASONING_CHARS) if isinstance(answer, VerdictGiven) else ""
+    return describe_vote(vote) + (f" ({reasoning})" if reasoning else "")
 
 
 def shorten(text: str, limit: int) -> str:

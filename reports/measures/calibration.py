@@ -7,7 +7,7 @@ moved that way within the horizon.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from math import fsum
 from statistics import fmean
 
@@ -16,7 +16,6 @@ import numpy as np
 
 from quorum.agents.common.accuracy import BINS
 from quorum.agents.frame import Floats
-from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
 
 DIGITS = 6
 
@@ -53,16 +52,6 @@ class Calibration(msgspec.Struct, kw_only=True):
     """Hit rate times miss rate: the Brier score of a constant forecast of the overall hit rate."""
     bins: list[Bin]
     """All ten bins of the reliability curve."""
-
-
-def calibrations(outcomes: Iterable[OutcomeMeasured]) -> dict[str, Calibration]:
-    """Measure the BUYs and SELLs of each model, by name. The vote comes last, under `VOTE_NAME`."""
-    by_model: dict[str, list[tuple[float, bool]]] = {}
-    for outcome in outcomes:
-        if outcome.action != "HOLD":
-            by_model.setdefault(outcome.model, []).append((outcome.confidence, outcome.correct))
-    names = sorted(by_model, key=lambda name: (name == VOTE_NAME, name))
-    return {name: calibration_of(by_model[name]) for name in names}
 
 
 def calibration_of(predictions: Sequence[tuple[float, bool]] | Floats) -> Calibration:

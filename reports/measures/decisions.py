@@ -5,12 +5,12 @@ Counts are complete; lists stop at `LISTED`.
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
+from array import array
+from collections import defaultdict
+from collections.abc import Mapping
 from decimal import Decimal
 from itertools import islice
 from statistics import fmean
-from typing import NamedTuple, get_args
 
 import msgspec
 
@@ -18,7 +18,6 @@ from quorum.agents.common.money import plain, quantize
 from quorum.agents.common.sizing import SCALINGS
 from quorum.agents.state.voting import takes_side
 from quorum.reports.measures.calibration import Calibration
-from quorum.reports.state import QuestionEnd
 from quorum.schemas.base import E, Event
 from quorum.schemas.events import control, decisions
 from quorum.schemas.events.accounting import VOTE_NAME
@@ -41,11 +40,6 @@ CENTIMICRO_USD = Decimal("1E-8")
 _UNLISTED = (
     *(control.BookChangeRequested, control.BookRetirementRequested, control.BookMoved),
     *(control.HistoryGiven, control.AnalysisRequested, ReviewRequested),
-)
-_COUNTED = (
-    *(decisions.NewsVetted, decisions.NewsDiscarded, decisions.NewsFlagged, *get_args(QuestionEnd)),
-    *(decisions.TradeApproved, decisions.TradeRejected, decisions.ConfirmationRequested),
-    *(decisions.BreakerTripped, decisions.BreakerReset),
 )
 COMMANDS = tuple(kind for kind in EVENT_TYPES if issubclass(kind, control.Command) and kind not in _UNLISTED)
 
@@ -117,99 +111,88 @@ class RiskRecord(msgspec.Struct, kw_only=True):
     """Trips by rule."""
 
 
-class Decisions(NamedTuple):
-    """The counts, and the first `LISTED` events of each list."""
+class Decisions:
+    """Counts what a run decided, and keeps the first `LISTED` events of each list."""
 
-    models: dict[str, ModelRecord]
-    texts: TextRecord
-    questions: QuestionRecord
-    risk: RiskRecord
-    kept_out: list[decisions.NewsDiscarded | decisions.NewsFlagged]
-    refusals: list[decisions.TradeRejected]
-    breakers: list[decisions.BreakerTripped | decisions.BreakerReset]
+    def __init__(self) -> None:
+        self.models: dict[str, ModelRecord] = defaultdict(ModelRecord)
+        self.texts, self.questions, self.risk = TextRecord(), QuestionRecord(), RiskRecord()
+        self.kept_out: list[decisions.NewsDiscarded | decisions.NewsFlagged] = []
+        self.refusals: list[decisions.TradeRejected] = []
+        self.breakers: list[decisions.BreakerTripped | decisions.BreakerReset] = []
+        self._confidences: dict[str, array[float]] = defaultdict(lambda: array("d"))
+        self._latency_ms: dict[str, int] = defaultdict(int)
 
+    def complete(self, measured: Mapping[str, Calibration]) -> Decisions:
+        """Fill in the means after the last event, and return itself. `measured` has the calibrations, by model."""
+        models, questions = dict(sorted(self.models.items())), self.questions
+        for name, one in models.items():
+            if one.verdicts:
+                one.mean_confidence = round(fmean(self._confidences[name]), 6)
+                one.mean_latency_ms = round(self._latency_ms[name] / one.verdicts, 3)
+            found = one.calibration = measured.get(name)
+            if found is not None:
+                one.predictions, one.correct_pct = found.predictions, round(100 * found.hits / found.predictions, 6)
+        self.models, questions.calibration = models, measured.get(VOTE_NAME)
+        asked = {name: one.verdicts + sum(one.failed.values()) for name, one in models.items()}
+        if questions.screened and all(asked.get(name) for name in questions.calls_saved):
+            saved = [models[name].cost_usd * calls / asked[name] for name, calls in questions.calls_saved.items()]
+            questions.usd_saved = plain(quantize(sum(saved, Decimal(0)), CENTIMICRO_USD))
+        return self
 
-def read_decisions(run: RunDir, measured: Mapping[str, Calibration]) -> Decisions:
-    """Count what a run decided. `measured` has the calibrations, by model."""
-    found = Decisions(_read_models(run, measured), TextRecord(), QuestionRecord(), RiskRecord(), [], [], [])
-    for topic, count in (("signals", _count_signal), ("risk-decisions", _count_ruling)):
-        for event in run.events(topic, *_COUNTED):
-            count(found, event)
-    models, questions = found.models, found.questions
-    questions.calibration = measured.get(VOTE_NAME)
-    asked = {name: one.verdicts + sum(one.failed.values()) for name, one in models.items()}
-    if questions.screened and all(asked.get(name) for name in questions.calls_saved):
-        saved = [models[name].cost_usd * calls / asked[name] for name, calls in questions.calls_saved.items()]
-        questions.usd_saved = plain(quantize(sum(saved, Decimal(0)), CENTIMICRO_USD))
-    return found
+    def on_verdict_failed(self, event: VerdictFailed) -> None:
+        self.models[event.model].cost_usd += event.cost_usd
+        _count(self.models[event.model].failed, event.reason)
 
-
-def _read_models(run: RunDir, measured: Mapping[str, Calibration]) -> dict[str, ModelRecord]:
-    records: dict[str, ModelRecord] = defaultdict(ModelRecord)
-    confidences: dict[str, list[float]] = defaultdict(list)
-    latency_ms = Counter[str]()
-    answers: Iterator[VerdictGiven | VerdictFailed] = run.events(JOURNAL, VerdictGiven, VerdictFailed)
-    for answer in answers:
-        record = records[answer.model]
-        record.cost_usd += answer.cost_usd
-        if isinstance(answer, VerdictFailed):
-            _count(record.failed, answer.reason)
-            continue
+    def on_verdict_given(self, event: VerdictGiven) -> None:
+        record = self.models[event.model]
+        record.cost_usd += event.cost_usd
         record.verdicts += 1
-        _count(record.actions, answer.action if answer.weights is None else "weights")
-        record.prompt_tokens += answer.prompt_tokens
-        record.reply_tokens += answer.reply_tokens
-        confidences[answer.model].append(answer.confidence)
-        latency_ms[answer.model] += answer.latency_ms
-    for name, record in records.items():
-        if record.verdicts:
-            record.mean_confidence = round(fmean(confidences[name]), 6)
-            record.mean_latency_ms = round(latency_ms[name] / record.verdicts, 3)
-        found = record.calibration = measured.get(name)
-        if found is not None:
-            record.predictions, record.correct_pct = found.predictions, round(100 * found.hits / found.predictions, 6)
-    return dict(sorted(records.items()))
+        _count(record.actions, event.action if event.weights is None else "weights")
+        record.prompt_tokens += event.prompt_tokens
+        record.reply_tokens += event.reply_tokens
+        self._confidences[event.model].append(event.confidence)
+        self._latency_ms[event.model] += event.latency_ms
 
+    def on_news_vetted(self, event: decisions.NewsVetted) -> None:
+        self.texts.vetted += 1
 
-def _count_signal(found: Decisions, event: Event) -> None:
-    texts, questions = found.texts, found.questions
-    match event:
-        case decisions.NewsVetted():
-            texts.vetted += 1
-        case decisions.NewsDiscarded() | decisions.NewsFlagged():
-            _count(texts.flagged if isinstance(event, decisions.NewsFlagged) else texts.discarded, event.reason)
-            _list(found.kept_out, event)
-        case decisions.ConsensusReached():
-            _count(questions.consensus, event.action if event.weights is None else "weights")
-            _count(questions.backed, *(vote.model for vote in event.votes if vote.action == event.action != "HOLD"))
-            questions.fallbacks += event.fallback
-        case decisions.ConsensusFailed():
-            _count(questions.none, event.reason)
-            sideless = [vote for vote in event.votes if not takes_side(vote)]
-            # A vote may close on the first such answers. Models that it did not wait for are then not counted.
-            for vote in [vote for vote in sideless if vote.verdict] or sideless:
-                _count(questions.silent.setdefault(vote.model, {}), vote.failure.partition(":")[0] or ABSTAINED)
-        case decisions.QuestionScreened():
-            questions.screened += 1
-            _count(questions.calls_saved, *event.spared)
+    def on_news_kept_out(self, event: decisions.NewsDiscarded | decisions.NewsFlagged) -> None:
+        _count(self.texts.flagged if isinstance(event, decisions.NewsFlagged) else self.texts.discarded, event.reason)
+        _list(self.kept_out, event)
 
+    def on_consensus_reached(self, event: decisions.ConsensusReached) -> None:
+        _count(self.questions.consensus, event.action if event.weights is None else "weights")
+        _count(self.questions.backed, *(vote.model for vote in event.votes if vote.action == event.action != "HOLD"))
+        self.questions.fallbacks += event.fallback
 
-def _count_ruling(found: Decisions, event: Event) -> None:
-    risk = found.risk
-    match event:
-        case decisions.TradeApproved():
-            risk.approved += 1
-            risk.clamped += any(clamp.limit not in SCALINGS for clamp in event.clamps)
-        case decisions.TradeRejected():
-            _count(risk.rejected, f"{event.reason}: {event.limit}" if event.limit else event.reason)
-            _list(found.refusals, event)
-        case decisions.BreakerTripped():
-            _count(risk.breakers, event.rule)
-            _list(found.breakers, event)
-        case decisions.BreakerReset():
-            _list(found.breakers, event)
-        case decisions.ConfirmationRequested():
-            risk.confirmations += 1
+    def on_consensus_failed(self, event: decisions.ConsensusFailed) -> None:
+        _count(self.questions.none, event.reason)
+        sideless = [vote for vote in event.votes if not takes_side(vote)]
+        # A vote may close on the first such answers. Models that it did not wait for are then not counted.
+        for vote in [vote for vote in sideless if vote.verdict] or sideless:
+            _count(self.questions.silent.setdefault(vote.model, {}), vote.failure.partition(":")[0] or ABSTAINED)
+
+    def on_question_screened(self, event: decisions.QuestionScreened) -> None:
+        self.questions.screened += 1
+        _count(self.questions.calls_saved, *event.spared)
+
+    def on_trade_approved(self, event: decisions.TradeApproved) -> None:
+        self.risk.approved += 1
+        if event.clamps:
+            self.risk.clamped += any(clamp.limit not in SCALINGS for clamp in event.clamps)
+
+    def on_trade_rejected(self, event: decisions.TradeRejected) -> None:
+        _count(self.risk.rejected, f"{event.reason}: {event.limit}" if event.limit else event.reason)
+        _list(self.refusals, event)
+
+    def on_breaker(self, event: decisions.BreakerTripped | decisions.BreakerReset) -> None:
+        if isinstance(event, decisions.BreakerTripped):
+            _count(self.risk.breakers, event.rule)
+        _list(self.breakers, event)
+
+    def on_confirmation_requested(self, event: decisions.ConfirmationRequested) -> None:
+        self.risk.confirmations += 1
 
 
 def read_alerts(run: RunDir) -> list[Event]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from decimal import Decimal
 from itertools import islice
-from typing import Any, NamedTuple
+from operator import attrgetter
+from typing import NamedTuple
 
 import numpy as np
 
@@ -32,6 +34,9 @@ class Marks(NamedTuple):
     gross_exposure: Floats
 
 
+_AMOUNTS = attrgetter(*Marks._fields[1:])
+
+
 class Priced(NamedTuple):
     """When prices were available; nothing can be traded before the first or after the last. Times in ns."""
 
@@ -50,35 +55,42 @@ class Priced(NamedTuple):
         return cls(np.flatnonzero(is_priced), first, last)
 
 
-def marks_of(
-    events: Iterable[EquityMarked | PositionChanged],
-    book: Book,
-    first_clock: int,
-    priced: Priced,
-    closes: Mapping[str, float],
-) -> Marks:
-    """Return the marks of a run from its first price to its last, starting with the book's cash.
+class Marking:
+    """Collects a run's equity marks."""
 
-    If two marks have the same time, the later one counts. The last mark of a run comes up to one interval after the
-    last price. It is moved back to the time of that price, so the length of a run does not depend on the interval.
-    If anything was booked after it, the book is valued once more at `closes`, the last prices by instrument.
-    """
-    start = max(first_clock, priced.first)
-    rows: list[tuple[Any, ...]] = [(start, book.cash, book.cash, ZERO, ZERO, ZERO, ZERO)]
-    positions: dict[str, PositionChanged] = {}
-    unmarked = None
-    for e in events:
-        if isinstance(e, PositionChanged):
-            unmarked = positions[e.instrument] = e
-        elif e.observed_at > start:
-            rows.append((e.observed_at, e.equity, e.cash, e.unrealised_pnl, e.realised_pnl, e.fees, e.gross_exposure))
-            unmarked = None
-    if unmarked:
-        at = max(rows[-1][0], priced.last, start + 1)
-        rows.append((at, *_closing(rows[-1], unmarked, *_valued(book, unmarked, positions, closes))))
-    times, *amounts = zip(*rows, strict=True)
-    kept, columns = _columns(times, [map(float, each) for each in amounts], priced)
-    return Marks(kept, *columns)
+    def __init__(self) -> None:
+        self._times, self._amounts = array("q"), array("d")
+        self._positions: dict[str, PositionChanged] = {}
+        self._last: PositionChanged | None = None
+        self._mark: tuple[Decimal, ...] = ()
+        self._is_marked = False
+
+    def on_position_changed(self, event: PositionChanged) -> None:
+        self._last = self._positions[event.instrument] = event
+        self._is_marked = False
+
+    def on_equity_marked(self, event: EquityMarked) -> None:
+        self._mark, self._is_marked = _AMOUNTS(event), True
+        self._times.append(event.observed_at)
+        self._amounts.extend(map(float, self._mark))
+
+    def marks(self, book: Book, first_clock: int, priced: Priced, closes: Mapping[str, float]) -> Marks:
+        """Return the marks from the first price to the last, starting with the book's cash.
+
+        If two marks have the same time, the later one counts. The last mark of a run comes up to one interval after the
+        last price. It is moved back to the time of that price, so the length of a run does not depend on the interval.
+        If anything was booked after it, the book is valued once more at `closes`, the last prices by instrument.
+        """
+        start, opening = max(first_clock, priced.first), (book.cash, book.cash, ZERO, ZERO, ZERO, ZERO)
+        first, width = bisect_right(self._times, start), len(opening)
+        times = array("q", [start]) + self._times[first:]
+        amounts = array("d", map(float, opening)) + self._amounts[first * width :]
+        if (last := self._last) and not (self._is_marked and len(times) > 1):
+            mark = self._mark if len(times) > 1 else opening
+            times.append(max(times[-1], priced.last, start + 1))
+            amounts.extend(map(float, _closing(mark, last, *_valued(book, last, self._positions, closes))))
+        kept, columns = _columns(times, (amounts[k::width] for k in range(width)), priced)
+        return Marks(kept, *columns)
 
 
 def marked_equity(
@@ -88,7 +100,7 @@ def marked_equity(
     priced: Priced,
     closes: Mapping[str, float],
 ) -> tuple[Ints, Floats]:
-    """Return only the times and the equity of `marks_of`. This needs no events for the marks that scans passed."""
+    """Return only the times and the equity of `Marking`. This needs no events for the marks that scans passed."""
     start = max(first_clock, priced.first)
     times, equity = [start], [float(book.cash)]
     positions: dict[str, PositionChanged] = {}
@@ -131,9 +143,9 @@ def _valued(
             yield converted(multiply(held.quantity, multiply(price, instrument.multiplier)), rates.at(k, prices))
 
 
-def _closing(mark: tuple[Any, ...], last: PositionChanged, cash: Decimal, *notionals: Decimal) -> tuple[Decimal, ...]:
+def _closing(mark: Sequence[Decimal], last: PositionChanged, cash: Decimal, *notionals: Decimal) -> tuple[Decimal, ...]:
     """Return the amounts of `Marks` after the last booking. `mark` is the row before it."""
-    _, marked, _, unrealised, realised, fees, _ = mark
+    marked, _, unrealised, realised, fees, _ = mark
     equity, gross = total((cash, *notionals)), total(map(magnitude, notionals))
     booked = subtract(subtract(last.total_realised_pnl, realised), subtract(last.total_fees, fees))
     unrealised = add(unrealised, subtract(subtract(equity, marked), booked))

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
+from itertools import count
 from typing import Any, Literal
 
 import msgspec
@@ -23,6 +24,8 @@ OUTCOME = {"at": "i8", "until": "i8", "symbol": "i2", "timeframe": "i1", "regime
 OUTCOME |= {"confidence": "f8", "move": "f8", "correct": "?", "best": "f8", "worst": "f8"}
 """Columns of a table of outcomes. An excursion that was not measured is NaN."""
 REGIME_NAMES = (*REGIMES, "unknown")
+_RECORD = [*(OUTCOME | {"model": "i2", "hold": "?"}).items()]
+_PACKED_ROWS = 1_024
 HEADINGS = (
     "n",
     "effective n",
@@ -94,23 +97,61 @@ class Score(msgspec.Struct, kw_only=True):
         )
 
 
-def scorecard(outcomes: Iterable[OutcomeMeasured], by: Collection[str]) -> list[Score]:
-    """Score each model, the vote last. `by` may contain `instrument`, `timeframe` and `regime`."""
-    groups: dict[tuple[bool, str, str, int, int], list[tuple[Any, ...]]] = defaultdict(list)
-    for outcome in outcomes:
-        if outcome.action != "HOLD":
-            row = outcome_row(outcome, 0)
-            instrument = outcome.instrument if "instrument" in by else ""
-            timeframe, regime = row[3] if "timeframe" in by else 0, row[4] if "regime" in by else 0
-            groups[outcome.model == VOTE_NAME, outcome.model, instrument, timeframe, regime].append(row)
-    scores = []
-    for (_, model, instrument, timeframe, regime), rows in sorted(groups.items()):
-        names = {"instrument": instrument, "timeframe": TIMEFRAMES[timeframe], "regime": REGIME_NAMES[regime]}
-        table, group = table_of(rows, OUTCOME), {name: names[name] for name in by}
-        calibration = calibration_of(np.stack((table["confidence"], table["correct"])).T)
-        if accuracy := hit_rate(table):
-            scores.append(Score(model=model, group=group, accuracy=accuracy, calibration=calibration))
-    return scores
+class Outcomes:
+    """Collects outcomes as packed records, and measures the BUYs and SELLs among them."""
+
+    def __init__(self, events: Iterable[OutcomeMeasured] = ()) -> None:
+        self._symbols, self._models = (defaultdict[str, int](count().__next__) for _ in range(2))
+        self._rows, self._packed = list[tuple[Any, ...]](), bytearray()
+        for event in events:
+            self.on_outcome_measured(event)
+
+    def on_outcome_measured(self, event: OutcomeMeasured) -> None:
+        row = outcome_row(event, self._symbols[event.instrument])
+        self._rows.append((*row, self._models[event.model], event.action == "HOLD"))
+        if len(self._rows) >= _PACKED_ROWS:
+            self._records()
+
+    def _records(self) -> NDArray[Any]:
+        self._packed += np.array(self._rows, _RECORD).tobytes()
+        self._rows = []
+        return np.frombuffer(self._packed, _RECORD)
+
+    def _by_model(self) -> Iterator[tuple[str, NDArray[Any]]]:
+        records = self._records()
+        for name in sorted(self._models, key=lambda name: (name == VOTE_NAME, name)):
+            if len(own := records[(records["model"] == self._models[name]) & ~records["hold"]]):
+                yield name, own
+
+    def calibrations(self) -> dict[str, Calibration]:
+        """Measure each model, by name. The vote comes last, under `VOTE_NAME`."""
+        return {name: _calibration(own) for name, own in self._by_model()}
+
+    def scorecard(self, by: Collection[str]) -> list[Score]:
+        """Score each model, the vote last. `by` may contain `instrument`, `timeframe` and `regime`."""
+        names = {"instrument": sorted(self._symbols), "timeframe": TIMEFRAMES, "regime": REGIME_NAMES}
+        ranks, scores = np.argsort([self._symbols[each] for each in names["instrument"]]), []
+        for model, own in self._by_model():
+            codes = {"instrument": ranks[own["symbol"]], "timeframe": own["timeframe"], "regime": own["regime"]}
+            keys = np.ravel_multi_index([codes[name] * (name in by) for name in names], [*map(len, names.values())])
+            order = np.lexsort((own["at"], keys))
+            for rows in np.split(order, np.flatnonzero(np.diff(keys[order])) + 1):
+                group = {name: names[name][codes[name][rows[0]]] for name in by}
+                if hits := hit_rate({name: own[name][rows] for name in OUTCOME}):
+                    scores.append(Score(model=model, group=group, accuracy=hits, calibration=_calibration(own[rows])))
+        return scores
+
+    def regimes(self, instrument: str) -> tuple[NDArray[np.int64], NDArray[np.object_]]:
+        """Return the times of an instrument's predictions, ascending, and the regime at each."""
+        records = self._records()
+        is_own = (records["symbol"] == self._symbols.get(instrument, -1)) & (records["regime"] < len(REGIMES))
+        at, codes = records["at"][is_own], records["regime"][is_own]
+        order = np.lexsort((np.argsort(REGIMES).argsort()[codes], at))
+        return at[order], np.array(REGIMES, object)[codes[order]]
+
+
+def _calibration(records: NDArray[Any]) -> Calibration:
+    return calibration_of(np.stack((records["confidence"], records["correct"])).T)
 
 
 def outcome_row(outcome: OutcomeMeasured, symbol: int) -> tuple[Any, ...]:

@@ -6,73 +6,136 @@ The core's `OpenTrade` decides where a round trip ends, so breakers, similar tra
 
 from __future__ import annotations
 
+from array import array
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
 from functools import lru_cache, reduce
+from heapq import merge, nlargest
 from operator import attrgetter
-from sys import intern
-from typing import Literal, NamedTuple, get_args
+from typing import Literal, NamedTuple
 
+import msgspec
 import numpy as np
-from msgspec.structs import replace
 
-from quorum.agents.common.actions import in_new_shares, per_new_share, restated
+from quorum.agents.common.actions import DELISTED, in_new_shares, per_new_share, restated
 from quorum.agents.common.money import ONE, ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
-from quorum.agents.frame import Floats
+from quorum.agents.frame import Floats, Ints
+from quorum.reports.explain.evidence import Reason
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.execution import Booking, FundingPaid, OrderFilled, OrderRequested
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import Prices, RunDir
+from quorum.schemas.events.execution import PARTIAL_EXITS, Booking, FundingPaid, OrderFilled, OrderRequested
+from quorum.storage.rundir import Prices
+from quorum.storage.spool import Spool
 
 EQUITY_STEP = Decimal("0.00000001")
+TRADES_EXPLAINED = 75
+"""Number of first, of last and of largest round trips whose votes and orders a report contains."""
+NO_VOTE, NOT_LOGGED = "no vote", "not logged"
+_BY_OPENING = attrgetter("opened_at", "instrument", "rank")
 
 
-class Fill(NamedTuple):
-    """One fill or delisting, the position after it, and the book's equity at that moment."""
+class Change(msgspec.Struct, array_like=True, gc=False):
+    """The first fields of `Booked`, which are enough for charts and cheaper to read. Times are in ns."""
 
-    event: OrderFilled | ActionApplied
-    position: PositionChanged
+    at: int
+    """The latest time at which a booking of the instrument has occurred."""
+    number: int
+    id: str
+    instrument: str
+    observed_at: int
+    quantity: Decimal
+    """Of the position."""
+    order: str
+    side: str
+    """Like `order`, set on fills only."""
+
+
+class Booked(Change):
+    """A fill, payment, adjustment or corporate action, with the position after it."""
+
+    occurred_at: int
+    reason: str | None
+    fee: Decimal
+    pnl: Decimal
+    rate: Decimal | None
+    cash: dict[str, Decimal]
+    """Changes by currency."""
+    price: Decimal
+    is_priced: bool = False
+    """Whether `price` is the market's, and not the position's average."""
+    bought: Decimal = ZERO
+    """Signed change of the position by a fill or a delisting."""
+    reasoning: str = ""
+    verdict_ids: str = ""
+
+
+class Fill(msgspec.Struct, frozen=True, gc=False):
+    """One fill or delisting, and the book's equity at that moment."""
+
+    booked: Booked
     equity: Decimal
     """Cash and positions after the fill: this instrument at the fill's price, others at their last mark or fill."""
 
-    @property
-    def bought(self) -> Decimal:
-        """Signed change of the position."""
-        if isinstance(self.event, ActionApplied):
-            return self.event.held.copy_negate()
-        return self.event.quantity if self.event.side == "buy" else self.event.quantity.copy_negate()
 
-    @property
-    def order(self) -> str:
-        """Id of the order; empty for a delisting."""
-        return self.event.order if isinstance(self.event, OrderFilled) else ""
+class Bookings(Spool[Booked]):
+    """A run's bookings by time. Each instrument keeps its order, on which its positions depend.
+
+    A book learns of a fill when its bar closes, so with several exchanges the log has another order.
+    """
+
+    def __init__(self, book: Book) -> None:
+        super().__init__(Booked, attrgetter("at", "number"))
+        self._home, self._count = Rates(book).home, 0
+        self._cash, self._reached = {self._home: book.cash}, defaultdict[str, int](int)
+
+    def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
+        """Add the next booking of the log."""
+        name, at, after = position.instrument, event.occurred_at, position.balances or {self._home: position.cash}
+        cash = after.copy()
+        for currency, before in self._cash.items():
+            cash[currency] = after.get(currency, ZERO) - before
+        self._cash, self._count, self._reached[name] = after, self._count + 1, max(at, self._reached[name])
+        change = self._reached[name], self._count, event.id, name, position.observed_at, position.quantity, "", ""
+        amounts = position.fee, position.realised_pnl, position.rate, cash, position.average_price
+        booked = Booked(*change, at, position.reason, *amounts)
+        if isinstance(event, OrderFilled):
+            booked.price, booked.is_priced, booked.order, booked.side = event.price, True, event.order, event.side
+            booked.bought = event.quantity if event.side == "buy" else event.quantity.copy_negate()
+            booked.reasoning = reason.why_and_who()
+            if reason.votes:
+                booked.verdict_ids = " ".join(vote.verdict for vote, _ in reason.votes if vote.verdict)
+        elif isinstance(event, ActionApplied):
+            booked.price, booked.is_priced = event.price, True
+            if event.action == "delisting":
+                booked.bought, booked.reasoning = event.held.copy_negate(), DELISTED
+        self.append(booked)
 
 
-@dataclass(slots=True)
-class _Leg:
+class _Leg(msgspec.Struct, array_like=True, gc=False):
     """The fills that increased a position, or those that reduced it."""
 
     quantity: Decimal = ZERO
     value: Decimal = ZERO
     orders: tuple[str, ...] = ()
+    intended: Decimal = ZERO
+    """The price that the first entry, or the last exit, aimed at."""
 
-    def add(self, fill: OrderFilled, quantity: Decimal) -> None:
-        self.quantity = self.quantity + quantity if self.quantity else quantity  # a new Decimal takes 100 bytes
+    def add(self, fill: OrderFilled, quantity: Decimal) -> bool:
+        """Add a part of a fill, and return whether its order is new."""
+        self.quantity += quantity
         self.value += quantity * fill.price
-        self.orders += () if fill.order in self.orders else (fill.order,)
+        if is_new := fill.order not in self.orders:
+            self.orders += (fill.order,)
+        return is_new
 
 
-@dataclass(slots=True)
-class RoundTrip:
+class RoundTrip(msgspec.Struct, array_like=True, gc=False):
     """A position from its first fill to the one that closed it; `closed_at` is None while it is open."""
 
     instrument: str
@@ -94,8 +157,45 @@ class RoundTrip:
     """Per share of the first fill."""
     is_delisted: bool = False
     fills: int = 0
-    entries: _Leg = field(default_factory=_Leg)
-    exits: _Leg = field(default_factory=_Leg)
+    entries: _Leg = msgspec.field(default_factory=_Leg)
+    exits: _Leg = msgspec.field(default_factory=_Leg)
+    rank: int = NEVER
+    """Number of round trips that were closed before it."""
+    why_entered: str = ""
+    why_reduced: tuple[str, ...] = ()
+    """The kinds of its partial exits before the first full one."""
+    why_closed: str | None = None
+    proposed: tuple[str, str, int] | None = None
+    """Id, instrument and time of the first entry's proposal."""
+    backers: tuple[str, ...] = (NO_VOTE,)
+    """The models whose votes for that entry's side were counted."""
+
+    def explain_entry(self, reason: Reason) -> None:
+        """Note what led to the first entry."""
+        self.why_entered = reason.why()
+        if proposal := reason.proposal:
+            self.proposed = proposal.id, proposal.instrument, proposal.observed_at
+            if reason.votes is not None:
+                (action, side), key = ("BUY", 1) if self.side == "long" else ("SELL", -1), proposal.instrument
+                votes = (x for x, _ in reason.votes if x.action == action or side * (x.weights or {}).get(key, 0) > 0)
+                self.backers = tuple(vote.model for vote in votes) or (NO_VOTE,)
+            elif proposal.consensus:
+                self.backers = (NOT_LOGGED,)
+
+    def explain_exit(self, reason: Reason) -> None:
+        """Note what led to the next exit."""
+        if self.why_closed is not None:
+            return
+        if reason.order is None or reason.order.exit_kind not in PARTIAL_EXITS:
+            self.why_closed = reason.why()
+        elif reason.order.purpose not in self.why_reduced:
+            self.why_reduced += (reason.order.purpose,)
+
+    @property
+    def why_exited(self) -> str:
+        """The reason for the first full exit, after the kinds of the partial exits before it."""
+        last = () if self.why_closed is None or self.why_closed in self.why_reduced else (self.why_closed,)
+        return DELISTED if self.is_delisted else ", then ".join(self.why_reduced + last)
 
     def follow(self, action: ActionApplied, multiplier: Decimal) -> None:
         """Count in new shares after a split, and take a delisting as an exit."""
@@ -133,9 +233,9 @@ class RoundTrip:
 class Activity(NamedTuple):
     """Trading totals that the measures are computed from."""
 
-    nets: tuple[float, ...]
+    nets: Sequence[float]
     """Result of each closed round trip after fees and funding, by time of closing and then by instrument."""
-    holding_ns: tuple[int, ...]
+    holding_ns: Sequence[int]
     """Holding time of each closed round trip."""
     fees: float
     traded_notional: float = 0.0
@@ -161,13 +261,16 @@ def parse_iso(text: str) -> int:
     return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))
 
 
-def _covered_ns(spans: list[tuple[int, int]]) -> int:
+def _covered_ns(since: Ints, until: Ints) -> int:
     """Return how long at least one of these periods lasts."""
-    covered = reached = 0
-    for since, until in sorted(spans):
-        covered += max(0, until - max(since, reached))
-        reached = max(reached, until)
-    return covered
+    order = since.argsort()
+    reached = np.maximum.accumulate(np.append(0, until[order]))[:-1]
+    return int((until[order] - np.maximum(since[order], reached)).clip(min=0).sum())
+
+
+def _largest(trips: Iterable[RoundTrip]) -> list[RoundTrip]:
+    """Return the `TRADES_EXPLAINED` round trips with the largest profit or loss."""
+    return nlargest(TRADES_EXPLAINED, trips, key=lambda trip: abs(trip.net))
 
 
 def _sample(prices: Prices, instrument: str, at: int) -> float | None:
@@ -179,9 +282,16 @@ def _sample(prices: Prices, instrument: str, at: int) -> float | None:
 class Trading:
     """Builds round trips and totals from a run's bookings, one at a time."""
 
-    def __init__(self, book: Book, orders: Mapping[str, OrderRequested]) -> None:
-        """Start flat. `orders` are those that were filled, as far as the log has them."""
+    def __init__(self, book: Book) -> None:
+        """Start flat."""
         self.closed: list[RoundTrip] = []
+        """The latest ones. `trips` has all."""
+        self._notable: list[RoundTrip] = []
+        """The first and the largest of the earlier ones."""
+        self._earlier = Spool(RoundTrip, _BY_OPENING)
+        self._nets, self._spans = array("d"), array("q")
+        """Of each closed round trip: its result once it is final; its opening, closing and instrument."""
+        self._places = {name: k for k, name in enumerate(sorted(each.id for each in book.instruments))}
         self.positions: dict[str, PositionChanged] = {}
         """The latest position, by instrument."""
         self.multiplier = {instrument.id: instrument.multiplier for instrument in book.instruments}
@@ -196,70 +306,66 @@ class Trading:
         """Number of fills by the kind of stop."""
         self.stop_cost = self.stop_slippage = ZERO
         """What all stops cost against their triggers, and the part of it that the venue's slippage caused."""
-        self._orders, self._slip = orders, exact(book.venue.slippage_bps) / 10_000
+        self.shortfall = self.slippage = ZERO
+        """What all fills gained against the prices they aimed at, and the part that the venue's slippage caused."""
+        self._intended: dict[str, Decimal] = {}
+        """The price that the first fill of each order aimed at."""
+        self._slip = exact(book.venue.slippage_bps) / 10_000
         self.actions: dict[str, list[ActionApplied]] = defaultdict(list)
         self._cash = {self._rates.home: book.cash}
         """At the start."""
-        self._entered: dict[str, OrderFilled] = {}
-        """The first fill of each entry."""
+        self._entered: dict[str, tuple[Decimal, int, int]] = {}
+        """Price, journal entry and time of the first fill of each entry."""
         self._open: dict[str, RoundTrip] = {}
         self._trades: dict[str, OpenTrade] = defaultdict(OpenTrade)
 
-    def read(self, run: RunDir, prices: Prices) -> list[Fill]:
-        """Add every fill, payment of funding and adjustment of a run, and return its fills and delistings by time.
+    def forget(self, orders: Iterable[OrderRequested], count: int) -> None:
+        """Keep in memory what these orders need, and `count` closed round trips, to which funding may come late."""
+        needed = {id for order in orders for id in (order.id, order.protects)}
+        self._intended = {id: price for id, price in self._intended.items() if id in needed}
+        needed.update(*(trip.entries.orders for trip in self._open.values()))
+        self._entered = {id: fill for id, fill in self._entered.items() if id in needed}
+        earlier, self.closed = self.closed[:-count], self.closed[-count:]
+        for trip in earlier:
+            self._earlier.append(trip)
+            self._nets.append(float(trip.net))
+        self._notable += earlier
+        self._notable[TRADES_EXPLAINED:] = _largest(self._notable[TRADES_EXPLAINED:])
 
-        Raises ArchiveError if the log accounts for a fill that its journal does not contain.
-        """
-        bookings: Iterator[Booking] = run.events(JOURNAL, *get_args(Booking))
-        actions = {each.id: each for each in run.events("orders", ActionApplied)}
-        for action in actions.values():
-            self.actions[action.key].append(action)
-        booked: list[tuple[Booking | ActionApplied, PositionChanged]] = []
-        for position in run.events("portfolio", PositionChanged):
-            event = actions.get(position.cause) or next((each for each in bookings if each.id == position.cause), None)
-            if event is None:
-                raise ArchiveError(
-                    f"{run.root}: the position {position.id} refers to a fill that is missing from the journal"
-                )
-            self.add(event, position)
-            if position.cause is event.id:
-                booked.append((event, position))
-            else:  # they were decoded, and each would keep its own copies of these
-                name, book = intern(position.instrument), intern(position.book)
-                shared = replace(position, key=name, instrument=name, book=book, cause=event.id)
-                booked.append((replace(event, key=intern(event.key), book=book), shared))
-        return list(self._by_time(booked, prices))
+    def trips(self) -> Iterable[RoundTrip]:
+        """Return all round trips in order of opening, for one pass."""
+        return merge(self._earlier, sorted((*self.closed, *self._open.values()), key=_BY_OPENING), key=_BY_OPENING)
 
-    def _by_time(self, booked: list[tuple[Booking | ActionApplied, PositionChanged]], prices: Prices) -> Iterator[Fill]:
-        """A book learns of a fill when its bar closes, so with several exchanges the log has another order."""
-        times, reached, home = [], dict[str, int](), self._rates.home
-        for event, position in booked:  # each instrument keeps its order, on which its positions depend
-            reached[position.instrument] = max(event.occurred_at, reached.get(position.instrument, 0))
-            times.append(reached[position.instrument])
+    def explained(self) -> list[RoundTrip]:
+        """Return the first, the last and the largest round trips."""
+        trips = [*self._notable, *self.closed, *self.open()]
+        if len(self._nets) + len(self.closed) + len(self._open) <= 3 * TRADES_EXPLAINED:
+            return trips
+        return [*trips[:TRADES_EXPLAINED], *trips[-TRADES_EXPLAINED:], *_largest(trips)]
+
+    def valued(self, bookings: Bookings, prices: Prices) -> Iterator[Fill]:
+        """Yield the fills and delistings, each with the equity after it."""
         cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, tuple[int, Decimal]]()
-        values, worth, valued_at = dict[str, Decimal](), ZERO, 0
-        for n in sorted(range(len(booked)), key=times.__getitem__):
-            (event, position), (_, last), at = booked[n], booked[n - 1], times[n]
-            name, after = position.instrument, position.balances or {home: position.cash}
-            before = (last.balances or {home: last.cash}) if n else self._cash
-            for currency in before | after:
-                cash[currency] += after.get(currency, ZERO) - before.get(currency, ZERO)
-            if position.reason != "interest":
-                held[name] = position.quantity
-                priced.setdefault(name, (0, position.average_price))
-            if isinstance(event, (OrderFilled, ActionApplied)):
-                priced[name] = at, event.price
+        values, worth, valued_at, home = dict[str, Decimal](), ZERO, 0, self._rates.home
+        for booked in bookings:
+            name, at = booked.instrument, booked.at
+            for currency, change in booked.cash.items():
+                cash[currency] += change
+            if booked.reason != "interest":
+                held[name] = booked.quantity
+                if booked.is_priced or name not in priced:
+                    priced[name] = at if booked.is_priced else 0, booked.price
             if at == valued_at and name in held:  # a rebalance has thousands of fills at one time
                 value = self._value(name, at, held[name], priced[name], prices)
                 worth, values[name] = worth - values.get(name, ZERO) + value, value
-            if isinstance(event, OrderFilled) or (isinstance(event, ActionApplied) and event.action == "delisting"):
+            if booked.order or booked.reason == "delisting":
                 if at != valued_at:
                     values = {each: self._value(each, at, x, priced[each], prices) for each, x in held.items() if x}
                     worth, valued_at = sum(values.values(), ZERO), at
                 money = self._rates.worth(cash, self._pairs_at(prices, at)) if len(cash) > 1 else cash[home]
-                yield Fill(event, position, (money + worth).quantize(EQUITY_STEP))
+                yield Fill(booked, (money + worth).quantize(EQUITY_STEP))
 
-    def add(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
+    def add(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
         """Add a booking."""
         if position.rate:
             currency = (isinstance(event, FundingPaid) and event.currency) or self._currency[position.instrument]
@@ -268,14 +374,14 @@ class Trading:
         if position.reason == "interest":
             self._interest += position.realised_pnl
         else:
-            self._add_to_trip(event, position)
+            self._add_to_trip(event, position, reason)
 
-    def _add_to_trip(self, event: Booking | ActionApplied, position: PositionChanged) -> None:
+    def _add_to_trip(self, event: Booking | ActionApplied, position: PositionChanged, reason: Reason) -> None:
         """The fee of a fill that reverses a position belongs to the round trip that it ends."""
         name, held, at = position.instrument, position.quantity, event.occurred_at
         self.positions[name] = position
         trip, has_ended = self._open.get(name), self._trades[name].book(position) is not None
-        if isinstance(event, FundingPaid):
+        if type(event) is FundingPaid:
             self.funding -= position.realised_pnl
             if trip is None or at < trip.opened_at:  # funding that arrives late belongs to the round trip before
                 trip = next((x for x in reversed(self.closed) if x.instrument == name and x.opened_at <= at), trip)
@@ -283,60 +389,81 @@ class Trading:
                 trip.funding -= position.realised_pnl
         elif trip:
             trip.gross += position.realised_pnl
-            if isinstance(event, ActionApplied):
+            if type(event) is ActionApplied:
                 trip.follow(event, self.multiplier[name])
         if has_ended:
-            self.closed.append(self._open.pop(name))
-            self.closed[-1].closed_at = at
+            ended = self._open.pop(name)
+            ended.closed_at, ended.rank = at, len(self._nets) + len(self.closed)
+            self.closed.append(ended)
+            self._spans.extend((ended.opened_at, at, self._places[name]))
         if held and name not in self._open:
             self._open[name] = RoundTrip(name, "long" if held > 0 else "short", at, self.point_value(position))
             if not isinstance(event, OrderFilled):  # an executor's mistake, which has tripped a breaker
                 self._open[name].quantity = abs(held)
                 self._open[name].entries = _Leg(abs(held), abs(held) * position.average_price)
         if isinstance(event, OrderFilled):
-            self._add_fill(event, position, trip or self._open[name])
+            self._add_fill(event, position, reason, trip or self._open[name])
 
-    def _add_fill(self, fill: OrderFilled, position: PositionChanged, trip: RoundTrip) -> None:
+    def _add_fill(self, fill: OrderFilled, position: PositionChanged, reason: Reason, trip: RoundTrip) -> None:
         """Add a fill to `trip`, and what it leaves beyond flat to the next round trip."""
-        way, size = 1 if fill.side == "buy" else -1, fill.quantity * self.point_value(position)
-        closing = min(fill.quantity, max(ZERO, fill.quantity - way * position.quantity))
+        intended = self._intended.setdefault(fill.order, self._add_costs(fill, position, reason))
+        closing = fill.quantity - position.quantity if fill.side == "buy" else fill.quantity + position.quantity
         trip.fees += position.fee
-        if closing:
+        if closing > ZERO:
             trip.fills += 1
-            trip.exits.add(fill, closing)
+            if trip.exits.add(fill, min(closing, fill.quantity)):
+                trip.exits.intended = intended
+                trip.explain_exit(reason)
         if closing < fill.quantity:
             trip = self._open[trip.instrument]
             trip.fills, trip.quantity = trip.fills + 1, max(trip.quantity, abs(position.quantity))
-            trip.entries.add(fill, fill.quantity - closing if closing else fill.quantity)
+            if not trip.entries.orders:
+                trip.entries.intended = intended
+                trip.explain_entry(reason)
+            trip.entries.add(fill, fill.quantity - closing if closing > ZERO else fill.quantity)
+
+    def _add_costs(self, fill: OrderFilled, position: PositionChanged, reason: Reason) -> Decimal:
+        """Add a fill to the totals. Return the price that it aimed at: its trigger, or the price at its approval.
+
+        A maker gets its own price.
+        """
+        order, approval, price, is_buy = reason.order, reason.approval, fill.price, fill.side == "buy"
+        size = fill.quantity * self.point_value(position)
+        bought = size if is_buy else -size
         self.fills += 1
         self.maker_fills += fill.liquidity == "maker"
         self.fees += position.fee
-        self.traded_notional += size * abs(fill.price)
-        order = self._orders.get(fill.order)
-        if order and order.role == "entry":
-            self._entered.setdefault(order.id, fill)
-        if (
-            order
-            and order.order_type == "stop"
-            and not order.limit_price
-            and (trigger := self.trigger(order, fill)) is not None
-        ):
+        self.traded_notional += size * abs(price)
+        if order is None:
+            return price
+        if order.role == "entry":
+            self._entered.setdefault(order.id, (price, fill.seq, fill.occurred_at))
+        intended = self._trigger(order, fill)
+        if order.order_type == "stop" and not order.limit_price and intended is not None:
             self.stop_fills["stop entry" if order.is_stop_entry else order.purpose] += 1
-            self.stop_cost += way * (fill.price - trigger) * size
-            self.stop_slippage += abs(fill.price) * self._slip * size
+            self.stop_cost += (price - intended) * bought
+            self.stop_slippage += abs(price) * self._slip * size
+        if fill.liquidity == "maker":
+            return price
+        if self._slip and not order.limit_price:
+            self.slippage += bought * (price / (1 + self._slip if is_buy == (price > 0) else 1 - self._slip) - price)
+        if not intended and approval and approval.instrument == order.instrument and approval.side == order.side:
+            intended = self._carried(approval.price, approval.seq, fill)
+        self.shortfall += bought * ((intended or price) - price)
+        return intended or price
 
-    def trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
+    def _trigger(self, order: OrderRequested, fill: OrderFilled) -> Decimal | None:
         """Return the trigger of a stop or target at its fill. A distance counts from the first fill of its entry."""
         if order.trigger_price is None and not order.counts_from_fill:
             return None
-        entered = self._entered.get(order.protects)
+        price, seq, at = self._entered.get(order.protects, (None, 0, fill.occurred_at))
         for split in self._splits(order.seq, fill):
             order, _ = restated(order, ZERO, split)
-        start = self.carried(entered.price, entered.seq, fill) if entered else None
-        tick = self._instruments[order.instrument].at((entered or fill).occurred_at).tick_size
+        start = None if price is None else self._carried(price, seq, fill)
+        tick = self._instruments[order.instrument].at(at).tick_size
         return level_of(order, start, tick) if order.counts_from_fill else order.trigger_price
 
-    def carried(self, price: Decimal, since: int, fill: OrderFilled) -> Decimal:
+    def _carried(self, price: Decimal, since: int, fill: OrderFilled) -> Decimal:
         """Return a price from the journal entry `since`, per share of a later fill."""
         return reduce(per_new_share, self._splits(since, fill), price) if fill.key in self.actions else price
 
@@ -345,7 +472,7 @@ class Trading:
 
     def point_value(self, position: PositionChanged) -> Decimal:
         """Return what one unit of quantity per unit of price was worth in the book's currency at a booking."""
-        return self.multiplier[position.instrument] * (position.rate or 1)
+        return self.multiplier[position.instrument] * (position.rate or ONE)
 
     def rate(self, instrument: str, prices: Prices, at: int) -> Decimal:
         """Return the rate of an instrument's currency at its last sample up to a time."""
@@ -369,7 +496,8 @@ class Trading:
             times, sampled = prices[name]
             if (count := int(times.searchsorted(at, "right"))) and times.item(count - 1) > since:
                 price = exact(sampled.item(count - 1))
-        return price * quantity * self.multiplier[name] * (self.rate(name, prices, at) if name in self._currency else 1)
+        value = price * quantity * self.multiplier[name]
+        return value * self.rate(name, prices, at) if name in self._currency else value
 
     def open(self) -> list[RoundTrip]:
         """Return the round trips that are still open."""
@@ -377,16 +505,17 @@ class Trading:
 
     def activity(self, equity: Floats, gross_exposure: Floats, orders: int, start: int, end: int) -> Activity:
         """Return the totals from `start` to `end`, in ns. `equity` and `gross_exposure` cover the same time."""
-        closed = sorted(self.closed, key=attrgetter("closed_at", "instrument"))
-        spans = [(trip.opened_at, trip.closed_at or end) for trip in (*closed, *self._open.values())]
+        since, until, places = np.array(self._spans).reshape(-1, 3).T
+        nets = np.append(self._nets, [float(trip.net) for trip in self.closed])
+        opened = np.array([trip.opened_at for trip in self._open.values()], np.int64)
         return Activity(
-            nets=tuple(float(trip.net) for trip in closed),
-            holding_ns=tuple(until - since for since, until in spans[: len(closed)]),
+            nets=nets[np.lexsort((places, until))].tolist(),
+            holding_ns=(until - since).tolist(),
             fees=float(self.fees),
             traded_notional=float(self.traded_notional),
             equity=equity,
             gross_exposure=gross_exposure,
-            in_market_ns=_covered_ns(spans),
+            in_market_ns=_covered_ns(np.append(since, opened), np.append(until, np.full_like(opened, end))),
             span_ns=end - start,
             orders=orders,
             fills=self.fills,

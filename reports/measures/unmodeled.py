@@ -198,7 +198,7 @@ def _faults(market: _Market) -> Iterator[tuple[str, str]]:
     """Yield the kinds of fault of one instrument, each with a detail."""
     if market.instrument.member:
         yield from _of_membership(market)
-    elif len(market.book.instruments) > 1 and not market.holdings.held and (why := _why_untraded(market)):
+    elif len(market.book.instruments) > 1 and not market.holdings.since and (why := _why_untraded(market)):
         yield "untraded", why
     if not len(market.at):
         return

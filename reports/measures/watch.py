@@ -5,12 +5,12 @@ A stored log and a sweep process the same events in the same order, so they give
 
 from __future__ import annotations
 
+from array import array
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, MutableSequence
 from dataclasses import dataclass, field
 from decimal import Decimal
-from heapq import merge
-from operator import attrgetter
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -42,8 +42,6 @@ from quorum.schemas.events.execution import AT_LIMIT, PASSED, PAYMENTS, OrderCan
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import LATEST_NS
-from quorum.storage.log import JOURNAL
-from quorum.storage.rundir import RunDir
 
 FUNDING_NS = 8 * 60 * NS_PER_MIN
 """Most venues charge funding at 00:00, 08:00 and 16:00 UTC, and some in between as well."""
@@ -79,18 +77,24 @@ class Held(msgspec.Struct, gc=False):
 
     since: int
     cost: float
-    until: int = LATEST_NS
+    until: int
+
+
+_times = partial(array, "q")
 
 
 @dataclass
 class Holdings:
     """What happened in one instrument. Times are in ns."""
 
-    held: list[Held] = field(default_factory=list)
-    spans: list[tuple[int, int]] = field(default_factory=list)
-    """Times from flat to flat. An open position ends at 0."""
-    approved_at: list[int] = field(default_factory=list)
-    expired_at: list[int] = field(default_factory=list)
+    since: MutableSequence[int] = field(default_factory=_times)
+    cost: MutableSequence[float] = field(default_factory=partial(array, "d"))
+    until: MutableSequence[int] = field(default_factory=_times)
+    """These three are the columns of `held`."""
+    turns: MutableSequence[int] = field(default_factory=_times)
+    """Times at which it stopped being flat and was flat again, alternately."""
+    approved_at: MutableSequence[int] = field(default_factory=_times)
+    expired_at: MutableSequence[int] = field(default_factory=_times)
     unapplied_at: list[int] = field(default_factory=list)
     """Times of the corporate actions that the book could not apply."""
     refused: Counter[str] = field(default_factory=Counter)
@@ -108,21 +112,26 @@ class Holdings:
 
     def book(self, change: PositionChanged) -> None:
         """End the open position, and begin the one that a change leaves."""
-        if self.held and self.held[-1].until == LATEST_NS:
-            self.held[-1].until = change.observed_at
-        if change.quantity and not self._size:
-            self.spans.append((change.observed_at, 0))
-        elif self._size and not change.quantity:
-            self.spans[-1] = self.spans[-1][0], change.observed_at
+        if self._size:
+            self.until[-1] = change.observed_at
+        if bool(change.quantity) != bool(self._size):
+            self.turns.append(change.observed_at)
         self._size = abs(change.quantity)
         if not self._size or self._size <= self._size_after_exit:
             self.exit_at = 0
         if change.quantity:
-            self.held.append(Held(change.observed_at, float(change.quantity) * float(change.average_price)))
+            self.since.append(change.observed_at)
+            self.cost.append(float(change.quantity) * float(change.average_price))
+            self.until.append(LATEST_NS)
+
+    @property
+    def held(self) -> Iterator[Held]:
+        """The positions, in order."""
+        return map(Held, self.since, self.cost, self.until)
 
     def was_held(self, at: int) -> bool:
         """Return whether a position was open just after a time."""
-        return any(each.since <= at < each.until for each in self.held)
+        return any(since <= at < until for since, until in zip(self.since, self.until, strict=False))
 
 
 IDLE_SHARE = 0.1
@@ -184,26 +193,6 @@ class TradingWatch:
         self.overnight: dict[str, float] = {}
         """What nights have cost, by the reason."""
         self._funding: list[PositionChanged] = []
-
-    @classmethod
-    def read(cls, run: RunDir) -> TradingWatch:
-        """Process the log of a run."""
-        watch = cls()
-        topics: tuple[Iterator[Event], ...] = (
-            run.events(JOURNAL, BookPaused, KillSwitchPulled, BookResumed, OrderCanceled, OrderExpired),
-            run.events("alerts", AlertRaised),
-            run.events("orders", ActionApplied),
-            run.events("portfolio", PositionChanged),
-            run.events("risk-decisions", TradeApproved, TradeRejected, BreakerTripped, BreakerReset),
-        )
-        book = run.book()
-        if book.has_portfolio:
-            topics += run.events("proposals", WeightsWanted), run.events("risk-decisions", PortfolioScaled)
-        elif run.log_mode() == "full" and not isinstance(book.strategy.rule, str):
-            topics += (run.events("signals", PositionWanted),)
-        for event in merge(*topics, key=attrgetter("seq")):
-            watch.apply(event)
-        return watch
 
     def apply(self, event: Event) -> None:
         """Process the next event; other types are ignored."""
@@ -388,7 +377,8 @@ class TradingWatch:
         found = {}
         funded = {(event.instrument, (event.observed_at + FUNDING_NS // 2) // FUNDING_NS) for event in self._funding}
         for name in (each.id for each in book.instruments if each.kind == "perpetual"):
-            held = [time for since, until in self.holdings[name].spans for time in _funding_times(since, until or end)]
+            turns = [*self.holdings[name].turns, end]
+            held = [time for times in map(_funding_times, turns[::2], turns[1::2]) for time in times]
             if free := [time for time in held if (name, time) not in funded]:
                 found[name] = (
                     f"{name} had no funding rate at {len(free):,} of the {len(held):,} funding times at which it was"

@@ -6,11 +6,11 @@ A round trip, with its adds and partial exits, belongs to the group of its first
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
 from decimal import Decimal, localcontext
+from functools import cache
 from math import ceil, floor
-from operator import itemgetter
 
 import msgspec
 import numpy as np
@@ -19,12 +19,10 @@ from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.cents import in_cents
-from quorum.reports.explain.evidence import Proposal
 from quorum.reports.measures.curves import total_return
-from quorum.reports.measures.trades import RoundTrip
+from quorum.reports.measures.trades import NO_VOTE, NOT_LOGGED, RoundTrip
 from quorum.reports.pages.results import Results
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
-from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.topics import TOPIC_OF
 
@@ -37,6 +35,8 @@ TITLES = {
     "holding": "Holding time",
     "hour": "Hour of entry, UTC",
 }
+Groups = tuple[tuple[str, ...], str, str, str, str, str]
+"""Where a round trip belongs in each table after the first. Its models share it equally."""
 UNEXPLAINED = "unexplained"
 
 
@@ -59,15 +59,45 @@ class Attribution(msgspec.Struct, frozen=True):
 
 
 def attribute(results: Results) -> Attribution:
-    """Split the change in equity. If the round trips do not account for all of it, the rest gets its own row."""
+    """Return the attribution of a run."""
     with localcontext(CONTEXT):
-        trips = [*results.trading.closed, *results.trading.open()]
-        pnls = [trip.net if trip.closed_at is not None else trip.net + unrealised(results, trip) for trip in trips]
+        parts = Parts(results)
+        for trip in results.trading.trips():
+            parts.count(trip)
+        return parts.attribution()
+
+
+class Parts:
+    """Adds up a run's round trips by their groups, one at a time."""
+
+    def __init__(self, results: Results) -> None:
+        self._results, self._regimes, self._sources = results, _Regimes(results), _Sources(results)
+        self._pnls, self._counts = defaultdict[Groups, Decimal](Decimal), defaultdict[Groups, int](int)
+
+    def count(self, trip: RoundTrip) -> RoundTrip:
+        """Add a round trip, and return it."""
+        hour = _HOURS[trip.opened_at // (60 * NS_PER_MIN) % 24]
+        groups = trip.backers, trip.instrument, self._regimes.of(trip), trip.side, _holding_time(trip), hour
+        self._pnls[groups] += trip.net if trip.closed_at is not None else trip.net + unrealised(self._results, trip)
+        self._counts[groups] += 1
+        self._sources.add(trip)
+        return trip
+
+    def attribution(self) -> Attribution:
+        """Split the change in equity. If the round trips do not account for all of it, the rest gets its own row."""
+        results = self._results
         profit = (exact(results.summary.end_equity) - results.book.cash).quantize(CENT)
         cash = results.trading.cash_results(results.prices)
-        by = {"source": _rounded(_sources(results, trips, total(pnls)) | cash, {}, profit)}
-        by |= {name: _grouped(trips, pnls, grouping, cash, profit) for name, grouping in _groupings(results).items()}
-    return Attribution(results.book.currency, profit, by, list(_notes(by)))
+        by = {"source": _rounded(self._sources.split(total(self._pnls.values())) | cash, {}, profit)}
+        for place, table in enumerate([*TITLES][1:]):
+            sums, trades = defaultdict[str, Decimal](Decimal), Counter[str]()
+            for groups, pnl in self._pnls.items():
+                names = [own] if isinstance(own := groups[place], str) else own
+                for name in names:
+                    sums[name] += pnl / len(names)
+                    trades[name] += self._counts[groups]
+            by[table] = _rounded({name: sums[name] for name in sorted(sums, key=_rank)} | cash, trades, profit)
+        return Attribution(results.book.currency, profit, by, list(_notes(by)))
 
 
 def unrealised(results: Results, trip: RoundTrip) -> Decimal:
@@ -77,18 +107,6 @@ def unrealised(results: Results, trip: RoundTrip) -> Decimal:
         held.quantity * (_last_price(results, trip) - held.average_price) * results.trading.multiplier[trip.instrument]
     )
     return gain * results.trading.rate(trip.instrument, results.prices, NEVER)
-
-
-def _grouped(
-    trips: Sequence[RoundTrip], pnls: Sequence[Decimal], grouping: Grouping, cash: dict[str, Decimal], profit: Decimal
-) -> list[Part]:
-    shares = defaultdict[str, list[Decimal]](list)
-    for trip, pnl in zip(trips, pnls, strict=True):
-        groups = grouping(trip)
-        for group in groups:
-            shares[group].append(pnl / len(groups) if len(groups) > 1 else pnl)
-    sums = {group: sum(shares[group], ZERO) for group in sorted(shares, key=_rank)}
-    return _rounded(sums | cash, {group: len(own) for group, own in shares.items()}, profit)
 
 
 def _rounded(sums: Mapping[str, Decimal], counts: Mapping[str, int], profit: Decimal) -> list[Part]:
@@ -122,26 +140,11 @@ def _notes(by: Mapping[str, Sequence[Part]]) -> Iterator[str]:
         yield "The round trips do not add up to the change in equity; check the run with `quorum audit`."
 
 
-NO_VOTE, NOT_LOGGED, STILL_OPEN = "no vote", "not logged", "still open"
+STILL_OPEN = "still open"
 HOLDING_LIMITS_MIN = (5, 60, 240, 1440, 10_080)
 HOLDING_TIMES = ("under 5 min", "5 min to 1 h", "1 to 4 h", "4 h to 1 d", "1 to 7 d", "7 d or more")
 _RANKED = (*HOLDING_TIMES, STILL_OPEN, NO_VOTE, NOT_LOGGED)
-
-Grouping = Callable[[RoundTrip], Sequence[str]]
-"""Returns the groups that share a round trip equally."""
-
-
-def _groupings(results: Results) -> dict[str, Grouping]:
-    """Return every way to group the round trips of a run, by name."""
-    entries = _Entries(results)
-    return {
-        "model": entries.models,
-        "instrument": lambda trip: [trip.instrument],
-        "regime": lambda trip: [entries.regime(trip)],
-        "side": lambda trip: [trip.side],
-        "holding": lambda trip: [_holding_time(trip)],
-        "hour": lambda trip: [f"{trip.opened_at // (60 * NS_PER_MIN) % 24:02}:00"],
-    }
+_HOURS = [f"{hour:02}:00" for hour in range(24)]
 
 
 def _rank(group: str) -> tuple[int, str]:
@@ -155,121 +158,73 @@ def _holding_time(trip: RoundTrip) -> str:
     return HOLDING_TIMES[bisect_right(HOLDING_LIMITS_MIN, (trip.closed_at - trip.opened_at) // NS_PER_MIN)]
 
 
-class _Entries:
-    """What the log says about the first entry of each round trip."""
+class _Regimes:
+    """What the log says about the regime at the first entry of each round trip."""
 
     def __init__(self, results: Results) -> None:
-        self._reasons, self._max_age = results.reasons, results.book.strategy.bias_ttl_min * NS_PER_MIN
+        self._predicted = cache(results.outcomes.regimes)
+        self._max_age = results.book.strategy.bias_ttl_min * NS_PER_MIN
         closed = results.run.events(TOPIC_OF[TradeClosed], TradeClosed)
         self._regimes = {trade.proposal: trade.situation.regime for trade in closed}
-        self._predicted: dict[str, list[tuple[int, str]]] = defaultdict(list)
-        """Time and regime of the predictions, by instrument."""
-        for each in results.outcomes:
-            if each.regime:
-                self._predicted[each.instrument].append((each.observed_at - each.horizon_ms * NS_PER_MS, each.regime))
-        for predictions in self._predicted.values():
-            predictions.sort()
 
-    def models(self, trip: RoundTrip) -> Sequence[str]:
-        """Return the models whose votes for the entry's side were counted."""
-        proposal = self._proposal(trip)
-        if proposal is None or not proposal.consensus:
-            return [NO_VOTE]
-        signal = self._reasons.signals.get(proposal.consensus)
-        if signal is None:
-            return [NOT_LOGGED]
-        (action, side), key = ("BUY", 1) if trip.side == "long" else ("SELL", -1), proposal.instrument
-        backers = (x for x in signal.votes if x.action == action or side * (x.weights or {}).get(key, 0.0) > 0.0)
-        return [vote.model for vote in backers] or [NO_VOTE]
-
-    def regime(self, trip: RoundTrip) -> str:
+    def of(self, trip: RoundTrip) -> str:
         """Return the regime at the proposal, or else at the last prediction that could still be in force."""
-        proposal = self._proposal(trip)
-        if proposal is None:
+        if trip.proposed is None:
             return NOT_LOGGED
-        if proposal.id in self._regimes:
-            return self._regimes[proposal.id]
-        predictions, at = self._predicted[proposal.instrument], proposal.observed_at
-        count = bisect_right(predictions, at + NS_PER_MS, key=itemgetter(0))  # horizons are whole milliseconds
-        return predictions[count - 1][1] if count and at - predictions[count - 1][0] <= self._max_age else NOT_LOGGED
-
-    def _proposal(self, trip: RoundTrip) -> Proposal | None:
-        return self._reasons.chain(trip.entries.orders[0])[1] if trip.entries.orders else None
+        proposal, instrument, at = trip.proposed
+        if proposal in self._regimes:
+            return self._regimes[proposal]
+        times, regimes = self._predicted(instrument)
+        count = bisect_right(times, at + NS_PER_MS)  # horizons are whole milliseconds
+        return str(regimes[count - 1]) if count and at - times[count - 1] <= self._max_age else NOT_LOGGED
 
 
-def _sources(results: Results, trips: Sequence[RoundTrip], profit: Decimal) -> dict[str, Decimal]:
-    """Split `profit`, the result of `trips`, into market, timing, sizing and costs. A cost is negative.
+class _Sources:
+    """Splits the result of round trips into market, timing, sizing and costs. A cost is negative.
 
     Three imagined books without costs lead to the real one. The first makes its round trips at random times, all at the
     average size (market). The second makes them at the real times (timing). The third has the real sizes (sizing).
     """
-    intended: dict[str, Decimal] = {}
-    shortfall, slippage, slip = ZERO, ZERO, exact(results.book.venue.slippage_bps) / 10_000
-    for fill, position, _ in results.fills:
-        if not isinstance(fill, OrderFilled):
-            continue
-        price, point_value = _intended_price(results, fill), results.trading.point_value(position)
-        intended.setdefault(fill.order, price)
-        bought = fill.quantity if fill.side == "buy" else -fill.quantity
-        shortfall += bought * (price - fill.price) * point_value
-        if slip:
-            slippage += bought * (_market_price(results, fill, slip) - fill.price) * point_value
-    costs = {
-        "fees": -results.trading.fees,
-        "slippage": slippage,
-        "delay": shortfall - slippage,
-        "funding": -results.trading.funding,
-    }
 
-    values = total_return(results.prices, results.trading.actions)
-    drift = {name: _Drift(*sampled) for name, sampled in values.items() if len(sampled[0]) and sampled[1].min() > 0}
-    sizes = expected = returned = ZERO
-    for trip in trips:
-        first = intended[trip.entries.orders[0]] / trip.shares if trip.entries.orders else trip.entry_price
+    def __init__(self, results: Results) -> None:
+        self._results, self._count, self._sizes, self._returned = results, 0, ZERO, ZERO
+        self._held: dict[str, dict[int, int]] = defaultdict(lambda: defaultdict(int))
+        """Number of long round trips less that of short ones, by instrument and by holding time in ns."""
+
+    def add(self, trip: RoundTrip) -> None:
+        first = trip.entries.intended / trip.shares if trip.entries.orders else trip.entry_price
         if trip.closed_at is None:
-            last, until = _last_price(results, trip), int(results.marks.times[-1])
+            last, until = _last_price(self._results, trip), int(self._results.marks.times[-1])
         elif trip.is_delisted:
             last, until = trip.exit_price or ZERO, trip.closed_at
         else:
-            last, until = intended[trip.exits.orders[-1]] if trip.exits.orders else first, trip.closed_at
+            last, until = trip.exits.intended if trip.exits.orders else first, trip.closed_at
         sign = 1 if trip.side == "long" else -1
-        sizes += trip.quantity * first * trip.multiplier
-        expected += sign * drift[trip.instrument].over(until - trip.opened_at) if trip.instrument in drift else ZERO
-        returned += sign * ((last + trip.dividends / trip.shares) / first - 1) if first else ZERO
-    size = sizes / len(trips) if trips else ZERO
-    return {
-        "market": size * expected,
-        "timing": size * (returned - expected),
-        "sizing": profit - total(costs.values()) - size * returned,
-        **costs,
-    }
+        self._count += 1
+        self._sizes += trip.quantity * first * trip.multiplier
+        self._held[trip.instrument][until - trip.opened_at] += sign
+        self._returned += sign * ((last + trip.dividends / trip.shares) / first - 1) if first else ZERO
+
+    def split(self, profit: Decimal) -> dict[str, Decimal]:
+        trading, expected = self._results.trading, ZERO
+        for name, (times, values) in total_return(self._results.prices, trading.actions).items():
+            if name in self._held and len(times) and values.min() > 0:
+                drift = _Drift(times, values)
+                expected += total(count * drift.over(held_ns) for held_ns, count in self._held[name].items())
+        size, delay = self._sizes / max(self._count, 1), trading.shortfall - trading.slippage
+        costs = {"fees": -trading.fees, "slippage": trading.slippage, "delay": delay, "funding": -trading.funding}
+        return {
+            "market": size * expected,
+            "timing": size * (self._returned - expected),
+            "sizing": profit - total(costs.values()) - size * self._returned,
+            **costs,
+        }
 
 
 def _last_price(results: Results, trip: RoundTrip) -> Decimal:
     """Return the price at which an open round trip is valued: the last one, or its cost if there is none."""
     sampled = results.prices.get(trip.instrument)
     return exact(float(sampled[1][-1])) if sampled else results.trading.positions[trip.instrument].average_price
-
-
-def _intended_price(results: Results, fill: OrderFilled) -> Decimal:
-    """Return the price that a fill aimed at: its trigger, or the price at its approval. A maker gets its own price."""
-    order = results.reasons.orders.get(fill.order)
-    if order is None or fill.liquidity == "maker":
-        return fill.price
-    if trigger := results.trading.trigger(order, fill):
-        return trigger
-    approval = results.reasons.approvals.get(order.approval)
-    if approval and (approval.instrument, approval.side) == (order.instrument, order.side):
-        return results.trading.carried(approval.price, approval.seq, fill) or fill.price
-    return fill.price
-
-
-def _market_price(results: Results, fill: OrderFilled, slip: Decimal) -> Decimal:
-    """Return a fill's price without the venue's slippage, which is this fraction. Limit orders have none."""
-    order = results.reasons.orders.get(fill.order)
-    if order is None or order.limit_price or fill.liquidity == "maker":
-        return fill.price
-    return fill.price / (1 + slip if (fill.side == "buy") == (fill.price > 0) else 1 - slip)
 
 
 class _Drift:

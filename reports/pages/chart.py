@@ -15,6 +15,7 @@ from quorum.agents.common.rates import Rates
 from quorum.agents.frame import Floats, Ints
 from quorum.reports.candles import Candles, Curve, Shares, candle_of
 from quorum.reports.explain.describe import describe
+from quorum.reports.measures.trades import Change
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -184,9 +185,15 @@ class Holdings:
     """The shares of equity that a portfolio held at its marks."""
 
     def __init__(
-        self, book: Book, events: Sequence[PositionChanged | ActionApplied], prices: Prices, marks: Curve
+        self, book: Book, events: Iterable[PositionChanged | Change | ActionApplied], prices: Prices, marks: Curve
     ) -> None:
-        self._values, (self._times, self._equity) = partial(_values, book, events, prices), marks
+        changes, actions = defaultdict[str, dict[int, float]](lambda: {0: 0.0}), defaultdict(list)
+        for event in events:
+            if isinstance(event, ActionApplied):
+                actions[event.key].append(event)
+            else:
+                changes[event.instrument][event.observed_at] = float(event.quantity)
+        self._values, (self._times, self._equity) = partial(_values, book, changes, actions, prices), marks
         self._size = len(book.instruments) * len(self._times)
         self._all: tuple[list[str], Floats] | None = None
 
@@ -214,16 +221,10 @@ class Holdings:
 
 
 def _values(
-    book: Book, events: Iterable[PositionChanged | ActionApplied], prices: Prices, at: Ints
+    book: Book, changes: dict[str, dict[int, float]], actions: dict[str, list[ActionApplied]], prices: Prices, at: Ints
 ) -> Iterator[tuple[str, Floats]]:
     """Yield what each position was worth at these times, in the book's currency. A split may precede its price."""
-    changes = defaultdict[str, dict[int, float]](lambda: {0: 0.0})
-    actions, rates = defaultdict[str, list[ActionApplied]](list), Rates(book)
-    for event in events:
-        if isinstance(event, PositionChanged):
-            changes[event.instrument][event.observed_at] = float(event.quantity)
-        else:
-            actions[event.key].append(event)
+    rates = Rates(book)
     for k, each in enumerate(book.instruments):
         pairs = [(book.instruments[n].id, is_inverse) for n, is_inverse in rates.legs.get(rates.currency(k), ())]
         if each.id in changes and all(name in prices for name in (each.id, *dict(pairs))):

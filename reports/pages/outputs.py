@@ -16,11 +16,13 @@ import pyarrow.parquet as pq
 from quorum.agents.common.money import CONTEXT
 from quorum.reports.measures.curves import drawdowns
 from quorum.reports.measures.prices import FirstCandles
+from quorum.reports.measures.tally import Tally
+from quorum.reports.pages.attribution import Parts
 from quorum.reports.pages.page import write_report
 from quorum.reports.pages.preview import write_preview
 from quorum.reports.pages.results import Ended, Results, Summary, read_results
-from quorum.reports.pages.tables import ROUND_TRIPS, fill_columns, numbered_trades, write_csv
-from quorum.reports.pages.weights import WEIGHT_COLUMNS, read_weights
+from quorum.reports.pages.tables import FILLS, ROUND_TRIPS, numbered_trades, write_csv
+from quorum.reports.pages.weights import WEIGHT_COLUMNS, Rebalances
 from quorum.schemas.codec import encode
 from quorum.storage.log import FileLog
 from quorum.storage.rundir import TRIPS, WEIGHTS, Prices, RunDir
@@ -32,6 +34,7 @@ def finish(
     *,
     report: bool = True,
     written: FileLog | None = None,
+    tally: Tally | None = None,
     prices: Prices | None = None,
     candles: FirstCandles | None = None,
 ) -> Summary:
@@ -39,20 +42,20 @@ def finish(
 
     `facts` come from the host: `interrupted`, `log_sha256`, `timing` (a dict of everything that depends on wall time),
     and anything else that belongs under `run` in `summary.json`. Raises ArchiveError if the folder is not a run's.
-    A host that still has the `written` log or the `prices` saves reading them.
+    A host that still has the `written` log, its `tally` or the `prices` saves reading them.
     """
     with localcontext(CONTEXT):
-        results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices)
-        write_csv(run_dir / "trades.csv", fill_columns(results.reasons), results.fills)
-        write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(results.trading, results.reasons))
-        rebalances = read_weights(results) if results.book.has_portfolio else []
+        results = read_results(RunDir(run_dir, is_trusted=True, written=written), facts, prices, tally)
+        rebalances, parts = Rebalances(results), Parts(results)
+        write_csv(run_dir / "trades.csv", FILLS, map(rebalances.count, results.fills()))
+        write_csv(run_dir / TRIPS, ROUND_TRIPS, numbered_trades(map(parts.count, results.trading.trips())))
         if results.book.has_portfolio:
-            write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(rebalances))
+            write_csv(run_dir / WEIGHTS, WEIGHT_COLUMNS, chain.from_iterable(rebalances.weights))
         pq.write_table(equity_table(results), run_dir / "equity.parquet", compression="zstd")
         pa.default_memory_pool().release_unused()  # the report is the peak of a run's memory
         write_summary(results.summary, run_dir)
         if report:
-            write_report(results, rebalances, run_dir / "report.html")
+            write_report(results, rebalances, parts.attribution(), run_dir / "report.html")
         if candles and candles.interval_s:
             write_preview(results, candles)
     return results.summary

@@ -13,7 +13,6 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from hashlib import sha256
-from heapq import nlargest
 from itertools import chain
 from pathlib import Path
 from pickle import UnpicklingError
@@ -27,22 +26,24 @@ from markupsafe import Markup, escape
 
 from quorum import formats
 from quorum.reports.explain.describe import describe
+from quorum.reports.explain.evidence import Trail
 from quorum.reports.measures.caveats import why_silent
 from quorum.reports.measures.decisions import LISTED, read_alerts, read_commands
-from quorum.reports.measures.scorecard import CAUTION, HEADINGS, scorecard
-from quorum.reports.pages.attribution import TITLES, attribute, unrealised
+from quorum.reports.measures.scorecard import CAUTION, HEADINGS
+from quorum.reports.measures.trades import Change
+from quorum.reports.pages.attribution import TITLES, Attribution, unrealised
 from quorum.reports.pages.chart import Holdings, markers_of, sampled_charts
 from quorum.reports.pages.figures import figures_of
 from quorum.reports.pages.lessons import lessons_section
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.rollout import rollout_section
 from quorum.reports.pages.scripts import WEB, bundle
-from quorum.reports.pages.weights import Weight, weights_section
+from quorum.reports.pages.weights import Rebalances, weights_section
 from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.book.costs import Fees
-from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.decisions import BreakerTripped, TradeProposed
+from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import TRIPS
@@ -50,10 +51,8 @@ from quorum.storage.rundir import TRIPS
 TEMPLATES = Path(__file__).parent / "templates"
 SCRIPTS_PLACE = Markup("<scripts>")
 """Placeholder for megabytes of script until the page is bytes. Outside text is escaped, so it cannot contain this."""
-TRADES_EXPLAINED = 75
-"""Number of first, of last and of largest round trips whose votes and orders a report contains."""
 ORDERS_EXPLAINED = 4
-"""Maximum number of entries, and of exits, of each."""
+"""Maximum number of entries, and of exits, that a report explains of one round trip."""
 MAX_POINTS = 10_000
 """Maximum number of points per curve: the hours of a year."""
 FEW_DAYS = 30
@@ -64,15 +63,16 @@ CONFIDENT = 1.96
 Text = TweetPosted | NewsPublished
 
 
-def write_report(results: Results, rebalances: list[list[Weight]], path: Path) -> None:
+def write_report(results: Results, rebalances: Rebalances, attribution: Attribution, path: Path) -> None:
     """Write the report of a run whose `round_trips.csv` has been written."""
-    run, book, summary, context = results.run, results.book, results.summary, _context(results, rebalances)
+    run, book, summary = results.run, results.book, results.summary
+    context = _context(results, rebalances, attribution)
     marks, held = (results.marks.times, results.marks.equity), (results.marks.times, results.held)
     charts = sampled_charts(run, summary.instruments, results.prices, marks, held, MAX_POINTS)
     interval_s, halts = charts[0].interval_s, defaultdict[str, list[Event]](list)
     if book.has_portfolio:
-        changes, actions = run.events("portfolio", PositionChanged), run.events("orders", ActionApplied)
-        charts[0].weights = Holdings(book, [*changes, *actions], results.prices, marks).along(charts[0])
+        changes = chain[Change | ActionApplied](results.bookings.read(Change), *results.trading.actions.values())
+        charts[0].weights = Holdings(book, changes, results.prices, marks).along(charts[0])
     for event in run.events("risk-decisions", BreakerTripped) if summary.risk.breakers else ():
         halts[event.key].append(event)
     data = {
@@ -80,7 +80,7 @@ def write_report(results: Results, rebalances: list[list[Weight]], path: Path) -
         "figures": figures_of(summary, marks),
         "charts": charts,
         "halts": {key: markers_of(events, interval_s) for key, events in halts.items()},
-        "trades": (run.root / TRIPS).read_text("utf-8"),
+        "trades": run.root / TRIPS,
         "unrealised": {trip.instrument: unrealised(results, trip) for trip in results.trading.open()},
         "evidence": _evidence(results),
         "calibrations": context["measured"],
@@ -93,15 +93,28 @@ def write_page(name: str, path: Path, chart: dict[str, Any], context: dict[str, 
     _write(name, path, chart, context, _plotly(), (TEMPLATES / f"{script_of or name}.js").read_text("utf-8").encode())
 
 
-def _write(name: str, path: Path, data: object, context: dict[str, Any], *scripts: bytes) -> None:
+def _write(name: str, path: Path, data: dict[str, Any], context: dict[str, Any], *scripts: bytes) -> None:
     files = WEB / "theme.js", WEB / "css/base.css", WEB / "css/parts.css", TEMPLATES / "report.css"
     theme, *css = (Markup(each.read_text("utf-8")) for each in files)  # noqa: S704 - ours
     template, policy = templates().get_template(f"{name}.html"), _policy(theme.encode(), *scripts)
     page = template.render(**context, policy=policy, theme=theme, css=css, scripts=SCRIPTS_PLACE)
     before, after = page.encode().split(SCRIPTS_PLACE.encode())
     with path.open("wb") as file:
-        file.writelines((before, b'<script type="application/json" id="data">', script_json(data), b"</script>"))
+        file.writelines(chain((before, b'<script type="application/json" id="data">'), _json(data), [b"</script>"]))
         file.writelines((*(b"\n<script>%b</script>" % each for each in scripts), after))
+
+
+def _json(data: dict[str, Any]) -> Iterator[bytes]:
+    """Yield `script_json` in parts. A path stands for the text of its file, which may be large."""
+    yield b"{"
+    for n, (name, value) in enumerate(data.items()):
+        yield b"," * (n > 0) + script_json(name) + b":"
+        if isinstance(value, Path):
+            with value.open(encoding="utf-8") as file:
+                yield from chain([b'"'], (script_json(line)[1:-1] for line in file), [b'"'])
+        else:
+            yield script_json(value)
+    yield b"}"
 
 
 def templates() -> Environment:
@@ -192,18 +205,16 @@ def _policy(*scripts: bytes) -> str:
 
 def _evidence(results: Results) -> list[dict[str, object]]:
     """Return the events behind the first, the last and the largest round trips, as the API's `why` lists them."""
-    run, reasons, trips = results.run, results.reasons, [*results.trading.closed, *results.trading.open()]
-    largest = nlargest(TRADES_EXPLAINED, trips, key=lambda trip: abs(trip.net))
-    if len(trips) > 3 * TRADES_EXPLAINED:
-        trips = [*trips[:TRADES_EXPLAINED], *trips[-TRADES_EXPLAINED:], *largest]
+    run, trips = results.run, results.trading.explained()
     ids = (id for x in trips for id in (*x.entries.orders[:ORDERS_EXPLAINED], *x.exits.orders[-ORDERS_EXPLAINED:]))
-    trail = reasons.trail(run, ids)
+    trail = Trail.read(run, list(ids))
     orders = {each.id for each in trail.orders}
-    fills = (each.event for each in results.fills if each.order in orders)
+    filled = [each.id for each in results.bookings.read(Change) if each.order in orders]
+    fills = map(run.pick(JOURNAL, filled, OrderFilled).__getitem__, filled)
     return [{"event": each, "sentence": describe(each)} for each in chain[Event](*trail, fills)]
 
 
-def _context(results: Results, rebalances: list[list[Weight]]) -> dict[str, Any]:
+def _context(results: Results, rebalances: Rebalances, attribution: Attribution) -> dict[str, Any]:
     summary, run = results.summary, results.run
     texts: dict[str, Text] = run.pick(
         JOURNAL, {event.cause for event in results.decisions.kept_out}, TweetPosted, NewsPublished
@@ -224,7 +235,7 @@ def _context(results: Results, rebalances: list[list[Weight]]) -> dict[str, Any]
         "texts": texts,
         "lessons": lessons_section(run, results.book),
         "candidates": rollout_section(run, results.book),
-        "attribution": (attribution := attribute(results)),
+        "attribution": attribution,
         "weights": weights_section(results, rebalances, attribution),
         "attribution_titles": TITLES,
         "alerts": read_alerts(run),
@@ -242,7 +253,7 @@ def _models(results: Results) -> dict[str, Any]:
         "the vote": summary.questions.calibration
     }
     by = ("instrument", "timeframe", "regime")
-    rows = scorecard(results.outcomes, by)
+    rows = results.outcomes.scorecard(by)
     return {
         "scorecard": {"headings": ("model", *by, *HEADINGS), "rows": rows, "note": CAUTION},
         "silent": why_silent(results.book, summary.questions),

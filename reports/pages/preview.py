@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import msgspec
 import numpy as np
 
 from quorum.reports.candles import Shares, candle_of, joined
 from quorum.reports.measures.prices import FirstCandles
-from quorum.reports.pages.chart import Chart, equity_of, interval_for, markers_of
+from quorum.reports.measures.trades import Change
+from quorum.reports.pages.chart import Chart, Marker, equity_of, interval_for, markers_of
 from quorum.reports.pages.figures import figures_of
 from quorum.reports.pages.results import Results
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import OrderFilled
+from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import PREVIEW
 
 LONG_LOG = 20_000
@@ -29,8 +32,7 @@ def write_preview(results: Results, first: FirstCandles) -> None:
     if not isinstance(entries := summary.run.get("journal_entries"), int) or entries < LONG_LOG:
         return
     name, marks, start, end = summary.instruments[0], (times, results.marks.equity), times.item(0), times.item(-1)
-    actions = [each for each in results.run.events("orders", ActionApplied) if each.key == name]
-    fills = [each.event for each in results.fills if isinstance(each.event, OrderFilled) and each.event.key == name]
+    actions = results.trading.actions.get(name, [])
     interval_s, shares = interval_for(end - start, CANDLES, first.interval_s), Shares.of(actions, name, end)
     opened_s, observed_at = first.rows.T[5:].astype(np.int64)
     candles = joined(first.rows.T, candle_of(opened_s * NS_PER_S + 1, interval_s), shares.factor(observed_at))
@@ -42,9 +44,18 @@ def write_preview(results: Results, first: FirstCandles) -> None:
         view=(candle_of(start, interval_s), candle_of(end, interval_s) + interval_s),
         shares=shares,
         candles=candles,
-        markers=markers_of([*fills, *actions], interval_s),
+        markers=_fill_markers(results, name, interval_s) + markers_of(actions, interval_s),
         equity=equity_of(candles.time_s, interval_s, (start, end), marks, (times, results.held)),
     )
     (results.run.root / PREVIEW).write_bytes(
         msgspec.json.encode({"figures": figures_of(summary, marks), "chart": chart})
     )
+
+
+def _fill_markers(results: Results, name: str, interval_s: int) -> list[Marker]:
+    """Return the markers of an instrument's fills. Only the first fill of each is read from the log."""
+    firsts: dict[tuple[int, str], str] = {}
+    fills = (each for each in results.bookings.read(Change) if each.order and each.instrument == name)
+    counts = Counter(firsts.setdefault((candle_of(x.observed_at, interval_s), x.side), x.id) for x in fills)
+    markers = markers_of(results.run.pick(JOURNAL, counts, OrderFilled).values(), interval_s)
+    return [msgspec.structs.replace(each, count=counts[each.event]) for each in markers]

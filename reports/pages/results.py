@@ -2,33 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 
 import msgspec
 
 from quorum.agents.frame import Floats
-from quorum.reports.explain.evidence import Reasons
 from quorum.reports.measures import caveats
-from quorum.reports.measures.calibration import calibrations
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
-from quorum.reports.measures.decisions import (
-    Decisions,
-    ModelRecord,
-    QuestionRecord,
-    RiskRecord,
-    TextRecord,
-    read_decisions,
-)
-from quorum.reports.measures.marks import Marks, Priced, curve_of, marks_of
+from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
+from quorum.reports.measures.marks import Marks, Priced, curve_of
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
-from quorum.reports.measures.trades import Fill, Trading, iso, parse_iso
+from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.tally import Tally
+from quorum.reports.measures.trades import Bookings, Fill, Trading, iso, parse_iso
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.reports.measures.watch import Actions, Derivatives, Stop, TradingWatch
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.accounting import EquityMarked, OutcomeMeasured, PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.log import JOURNAL, LogMode, NoLog
@@ -120,34 +112,37 @@ class Results(NamedTuple):
     held: Floats
     """Value of buy and hold at the marks."""
     curve: Curve
-    fills: list[Fill]
+    bookings: Bookings
     trading: Trading
-    reasons: Reasons
-    """Reasons for every order that was filled."""
     decisions: Decisions
-    outcomes: list[OutcomeMeasured]
+    outcomes: Outcomes
     summary: Summary
 
+    def fills(self) -> Iterator[Fill]:
+        """Return the fills and delistings by time. Read them in the decimal context of the accounts."""
+        return self.trading.valued(self.bookings, self.prices)
 
-def read_results(run: RunDir, facts: dict[str, object], prices: Prices | None = None) -> Results:
+
+def read_results(
+    run: RunDir, facts: dict[str, object], prices: Prices | None = None, tally: Tally | None = None
+) -> Results:
     """Read and measure a run.
 
     For a run that kept only its decisions, `facts` must contain `started_at`, in ns.
     """
-    book, prices, facts, is_full = run.book(), prices or run.prices(), dict(facts), run.log_mode() == "full"
-    priced, watch = priced_of(prices), TradingWatch.read(run)
-    marks = _read_marks(run, book, prices, priced, facts.pop("started_at", None))
+    tally, prices, facts = tally or Tally.read(run), prices or run.prices(), dict(facts)
+    book, watch, trading, priced = tally.book, tally.watch, tally.trading, priced_of(prices)
+    first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), facts.pop("started_at", None))
+    if not isinstance(first, int):
+        raise ArchiveError(f"{run.root}: {NO_EVENT}")
+    marks = tally.marking.marks(book, first, priced, {name: float(each[-1]) for name, (_, each) in prices.items()})
     start, end = int(marks.times[0]), int(marks.times[-1])
     stopped_at = watch.stopped_at(start, end)
-    reasons = Reasons.read(run, {position.order for position in run.events("portfolio", PositionChanged)})
-    trading = Trading(book, reasons.orders)
-    fills = trading.read(run, prices)
     held = buy_and_hold(marks.times, total_return(prices, watch.actions), book)
     curve = curve_of(book, priced, marks.times, marks.equity, stopped_at)
-    outcomes = list(run.events("portfolio", OutcomeMeasured)) if is_full else []
-    decisions = read_decisions(run, calibrations(outcomes))
-    votes = decisions if is_full else None
-    orders, traded_to = run.counts("orders").get("OrderRequested", 0), int(curve.times[-1])
+    decisions = tally.decisions.complete(tally.outcomes.calibrations())
+    votes = decisions if run.log_mode() == "full" else None
+    orders, traded_to = tally.orders, int(curve.times[-1])
     traded = marks.times <= traded_to
     activity = trading.activity(marks.equity[traded], marks.gross_exposure[traded], orders, start, traded_to)
     is_financed = book.has_derivatives or not watch.overnight.keys().isdisjoint(("interest", "swap"))
@@ -168,7 +163,7 @@ def read_results(run: RunDir, facts: dict[str, object], prices: Prices | None = 
         texts=votes.texts if votes else None,
         risk=decisions.risk,
     )
-    return Results(run, book, prices, marks, held, curve, fills, trading, reasons, decisions, outcomes, summary)
+    return Results(run, book, prices, marks, held, curve, tally.bookings, trading, decisions, tally.outcomes, summary)
 
 
 def unlogged(
@@ -237,11 +232,3 @@ def trial_of_run(book: Book, summary: Summary | Unlogged) -> Trial | None:
 def priced_of(prices: Prices) -> Priced:
     """Return when prices were available."""
     return Priced.at([at for at, _ in prices.values() if len(at)])
-
-
-def _read_marks(run: RunDir, book: Book, prices: Prices, priced: Priced, started_at: object) -> Marks:
-    first = next((clock.observed_at for clock in run.events(JOURNAL, ClockTicked)), started_at)
-    if not isinstance(first, int):
-        raise ArchiveError(f"{run.root}: {NO_EVENT}")
-    closes = {name: float(sampled[-1]) for name, (_, sampled) in prices.items()}
-    return marks_of(run.events("portfolio", EquityMarked, PositionChanged), book, first, priced, closes)

@@ -2,46 +2,33 @@
 
 from __future__ import annotations
 
-import csv
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from decimal import Context, Decimal, localcontext
-from itertools import islice
+from itertools import count, islice
 from operator import attrgetter
 from pathlib import Path
-from typing import Any, NamedTuple, TextIO, TypeVar
+from typing import Any, TextIO, TypeVar
 
+import msgspec
+import numpy as np
 import pyarrow as pa
 
-from quorum.agents.common.actions import DELISTED
 from quorum.agents.common.money import CONTEXT, plain
 from quorum.reports.explain.describe import one_line
-from quorum.reports.explain.evidence import Reasons
-from quorum.reports.measures.trades import Fill, RoundTrip, Trading, iso
+from quorum.reports.measures.trades import Fill, RoundTrip
 from quorum.schemas.base import NS_PER_S
 
 
-class Listed(NamedTuple):
-    """A round trip in the report, with its number and its reasons in words."""
+class Listed(msgspec.Struct, frozen=True, gc=False):
+    """A round trip in the report, with its number."""
 
     number: int
     trip: RoundTrip
-    why_entered: str
-    why_exited: str
 
 
-def numbered_trades(trading: Trading, reasons: Reasons) -> list[Listed]:
-    """Return all round trips in order of opening, numbered from 1, with their reasons."""
-    trips = sorted([*trading.closed, *trading.open()], key=lambda t: (t.opened_at, t.instrument))
-    why = reasons.why
-    return [
-        Listed(
-            n,
-            trip,
-            why(trip.entries.orders[0]),
-            DELISTED if trip.is_delisted else reasons.why_closed(trip.exits.orders),
-        )
-        for n, trip in enumerate(trips, start=1)
-    ]
+def numbered_trades(trips: Iterable[RoundTrip]) -> Iterator[Listed]:
+    """Number round trips from 1."""
+    return map(Listed, count(1), trips)
 
 
 BATCH_ROWS = 256
@@ -66,29 +53,26 @@ ROUND_TRIPS: Columns[Listed] = {
     "funding": (AMOUNT, lambda x: x.trip.funding),
     "net_pnl": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.net)),
     "return_pct": (AMOUNT, lambda x: x.trip.closed_at and _rounded(x.trip.return_pct)),
-    "entry_reason": (TEXT, lambda x: inert(x.why_entered)),
-    "exit_reason": (TEXT, lambda x: inert(x.why_exited)),
+    "entry_reason": (TEXT, lambda x: inert(x.trip.why_entered)),
+    "exit_reason": (TEXT, lambda x: inert(x.trip.why_exited)),
     "entry_order_ids": (TEXT, lambda x: " ".join(x.trip.entries.orders)),
     "exit_order_ids": (TEXT, lambda x: " ".join(x.trip.exits.orders)),
 }
 """An open round trip has no net result, so it is no win or loss."""
-
-
-def fill_columns(reasons: Reasons) -> Columns[Fill]:
-    """Return the columns of a run's fills. `pnl` is the realized result before the fee."""
-    return {
-        "timestamp": (TIME, lambda x: x.event.occurred_at),
-        "instrument": (TEXT, lambda x: x.position.instrument),
-        "action": (TEXT, lambda x: "BUY" if x.bought > 0 else "SELL"),
-        "quantity": (AMOUNT, lambda x: x.bought.copy_abs()),
-        "price": (AMOUNT, lambda x: x.event.price),
-        "fee": (AMOUNT, lambda x: x.position.fee),
-        "pnl": (AMOUNT, lambda x: x.position.realised_pnl),
-        "equity": (AMOUNT, lambda x: x.equity),
-        "reasoning": (TEXT, lambda x: reasons.why_and_who(x.order) if x.order else DELISTED),
-        "verdict_ids": (TEXT, lambda x: " ".join([v.verdict for v in reasons.votes(x.order) if v.verdict])),
-        "order_id": (TEXT, lambda x: x.order),
-    }
+FILLS: Columns[Fill] = {
+    "timestamp": (TIME, lambda x: x.booked.occurred_at),
+    "instrument": (TEXT, lambda x: x.booked.instrument),
+    "action": (TEXT, lambda x: "BUY" if x.booked.bought > 0 else "SELL"),
+    "quantity": (AMOUNT, lambda x: x.booked.bought.copy_abs()),
+    "price": (AMOUNT, lambda x: x.booked.price),
+    "fee": (AMOUNT, lambda x: x.booked.fee),
+    "pnl": (AMOUNT, lambda x: x.booked.pnl),
+    "equity": (AMOUNT, lambda x: x.equity),
+    "reasoning": (TEXT, lambda x: x.booked.reasoning),
+    "verdict_ids": (TEXT, lambda x: x.booked.verdict_ids),
+    "order_id": (TEXT, lambda x: x.booked.order),
+}
+"""`pnl` is the realized result before the fee."""
 
 
 def attributes(**types: pa.DataType) -> Columns[Any]:
@@ -115,20 +99,31 @@ def write_csv(path: Path, columns: Columns[T], items: Iterable[T]) -> None:
 
 def write_rows(file: TextIO, columns: Columns[T], items: Iterable[T]) -> None:
     """Write a row per item, with ISO times and plain decimals. A missing value is an empty cell."""
-
-    def cells(kind: pa.DataType, values: Iterable[Any]) -> Iterable[object]:
-        if kind is TIME:
-            return [each and iso(each) for each in values]
-        return values if kind is TEXT else [plain(each) if type(each) is Decimal else each for each in values]
-
-    writer, remaining = csv.writer(file, lineterminator="\n"), iter(items)
-    writer.writerow(columns)
+    remaining = iter(items)
+    file.write(",".join(_cells(TEXT, list(columns))) + "\n")
     while batch := list(islice(remaining, BATCH_ROWS)):
-        writer.writerows(zip(*(cells(kind, map(get, batch)) for kind, get in columns.values()), strict=True))
+        cells = (_cells(kind, list(map(get, batch))) for kind, get in columns.values())
+        file.write("\n".join(map(",".join, zip(*cells, strict=True))) + "\n")
 
 
-def arrow_table(columns: Columns[T], items: Collection[T]) -> pa.Table:
+def _cells(kind: pa.DataType, values: list[Any]) -> list[str]:
+    """Format a column as in RFC 4180. The module `csv` looks at each character twice, at several times the cost."""
+    if kind is TIME:
+        times = np.datetime_as_string(np.array([x or 0 for x in values], np.int64).view("M8[ns]")).tolist()
+        return [f"{text.removesuffix('000000')}Z" if at else "" for at, text in zip(values, times, strict=True)]
+    cells = ["" if x is None else str(plain(x) if type(x) is Decimal else x) for x in values]
+    if not _needs_quotes("".join(cells)):
+        return cells
+    return ['"' + cell.replace('"', '""') + '"' if _needs_quotes(cell) else cell for cell in cells]
+
+
+def _needs_quotes(text: str) -> bool:
+    return "," in text or '"' in text or "\n" in text or "\r" in text
+
+
+def arrow_table(columns: Columns[T], items: Iterable[T]) -> pa.Table:
     """Return a row per item, with amounts as float64."""
     with localcontext(CONTEXT):  # the caller may have changed the precision of decimals
+        items = list(items)
         floats = ([float(x) if isinstance(x, Decimal) else x for x in map(get, items)] for _, get in columns.values())
         return pa.table(list(floats), schema=pa.schema({name: kind for name, (kind, _) in columns.items()}))

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from quorum.agents.common.snapshot import NEVER
+from quorum.reports.measures.trades import Fill
 from quorum.reports.pages.attribution import Attribution
 from quorum.reports.pages.results import Results
 from quorum.reports.pages.tables import AMOUNT, TEXT, TIME, attributes
@@ -32,7 +33,7 @@ class Weight(msgspec.Struct, frozen=True, gc=False):
     """At the next rebalance, or at the end of the run."""
 
 
-def read_weights(results: Results) -> list[list[Weight]]:
+def _read_weights(results: Results) -> list[list[Weight]]:
     """Return, for each rebalance, the instruments that were wanted or held."""
     calls = list(results.run.events("proposals", WeightsWanted))
     scales = {each.cause: each.scale for each in results.run.events("risk-decisions", PortfolioScaled)}
@@ -55,19 +56,28 @@ def _held_at_end(results: Results) -> dict[str, float]:
     return held
 
 
-def weights_section(
-    results: Results, rebalances: list[list[Weight]], attribution: Attribution
-) -> dict[str, Any] | None:
+class Rebalances:
+    """A run's weights, and the shares of equity that were `traded` for them, by instrument."""
+
+    def __init__(self, results: Results) -> None:
+        self.weights = _read_weights(results) if results.book.has_portfolio else []
+        self.traded, self._multiplier = defaultdict[str, float](float), results.trading.multiplier
+
+    def count(self, fill: Fill) -> Fill:
+        """Add a fill to `traded`, and return it."""
+        if self.weights and (booked := fill.booked).order and fill.equity > 0:
+            notional = booked.bought * booked.price * self._multiplier[booked.instrument] * (booked.rate or 1)
+            self.traded[booked.instrument] += abs(float(notional / fill.equity))
+        return fill
+
+
+def weights_section(results: Results, counted: Rebalances, attribution: Attribution) -> dict[str, Any] | None:
     """Return the means over all rebalances, in percent of equity; None if there was none."""
-    if not rebalances:
+    if not (rebalances := counted.weights):
         return None
-    own, traded, per_rebalance = defaultdict(list), defaultdict[str, float](float), 100 / len(rebalances)
+    own, traded, per_rebalance = defaultdict(list), counted.traded, 100 / len(rebalances)
     for weight in (each for rebalance in rebalances for each in rebalance):
         own[weight.instrument].append(weight)
-    for fill in (each for each in results.fills if each.order and each.equity > 0):
-        name = fill.position.instrument
-        notional = fill.bought * fill.event.price * results.trading.multiplier[name] * (fill.position.rate or 1)
-        traded[name] += abs(float(notional / fill.equity))
     pnl = {part.name: 100 * float(part.pnl / results.book.cash) for part in attribution.by["instrument"]}
     rows = [
         {

@@ -7,6 +7,7 @@ from decimal import Decimal
 import pytest
 
 from quorum.agents.common import seen
+from quorum.reports.explain.evidence import Reason
 from quorum.reports.measures.trades import Trading
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.execution import Booking, FundingPaid, PositionAdjusted
@@ -40,7 +41,7 @@ def test_a_fee_in_the_coin_leaves_the_venues_balances_and_the_exit_sells_what_is
 
 def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> None:
     scene = order_scene()
-    orders, trading = approve_entry(scene, "buy", "2"), Trading(scene.desk.book, {})
+    orders, trading = approve_entry(scene, "buy", "2"), Trading(scene.desk.book)
     events: list[Booking] = [
         filled(orders["entry"], 100, fee="0.2"),
         adjusted(1, "-0.002", 100, orders["entry"].id),
@@ -51,7 +52,7 @@ def test_dust_ends_the_round_trip_and_late_funding_still_counts_towards_it() -> 
     ]
     for event in events:
         after = only(PositionChanged, scene.send(event))
-        trading.add(event, after)
+        trading.add(event, after, Reason(after.order))
     assert cancels(scene.emitted) == {orders["stop"].id, orders["target"].id}
     assert "AlertRaised" not in kinds(scene.emitted)
     assert [trip.net for trip in trading.closed] == [after.cash - 100_000] == [-200 - 3 + Decimal("179.1") + 1]

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from quorum.reports.measures.calibration import calibrations
+from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal
@@ -28,7 +28,7 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 def test_calibration_prints_brier_score_and_hit_rates_per_model(root: Path) -> None:
-    found = calibrations(RunDir(root).events("portfolio", OutcomeMeasured))
+    found = Outcomes(RunDir(root).events("portfolio", OutcomeMeasured)).calibrations()
     printed = run(root)
     for name, one in found.items():
         assert name in printed

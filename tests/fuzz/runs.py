@@ -22,7 +22,7 @@ from quorum.reports.dataset import read_examples
 from quorum.reports.explain.evidence import explain
 from quorum.reports.explain.finding import RunFinder
 from quorum.reports.explain.verdict import order_or_verdict, why_verdict
-from quorum.reports.measures.calibration import calibrations
+from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.accounting import OutcomeMeasured
@@ -99,7 +99,7 @@ def _sql(run: Path) -> None:
 
 
 def _calibration(run: Path) -> None:
-    calibrations(RunDir(run).events("portfolio", OutcomeMeasured))
+    Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()
 
 
 READERS: dict[str, Callable[[Path], object]] = {

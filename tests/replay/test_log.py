@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 import errno
+from collections.abc import Mapping
 from hashlib import sha256
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from quorum.schemas.base import Event
-from quorum.schemas.codec import decode_own
+from quorum.schemas.codec import decode_own, encode_lines
 from quorum.schemas.events.control import ClockTicked
-from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage import log as log_module
@@ -47,19 +46,20 @@ def test_batch_size_does_not_change_the_log_or_its_digest(
     assert {p.name: p.read_bytes() for p in log.root.iterdir()} == {p.name: p.read_bytes() for p in GOLDEN.iterdir()}
 
 
-@pytest.mark.parametrize("most", [1, 10**6])
-def test_recalled_events_are_those_of_the_files(most: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(log_module, "MAX_KEPT", most)
-    log = FileLog(tmp_path)
-    log.keep()
+def test_batches_end_with_an_entry_and_are_written_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log_module, "BATCH_EVENTS", 2)
+    log, seqs = FileLog(tmp_path), [0]
+
+    def follow(batch: Mapping[str, list[Event]]) -> None:
+        new = sorted(event.seq for events in batch.values() for event in events)
+        assert new[0] > seqs[-1]
+        assert (log.root / "orders.jsonl").read_bytes().endswith(encode_lines(batch["orders"]))
+        seqs.extend(new)
+
+    log.follow = follow
     feed(log)
     log.close()
-    assert (log.recall("orders", [OrderRequested]) is None) == (most == 1)
-    recalling, reading = RunDir(tmp_path, written=log), RunDir(tmp_path)
-    for topic, kind in {(topic, type(event)) for topic, event in EVENTS}:
-        read = reading.events(topic, kind, OrderFilled)
-        is_cut = kind is TradeApproved and log.recall(topic, [kind])
-        assert [*recalling.events(topic, kind, OrderFilled)] == [replace(x, checks=()) if is_cut else x for x in read]
+    assert seqs[1:] == [event.seq for _, event in EVENTS]
 
 
 def test_a_full_disk_raises_and_stops_all_further_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from quorum.connectors.query.database import run_database
-from quorum.reports.measures.scorecard import scorecard
+from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
@@ -41,7 +41,7 @@ def test_excursions_equal_a_naive_recomputation(run: Path) -> None:
 def test_the_published_scorecards_equal_the_table_and_sql(run: Path) -> None:
     midnight, by = START + 7 * NS_PER_DAY, ("instrument", "timeframe", "regime")
     outcomes = [each for each in RunDir(run).events("portfolio", OutcomeMeasured) if each.observed_at <= midnight]
-    rows = {(row.model, *row.group.values()): row for row in scorecard(outcomes, by)}
+    rows = {(row.model, *row.group.values()): row for row in Outcomes(outcomes).scorecard(by)}
     cards = list(RunDir(run).events("portfolio", PredictionsScored))
     assert len(cards) == len(rows) > 8
     for card in cards:

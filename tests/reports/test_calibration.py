@@ -9,8 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.reports.measures.calibration import calibration_of, calibrations
-from quorum.reports.measures.decisions import read_decisions
+from quorum.reports.measures.calibration import calibration_of
+from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.tally import Tally
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import QuestionScreened
 from quorum.schemas.events.verdicts import VerdictGiven
@@ -68,13 +69,13 @@ def test_a_constant_confidence_scores_best_at_the_hit_rate(stated: float, hits: 
 
 
 def test_calibrations_list_models_by_name_and_the_consensus_last() -> None:
-    found = calibrations(
+    found = Outcomes(
         [
             outcome("consensus", 0.5, correct=True),
             outcome("zoe", 0.5, correct=True),
             outcome("ann", 0.5, correct=False, action="SELL"),
         ]
-    )
+    ).calibrations()
     assert list(found) == ["ann", "zoe", "consensus"]
 
 
@@ -122,8 +123,8 @@ def test_screen_savings_use_the_mean_cost_of_the_spared_models(
     costs: dict[str, list[str]], saved: Decimal | None, tmp_path: Path
 ) -> None:
     run = screened_run(tmp_path, costs)
-    measured = calibrations(run.events("portfolio", OutcomeMeasured))
-    questions = read_decisions(run, measured).questions
+    measured = Outcomes(run.events("portfolio", OutcomeMeasured)).calibrations()
+    questions = Tally.read(run).decisions.complete(measured).questions
     assert (questions.screened, questions.calls_saved) == (3, {"large": 3, "small": 3})
     assert questions.usd_saved == saved
     assert questions.calibration is None

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.state.portfolio import Accounts
-from quorum.reports.measures.marks import Priced, marked_equity, marks_of
+from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.marks import Marking, Priced, marked_equity
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from tests.agents.builders import make_book
 from tests.schemas.samples import sparse
@@ -39,5 +40,8 @@ def test_spans_give_the_equity_of_their_events(spans: list[Span], first: int, le
         events += [*marks, *fills]
         mixed += [span, *fills] if is_scanned else [*marks, *fills]
     run = BOOK, 0, Priced(np.zeros(1, np.int64), first, first + length), {INSTRUMENT: 0.3}
-    expected, found = marks_of(events, *run), marked_equity(mixed, *run)
+    marking = Marking()
+    for event in events:
+        handlers_of(Marking)[type(event)](marking, event)
+    expected, found = marking.marks(*run), marked_equity(mixed, *run)
     assert (found[0].tolist(), found[1].tolist()) == (expected.times.tolist(), expected.equity.tolist())

@@ -16,7 +16,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 from jinja2 import DictLoader, Environment
 
-from quorum.reports.pages import page as report
 from quorum.reports.pages.figures import downsample
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.page import CompiledTemplates, script_json
@@ -231,7 +230,7 @@ def test_a_run_without_trades_has_a_report(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_lists_all_of_many_trades_and_explains_the_largest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(report, "TRADES_EXPLAINED", 2)
+    monkeypatch.setattr("quorum.reports.measures.trades.TRADES_EXPLAINED", 2)
     summary = finish(plausible(tmp_path / "run", BTC, ETH, days=20), {})
     data = chart(Page(tmp_path / "run/report.html"))
     trades, ids = (

@@ -80,7 +80,7 @@ def test_a_fill_that_reverses_a_position_pays_its_fee_in_the_trip_that_it_ends(t
     assert (still.side, still.quantity, still.fees) == ("short", Decimal(3), Decimal(0))
     assert still.closed_at is None
     core = OpenTrade()
-    assert [core.book(fill.position) for fill in results.fills] == [None, closed.net]
+    assert [core.book(each) for each in results.run.events("portfolio", PositionChanged)] == [None, closed.net]
     assert results.summary.open_trades == 1
     assert results.summary.metrics["trades"] == 1
 
@@ -98,7 +98,7 @@ def test_round_trips_csv_gives_a_net_result_only_to_closed_trips(tmp_path: Path)
 
 
 def test_a_reason_in_round_trips_csv_is_never_a_formula(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorum.reports.explain.evidence.Reasons.why", lambda *_: "\t=1+\n1")
+    monkeypatch.setattr("quorum.reports.explain.evidence.Reason.why", lambda *_: "\t=1+\n1")
     session = Session(tmp_path)
     session.trade("buy", "1", "100")
     session.read()

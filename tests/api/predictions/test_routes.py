@@ -14,8 +14,8 @@ import pytest
 from websockets.exceptions import ConnectionClosedError
 from websockets.sync.client import ClientConnection, connect
 
-from quorum.reports.measures.calibration import calibrations
-from quorum.reports.measures.decisions import read_decisions
+from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.tally import Tally
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.accounting import OutcomeMeasured
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached
@@ -42,8 +42,8 @@ def stream(server: Server, symbol: str) -> ClientConnection:
 
 def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str, run: Path) -> None:
     *models, vote = get(client, f"/api/v1/books/{book}/models")["models"]
-    measured = calibrations(RunDir(run).events("portfolio", OutcomeMeasured))
-    records = msgspec.to_builtins(read_decisions(RunDir(run), measured).models)
+    measured = Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()
+    records = msgspec.to_builtins(Tally.read(RunDir(run)).decisions.complete(measured).models)
     assert [each["model"] for each in models] == list(records) == ["textblob", "trend", "vader"]
     for each in models:
         record = records[each["model"]]
@@ -52,7 +52,7 @@ def test_the_figures_equal_those_of_the_report(client: httpx2.Client, book: str,
         assert each["latency"]["mean_ms"] == record["mean_latency_ms"]
         assert 100 * each["accuracy"]["rate"] == pytest.approx(record["correct_pct"], abs=1e-4)
         assert sum(period["accuracy"]["predictions"] for period in each["over_time"]) == record["predictions"]
-    questions = read_decisions(RunDir(run), {}).questions
+    questions = Tally.read(RunDir(run)).decisions.complete({}).questions
     assert (vote["actions"], vote["errors"]) == (questions.consensus, questions.none)
     assert vote["calibration"] == msgspec.to_builtins(measured["consensus"])
 
@@ -80,7 +80,7 @@ def test_the_pages_of_the_history_have_every_vote_once(client: httpx2.Client, ru
     logged: list[Any] = list(RunDir(run).events("signals", ConsensusReached, ConsensusFailed))
     assert [vote["event"] for vote in reversed(votes)] == [event.id for event in logged]
     hits = sum(vote["outcome"]["correct"] for vote in votes if vote["outcome"])
-    assert hits == calibrations(RunDir(run).events("portfolio", OutcomeMeasured))["consensus"].hits
+    assert hits == Outcomes(RunDir(run).events("portfolio", OutcomeMeasured)).calibrations()["consensus"].hits
     assert all(answer["reasoning"] for vote in votes[1:] for answer in vote["answers"])
 
 

@@ -1,0 +1,153 @@
+"""Folds a run's log into everything that its outputs need, in one pass.
+
+A replay hands its events over as it writes them, and an audit reads them from the files, in the same order. Events are
+forgotten once no order can follow from them, and fills and round trips wait in temporary files. What stays in memory
+is a few numbers for each trade, mark and prediction.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping
+from decimal import localcontext
+from heapq import merge
+from itertools import chain, islice
+from operator import attrgetter
+from types import MethodType
+from typing import Any, get_args
+
+from quorum.agents.common.money import CONTEXT
+from quorum.reports.explain.evidence import LINKS, Reason
+from quorum.reports.handlers import handlers_of
+from quorum.reports.measures.decisions import Decisions
+from quorum.reports.measures.marks import Marking
+from quorum.reports.measures.scorecard import Outcomes
+from quorum.reports.measures.trades import Bookings, Trading
+from quorum.reports.measures.watch import TradingWatch
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.decisions import ConsensusReached, PositionWanted
+from quorum.schemas.events.execution import (
+    EXTERNAL,
+    Booking,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    OrderRejected,
+    OrderRequested,
+)
+from quorum.storage.log import DECISION_INPUTS, JOURNAL
+from quorum.storage.rundir import RunDir
+
+TOPICS = JOURNAL, *DECISION_INPUTS, "alerts", "orders", "portfolio", "risk-decisions", "proposals", "signals"
+"""The order among the events of one journal entry."""
+RECENT = 256
+"""Least number of the latest events of a topic, and of round trips, that stay in memory."""
+_SEQ = attrgetter("seq")
+
+
+class Tally:
+    """The folds of one run. Following its events raises ArchiveError if the log is damaged."""
+
+    def __init__(self, run: RunDir, book: Book) -> None:
+        self.book, self._run = book, run
+        self.watch, self.decisions, self.marking, self.outcomes = TradingWatch(), Decisions(), Marking(), Outcomes()
+        self.trading, self.bookings = Trading(book), Bookings(book)
+        self.orders = 0
+        self._handlers: dict[type[Event], list[Callable[[Any], None]]] = defaultdict(list)
+        for fold in (self.watch, self.decisions, self.marking, self.outcomes, self):
+            for kind, method in handlers_of(type(fold)).items():
+                self._handlers[kind].append(MethodType(method, fold))
+        if book.has_portfolio or isinstance(book.strategy.rule, str):
+            del self._handlers[PositionWanted]
+        self._known: dict[str, dict[str, Any]] = {topic: {} for topic in LINKS}
+        """Events that a fill may still lead back to, by topic and id, oldest first."""
+        self._known_as = {kind: self._known[topic] for topic, kinds in LINKS.items() for kind in kinds}
+        self._booked: dict[str, Any] = {}
+        """Bookings and corporate actions whose position has not come yet."""
+        self._known_as |= dict.fromkeys((*get_args(Booking), ActionApplied), self._booked)
+        self._working: set[str] = set()
+        self._signals: dict[str, ConsensusReached] = {}
+        """The last one of each instrument."""
+        self._recent = self._forget_at = RECENT + len(book.instruments) * (2 + len(book.asked))
+
+    @classmethod
+    def read(cls, run: RunDir) -> Tally:
+        """Fold the files of a run's log."""
+        tally = cls(run, run.book())
+        kinds = dict.fromkeys((*tally._handlers, *tally._known_as))
+        absent = (JOURNAL,) if run.log_mode() == "decisions" else DECISION_INPUTS
+        tally._apply(merge(*(run.events(topic, *kinds) for topic in TOPICS if topic not in absent), key=_SEQ))
+        return tally
+
+    def follow(self, written: Mapping[str, Iterable[Event]]) -> None:
+        """Fold all events of the next journal entries, by topic. They must be in the log's files already."""
+        self._apply(sorted(chain.from_iterable(written.get(topic, ()) for topic in TOPICS), key=_SEQ))
+
+    def _apply(self, events: Iterable[Event]) -> None:
+        handlers, known_as = self._handlers, self._known_as
+        with localcontext(CONTEXT):
+            for event in events:
+                if (kind := type(event)) in known_as:
+                    known_as[kind].setdefault(event.id, event)
+                for handle in handlers[kind]:
+                    handle(event)
+
+    def on_consensus_reached(self, event: ConsensusReached) -> None:
+        self._signals[event.instrument] = event
+
+    def on_order_requested(self, event: OrderRequested) -> None:
+        self.orders += 1
+        self._working.add(event.id)
+
+    def on_order_ended(self, event: OrderRejected | OrderCanceled | OrderExpired) -> None:
+        self._working.discard(event.order)
+
+    def on_action_applied(self, event: ActionApplied) -> None:
+        self.trading.actions[event.key].append(event)
+
+    def on_position_changed(self, event: PositionChanged) -> None:
+        if (booked := self._booked.pop(event.cause, None)) is None:
+            raise ArchiveError(
+                f"{self._run.root}: the position {event.id} refers to a fill that is missing from the journal"
+            )
+        reason = Reason.of(booked.order, self._find) if type(booked) is OrderFilled else Reason("")
+        if reason.order and not booked.leaves_quantity:
+            self._working.discard(booked.order)
+        self.trading.add(booked, event, reason)
+        self.bookings.add(booked, event, reason)
+
+    def _find(self, topic: str, id: str) -> Event | None:
+        """Return an event from memory. One that was forgotten too early costs a search of its file."""
+        known: dict[str, Event | None] = self._known[topic]
+        if id not in known:
+            known[id] = None if id.startswith(EXTERNAL) else self._run.pick(topic, [id], *LINKS[topic]).get(id)
+        return known[id]
+
+    def on_equity_marked(self, event: EquityMarked) -> None:
+        if sum(map(len, self._known.values())) > self._forget_at:
+            self._forget()
+
+    def _forget(self) -> None:
+        """Keep only the latest events, the last votes, and what led to working orders and open positions."""
+        kept: dict[str, dict[str, Event | None]] = {topic: {} for topic in LINKS}
+
+        def keep(topic: str, id: str) -> Event | None:
+            return kept[topic].setdefault(id, self._known[topic][id]) if id in self._known[topic] else None
+
+        entries = (trip.entries.orders for trip in self.trading.open())
+        for order in chain(sorted(self._working), *(each[:1] + each[-1:] for each in entries)):
+            Reason.of(order, keep)
+        for signal in self._signals.values():
+            keep("signals", signal.id)
+            for vote in signal.votes:
+                keep(JOURNAL, vote.verdict)
+        for topic, known in self._known.items():
+            kept[topic].update(islice(known.items(), max(0, len(known) - self._recent), None))
+            known.clear()
+            known.update(kept[topic])
+        self.trading.forget(filter(None, self._known["orders"].values()), self._recent)
+        self._forget_at = 2 * sum(map(len, kept.values())) + self._recent

@@ -1,0 +1,121 @@
+"""Outputs do not depend on how little of a run stays in memory, nor on whether its log is followed or read."""
+
+from __future__ import annotations
+
+import csv
+import tracemalloc
+from io import StringIO
+from operator import attrgetter, itemgetter
+from pathlib import Path
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from quorum.reports.measures import tally, trades
+from quorum.reports.measures.prices import PriceSampler
+from quorum.reports.measures.tally import Tally
+from quorum.reports.pages.outputs import finish
+from quorum.reports.pages.tables import TEXT, write_rows
+from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.codec import encode
+from quorum.storage import log, spool
+from quorum.storage.rundir import BOOK, RunDir
+from tests.recorded.books import case_of
+from tests.recorded.host import Host
+from tests.replay.fake_run import START, FakeRun, book_of
+
+BTC = "BTC/USD@x"
+
+
+class Numbered(msgspec.Struct):
+    number: int
+
+
+def forget_early(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(tally, "RECENT", 1)
+    patch.setattr(spool, "BATCH_RECORDS", 3)
+    patch.setattr(log, "BATCH_EVENTS", 5)
+
+
+@given(st.lists(st.integers(0, 100), unique=True))
+def test_a_spool_is_sorted_at_every_reading(numbers: list[int]) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        forget_early(patch)
+        records = spool.Spool(Numbered, attrgetter("number"))
+        for count, number in enumerate(numbers, 1):
+            records.append(Numbered(number))
+            assert [each.number for each in records] == sorted(numbers[:count])
+
+
+@given(st.lists(st.lists(st.text('a ,"\n\r'), min_size=2, max_size=2)))
+def test_the_standard_library_reads_any_text_back(rows: list[list[str]]) -> None:
+    write_rows(file := StringIO(newline=""), {"a,": (TEXT, itemgetter(0)), "b": (TEXT, itemgetter(1))}, rows)
+    assert list(csv.reader(StringIO(file.getvalue(), newline=""))) == [["a,", "b"], *rows]
+
+
+def write_followed(number: int, root: Path) -> None:
+    """Write the folder of a recorded book as a replay does."""
+    (host := Host(case := case_of(number))).run()
+    written, prices, seq = log.FileLog(root), PriceSampler(case.book), 0
+    (root / BOOK).write_bytes(encode(case.book))
+    followed = Tally(run := RunDir(root), run.book())
+    written.follow = followed.follow
+    for event in host.events:
+        (written.journal if event.seq > seq else written.derived)(event)
+        seq = event.seq
+    written.close()
+    prices.process(case.scenario.frame, len(case.scenario.frame))
+    finish(root, {}, written=written, tally=followed, prices=prices.write(root / "prices.parquet"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", range(8))
+def test_a_forgetful_replay_writes_what_the_log_gives(
+    number: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(trades, "TRADES_EXPLAINED", 2)
+    with pytest.MonkeyPatch.context() as patch:
+        forget_early(patch)
+        write_followed(number, tmp_path)
+    followed = {path: path.read_bytes() for path in tmp_path.glob("*.*")}
+    monkeypatch.setattr(tally, "RECENT", 10**9)
+    finish(tmp_path, {})
+    assert [path.name for path, data in followed.items() if path.read_bytes() != data] == []
+
+
+def busy(root: Path, count: int) -> FakeRun:
+    """Return a run with so many fills."""
+    run = FakeRun(root, book_of(BTC))
+    run.price(BTC, START, 100.0)
+    for n in range(count):
+        at = START + (n + 1) * NS_PER_MIN
+        run.fill(run.order(BTC, at, "sell" if n % 2 else "buy", "1"), at, "100")
+        run.mark(at)
+    return run
+
+
+def test_a_vote_that_was_forgotten_is_found_in_the_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    forget_early(monkeypatch)
+    run = busy(tmp_path, 0)
+    first, *_ = (run.question(BTC, START, [("BUY", 0.7, f"take {n}")] * 2, []) for n in range(20))
+    run.mark(at := START + NS_PER_MIN)
+    run.fill(run.order(BTC, at, "buy", "1", consensus=first.id), at, "100")
+    (booked,) = Tally.read(RunDir(run.write())).bookings
+    assert booked.reasoning.endswith("textblob BUY 0.70 (take 0)")
+
+
+@pytest.mark.slow
+def test_a_fill_and_a_mark_leave_only_numbers_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tally, "RECENT", 1)
+    monkeypatch.setattr(spool, "BATCH_RECORDS", 50)
+    sizes = []
+    for count in (2, 500, 1_500):
+        run = RunDir(busy(tmp_path / str(count), count).write())
+        tracemalloc.start()
+        kept = Tally.read(run)
+        sizes.append(tracemalloc.get_traced_memory()[0])
+        tracemalloc.stop()
+        assert kept.trading.fills == count
+    assert (sizes[2] - sizes[1]) / 1_000 < 250, "their events take thousands of bytes"

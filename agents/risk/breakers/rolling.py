@@ -14,7 +14,7 @@ from quorum.agents.common.money import subtract
 from quorum.agents.frame import Frame
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach, find
-from quorum.agents.risk.breakers.windows import LOSS_SLOT_NS, MAX_ROWS_AHEAD, MIN_ROWS_AHEAD, extremes
+from quorum.agents.risk.breakers.windows import LOSS_SLOT_NS, MAX_ROWS_AHEAD, MIN_ROWS_AHEAD, RING, extremes
 from quorum.agents.state.risk import ROLLING, Constraint
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -55,7 +55,7 @@ def next_row(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
     search, windows = risk.search, risk.state.rolling.windows
     hi, moves = min(hi, lo + search.rows_ahead), windows.moves
     used = np.unique(frame.instrument[lo:hi]) if hi - lo < len(moves) // 2 else slice(None)  # rings are large
-    search.before = used, moves[used].copy(), [each.copy() for each in windows[1:]]
+    search.before = used, [moves[used].tobytes(), *map(np.ndarray.tobytes, windows[1:])]
     row = _measure(risk, frame, lo, hi)
     search.applied_to = hi if row == hi else None
     return row
@@ -68,10 +68,10 @@ def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
     if search.applied_to == hi:
         _note_breaches(risk)
         return
-    windows, (used, moves, others) = risk.state.rolling.windows, search.before
-    windows.moves[used] = moves
+    windows, (used, (moves, *others)) = risk.state.rolling.windows, search.before
+    windows.moves[used] = np.frombuffer(moves).reshape(-1, RING)
     for array, before in zip(windows[1:], others, strict=True):
-        array[:] = before
+        array.flat = np.frombuffer(before, array.dtype)
     if lo < hi:
         advance(risk, frame, lo, hi)
 
@@ -85,7 +85,7 @@ def advance(risk: Risk, frame: Frame, lo: int, hi: int) -> bool:
 
 def _note_breaches(risk: Risk) -> None:
     found = risk.search.found
-    for cell, trip in _open(risk):
+    for cell, trip in risk.search.open:
         if found.at[cell]:
             trip.again = found.at.item(cell), found.values.item(cell)
 
@@ -118,10 +118,11 @@ def _open(risk: Risk) -> Iterable[tuple[tuple[int, int], Constraint]]:
 
 
 def _measure(risk: Risk, frame: Frame, lo: int, hi: int) -> int:
-    found, portfolio, windows = risk.search.found, risk.view.portfolio, risk.state.rolling.windows
-    found.at.fill(0)
-    found.is_open.fill(0)
-    for cell, _ in _open(risk):
-        found.is_open[cell] = 1
+    search, portfolio, windows = risk.search, risk.view.portfolio, risk.state.rolling.windows
+    if search.open or risk.state.tripped:
+        search.open = [*_open(risk)]
+        search.found.is_open.fill(0)
+        for cell, _ in search.open:
+            search.found.is_open[cell] = 1
     held = portfolio.exposures, portfolio.cash_float, portfolio.foreign
-    return risk.search.measure.call(frame.columns, lo, hi, windows, risk.search.slot_ns, held, found)
+    return search.measure.call(frame.columns, lo, hi, windows, search.slot_ns, held, search.found)

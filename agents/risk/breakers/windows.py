@@ -10,13 +10,12 @@ from math import inf
 from typing import NamedTuple
 
 import numpy as np
-from numpy import full
 
-from quorum.agents.common.kernels import Specialized, inlined, kernel
+from quorum.agents.common.kernels import Specialized, in_place, inlined
 from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later, keeps_equity
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
-from quorum.agents.state.risk import ROLLING, Windows
+from quorum.agents.state.risk import ROLLING, Constraint, Windows
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book
 
@@ -38,6 +37,8 @@ class Breaches(NamedTuple):
     at: Ints
     """0 if there was none."""
     values: Floats
+    bounds: Floats
+    """Room for `measure`: the slot from which its bounds hold, their high and their low."""
 
 
 @inlined
@@ -52,7 +53,7 @@ def remember(rings: Floats, k: int, slot: int, high: float, low: float) -> None:
     rings[k, j], rings[k, j + 1], rings[k, j + 2] = held, highest, lowest
 
 
-@kernel
+@in_place
 def extremes(rings: Floats, k: int, slot: int, last: int, value: float) -> tuple[float, float]:
     """Return the highest and the lowest of `value` and all windows that end with a slot from `slot` to `last`."""
     high = low = value
@@ -62,7 +63,7 @@ def extremes(rings: Floats, k: int, slot: int, last: int, value: float) -> tuple
     return high, low
 
 
-@kernel
+@in_place
 def move_pct(rings: Floats, k: int, slot: int, prices: tuple[float, float, float, float]) -> float:
     """Return the largest fall or rise within the window that ends in a new bar.
 
@@ -89,14 +90,14 @@ def is_calm(high: float, low: float, limit_pct: float) -> bool:
     return 100.001 * (high - low) < limit_pct * low
 
 
-@kernel
+@in_place
 def is_new_breach(breaches: Breaches, k: int, column: int, now: int, value: float) -> bool:
     """Record a value that is beyond its limit, and return whether that trips a breaker."""
     breaches.at[k, column], breaches.values[k, column] = now, value
     return not breaches.is_open[k, column]
 
 
-@kernel
+@in_place
 def measure(
     frame: Columns,
     lo: int,
@@ -115,7 +116,9 @@ def measure(
     moves, prices, seen, equities, last = windows
     exposures, cash, foreign = held
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
-    bounds = full((len(prices), 3), inf)  # the slot from which they hold, the high and the low
+    bounds = found.bounds
+    bounds.fill(inf)
+    found.at.fill(0)
     peak_from, peak, whole, equity = NEVER, inf, False, 0.0
     for i in range(lo, hi):
         k, now, trips = instrument[i], observed_at[i], False
@@ -168,10 +171,12 @@ class Search:
         """Take the limits and the window from a book."""
         self.slot_ns = book.breakers.move_window_min * NS_PER_MIN // PARTS
         limits = np.array([book.breakers.limit(breaker) or inf for breaker in ROLLING], np.float64)
-        shape = len(book.instruments), len(ROLLING)
-        self.found = Breaches(limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape))
+        shape, bounds = (len(book.instruments), len(ROLLING)), np.zeros((len(book.instruments), 3))
+        self.found = Breaches(limits, np.zeros(shape, np.int64), np.zeros(shape, np.int64), np.zeros(shape), bounds)
         self.measure, self.rows_ahead = Specialized(measure), MIN_ROWS_AHEAD
-        self.before: tuple[Ints | slice, Floats, list[np.ndarray]] = slice(0), np.zeros((0, RING)), []
-        """From before the last look ahead: the instruments in its rows, their rings, and the other windows."""
+        self.open: list[tuple[tuple[int, int], Constraint]] = []
+        """The breakers that `found.is_open` marks, each with its row and column."""
+        self.before: tuple[Ints | slice, list[bytes]] = slice(0), []
+        """From before the last look ahead: the instruments in its rows, and the windows with only their rings."""
         self.applied_to: int | None = None
         """Where the last look ahead ended, if nothing tripped."""

@@ -322,6 +322,9 @@ def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
         target_price=sizing.target_price,
         stop_distance=sizing.stop_distance,
         target_distance=sizing.target_distance,
+    )
+    draft = msgspec.structs.replace(  # in two steps, see `Agent.derive`
+        draft,
         max_notional=most,
         place_by=view.opens_at(k, cause.observed_at) + limits.max_order_delay_s * NS_PER_S,
         expires_at=before_close(expires_at, sizing.closes_at),

@@ -195,6 +195,8 @@ class Strategy(Agent[StrategyState]):
             return draft
         terms = terms or (self._opening(k, side) if self.file else _NO_TERMS)
         signal.is_partial = abs(terms.position) < 1.0
+        if terms is _NO_TERMS and not backing and settings.stop_atr is None and settings.target_atr is None:
+            return draft
         stop, target = (backing.stop_price, backing.target_price) if backing else (None, None)
         own, fill = atr_distance(settings.stop_atr, atr, price), entry_price(price, terms.limit, side, terms.trigger)
         stop = nearest_stop(stop, max(terms.stop, 0.0), own, fill, side)

@@ -8,6 +8,7 @@ own lists, so a text gives the same result on every supported Python.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from unicodedata import ucd_3_2_0 as unicode_3_2
 
 _INVISIBLE = (
@@ -75,6 +76,7 @@ _STROKES = str.maketrans("0135i|!$@", "oleslllsa")
 _SEPARATORS = re.compile(r"[\s_.\-·'’]+")
 
 
+@lru_cache(4)  # the fact check, the screen and the questions each clean a text
 def cleaned(text: str) -> str:
     """Return a text on one line in its plainest characters (NFKC), without invisible ones.
 

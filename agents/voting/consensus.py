@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from math import fsum
+from typing import Literal
 
 from quorum.agents.common.accuracy import EQUAL, WHOLE, Accuracy, weights_of
 from quorum.agents.common.actions import with_levels
@@ -160,16 +161,17 @@ def _conclude(
     voting: Voting, cause: Event, question_id: str, question: OpenQuestion, *, time_is_up: bool = False
 ) -> Sequence[Event]:
     """Close the question once its result is certain: the agreed action, else the fallback model's, else a failure."""
-    state, taken = voting.state.consensus, [vote for vote in question.votes.values() if vote and takes_side(vote)]
-    if question.universe and _suffice(voting, taken):
-        if not time_is_up and None in question.votes.values():  # every answer may change the weights
+    state, taken = voting.state.consensus, [*filter(takes_side, filter(None, question.votes.values()))]
+    has_quorum, is_waiting = _suffice(voting, taken), not (time_is_up or all(question.votes.values()))
+    if has_quorum and question.universe:
+        if is_waiting:  # every answer may change the weights
             return ()
         result = _weighted(voting, cause, question_id, question, taken)
-    elif agreeing := _agreeing(voting, taken):
+    elif has_quorum and (agreeing := _agreeing(voting, taken)):
         result = _reached(voting, cause, question_id, question, agreeing, is_fallback=False)
     elif voting.book.consensus.fallback and (only := _fallback(voting, question, taken, time_is_up=time_is_up)):
         result = _reached(voting, cause, question_id, question, only, is_fallback=True)
-    elif not time_is_up and None in question.votes.values():
+    elif is_waiting:
         return ()
     else:
         result = _failed(voting, cause, question_id, question, taken)
@@ -180,7 +182,7 @@ def _conclude(
 
 def _agreeing(voting: Voting, taken: list[Vote]) -> list[Vote]:
     """Return the votes for the action that has won, if any."""
-    for action in ACTIONS if _suffice(voting, taken) else ():
+    for action in ACTIONS:
         if _suffice(voting, agreeing := [vote for vote in taken if vote.action == action]):
             return agreeing
     return []
@@ -206,12 +208,16 @@ def _suffice(voting: Voting, votes: Sequence[Vote]) -> bool:
 
 def _failed(voting: Voting, cause: Event, question_id: str, question: OpenQuestion, taken: list[Vote]) -> list[Event]:
     """Emit `ConsensusFailed`. The reason is `no_quorum` only if the models that failed could have made a quorum."""
+    reason: Literal["disagreement", "no_quorum", "abstained"]
     key, votes = question.instrument, _all_votes(question, SILENT)
     if _suffice(voting, taken):
         reason = "disagreement"
     else:
         reason = "no_quorum" if _suffice(voting, taken + [vote for vote in votes if vote.failure]) else "abstained"
-    failed = voting.emit(ConsensusFailed, cause, key, instrument=key, question=question_id, reason=reason, votes=votes)
+    draft = ConsensusFailed(
+        id="", key=key, occurred_at=0, observed_at=0, instrument=key, question=question_id, reason=reason, votes=votes
+    )
+    failed = voting.derive(draft, cause)
     if reason != "disagreement" or not _may_alert(voting, failed):
         return [failed]
     text = f"{key}: the models disagree ({', '.join(map(_in_words, votes))})"

@@ -51,9 +51,8 @@ def on_clock_ticked(voting: Voting, event: ClockTicked) -> Iterable[Event]:
     elif now >= state.due:
         boundary = max(now // voting.every + 1, -(-(now + voting.deadline) // voting.every)) * voting.every
         state.due = _before_opens(voting, now, boundary)
-        seen = voting.view.market.seen
-        times = zip(seen[:, SEEN_AT].tolist(), state.asked_at.tolist(), strict=True)
-        fresh = [index for index, (seen_at, asked_at) in enumerate(times) if seen_at > asked_at]
+        seen, asked_at = voting.view.market.seen, state.asked_at
+        fresh = [index for index in voting.index_of.values() if seen.item(index, SEEN_AT) > asked_at.item(index)]
         if voting.book.votes_on_weights:
             return _ask_about_all(voting, event, fresh, "cadence")
         return [request for index in fresh for request in _ask(voting, event, index, "cadence")]

@@ -47,14 +47,10 @@ class TextVoter(ABC):
         """Return the confidence, 0 to 1, of a vote whose mean score has this absolute value."""
 
     def answer(self, request: VerdictRequested, within_s: float) -> Answer:
-        newest, texts = 0, []
-        for part in request.prompt:
-            if isinstance(part, (PricePart, TextPart)) and part.observed_at > newest:
-                newest = part.observed_at
-            if type(part) is TextPart:
-                texts.append(part)
+        texts = [part for part in request.prompt if type(part) is TextPart]
         if not texts:
             return NO_TEXT
+        newest = max([part.observed_at for part in request.prompt if type(part) is TextPart or type(part) is PricePart])
         weights, weighted, strongest, most = [], [], texts[0], 0.0
         for part in texts:
             score, weight = self.score(part.text), HALF_WEIGHT_AGE_NS / (HALF_WEIGHT_AGE_NS + newest - part.observed_at)

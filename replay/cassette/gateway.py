@@ -67,6 +67,8 @@ class ReplayGateway:
         self._voters = {name: voter for name, voter in voters.items() if is_asking and name in book.models}
         self._coverage: dict[str, Coverage] = defaultdict(Coverage)
         self._parameters = parameters_of(book)
+        self._last: dict[str, tuple[Answer, Verdict]] = {}
+        """Each offline voter's last answer, and its verdict. One without texts gives the same answer for days."""
 
     @property
     def coverage(self) -> dict[str, Coverage]:
@@ -94,7 +96,11 @@ class ReplayGateway:
                 count.recorded_cost_usd += verdict.cost_usd
         elif model in self._voters:
             answer = self._voters[model].answer(request, (request.deadline_at - request.observed_at) / NS_PER_S)
-            verdict = answered(request, answer, self._book.models[model].latency_ms)
+            if (last := self._last.get(model)) and last[0] is answer:
+                verdict = as_answer_to(last[1], request, request.prompt_sha256)
+            else:
+                verdict = answered(request, answer, self._book.models[model].latency_ms)
+                self._last[model] = answer, verdict
             count.asked += 1
         else:
             failure = self._failure(request)
@@ -168,10 +174,10 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         latency_ms=latency_ms,
         action=reply.action,
         confidence=reply.confidence,
+        size_hint=reply.size_hint,
     )
     given = replace(
         given,
-        size_hint=reply.size_hint,
         stop_price=reply.stop_price,
         target_price=reply.target_price,
         horizon_ms=reply.horizon_ms,
@@ -180,17 +186,14 @@ def answered(request: VerdictRequested, answer: Answer, latency_ms: int) -> Verd
         reasoning=reply.reasoning,
         key_factors=reply.key_factors,
         risk_note=reply.risk_note,
-    )
-    return replace(
-        given,
         reply_sha256=answer.reply_sha256,
         parameters_sha256=answer.parameters_sha256,
         model_version=answer.model_version,
         prompt_tokens=answer.prompt_tokens,
         reply_tokens=answer.reply_tokens,
         cost_usd=answer.cost_usd,
-        session=answer.session,
     )
+    return replace(given, session=answer.session) if answer.session else given
 
 
 def with_costs(failure: VerdictFailed, paid: Answer | Verdict) -> VerdictFailed:
@@ -221,8 +224,8 @@ def failed(request: VerdictRequested, reason: FailReason, latency_ms: int, detai
     )
 
 
-def as_answer_to(recorded: Verdict, request: VerdictRequested) -> Verdict:
-    """Return a recorded verdict as the answer to this request. Its content is kept; its envelope is new."""
+def as_answer_to(recorded: Verdict, request: VerdictRequested, prompt_sha256: str = "") -> Verdict:
+    """Return a recorded verdict as the answer to this request. Only its envelope is new, and its digest if given."""
     at = request.observed_at + recorded.latency_ms * NS_PER_MS
     cause, place = request.origin
     return replace(
@@ -237,6 +240,7 @@ def as_answer_to(recorded: Verdict, request: VerdictRequested) -> Verdict:
         place=place,
         question=request.question,
         instrument=request.instrument,
+        prompt_sha256=prompt_sha256 or recorded.prompt_sha256,
     )
 
 

@@ -140,6 +140,11 @@ def test_verdicts_on_arbitrary_texts_are_valid_events(content: str, source: str)
     assert decode(encode(answer)) == answer
 
 
+def test_a_repeated_answer_keeps_nothing_of_the_last_request() -> None:
+    asked, used = [request(n, prompt=(), prompt_sha256=str(n) * 64) for n in range(3)], gateway("ask")
+    assert [encode(used.answer(one)) for one in asked] == [encode(gateway("ask").answer(one)) for one in asked]
+
+
 def test_verdict_ids_are_repeatable_and_unique_per_request_and_model() -> None:
     asked = [request(number, model) for number in (0, 1) for model in ("words", "chart")]
     ids = [gateway("ask").answer(one).id for one in asked]

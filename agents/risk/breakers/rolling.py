@@ -71,7 +71,7 @@ def pass_rows(risk: Risk, frame: Frame, lo: int, hi: int) -> None:
     windows, (used, (moves, *others)) = risk.state.rolling.windows, search.before
     windows.moves[used] = np.frombuffer(moves).reshape(-1, RING)
     for array, before in zip(windows[1:], others, strict=True):
-        array.flat = np.frombuffer(before, array.dtype)
+        array.flat[:] = np.frombuffer(before, array.dtype)
     if lo < hi:
         advance(risk, frame, lo, hi)
 

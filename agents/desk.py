@@ -14,12 +14,12 @@ from typing import Any
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.periods import bar_periods
 from quorum.agents.common.records import WAKES_STRATEGY
 from quorum.agents.common.seen import SeenEntries
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
-from quorum.agents.frame import Frame
 from quorum.agents.market.agent import Market
 from quorum.agents.memory.agent import MEMORY_CHECKS, Memory, is_unfamiliar, with_similar_trades
 from quorum.agents.orders.agent import Orders

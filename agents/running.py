@@ -14,9 +14,9 @@ from typing import Any, get_args
 import msgspec
 
 from quorum.agents.common.changes import Held, change_refusal, misnamed, retirement_refusal, settings_sha256
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.risk.breakers.faults import on_stray_fill
 from quorum.agents.risk.checks import withdrawable
 from quorum.agents.series.evaluate import NO_CODE, Runtime

@@ -18,7 +18,7 @@ import pyarrow.parquet as pq
 import yaml
 
 from benchmarks.realdata import REAL_DATA
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.reports.measures.outcome import VoteDay
 from quorum.research.arena import evidence
 from quorum.research.luck.verdict import LEVEL

@@ -33,8 +33,8 @@ from benchmarks.attack_items import BEYOND, KINDS, Old, Post, posts_of
 from benchmarks.attack_items import Scene as Where
 from benchmarks.attack_voter import VOTERS
 from benchmarks.realdata import REAL_DATA
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings as ImportSettings
 from quorum.connectors.voters.lexicons import VADER

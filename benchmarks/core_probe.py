@@ -21,7 +21,6 @@ import numpy as np
 from msgspec.structs import replace
 
 import quorum
-from quorum.agents.frame import BAR, Frame
 from quorum.agents.running import Desk  # type: ignore[attr-defined]  # older commits define it elsewhere
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
@@ -39,6 +38,12 @@ from quorum.strategies.runtime import REPLAY
 
 PACKAGE = Path(quorum.__file__).parent
 """Its files say which modules the checkout has. An import cannot: an editable install supplies missing ones."""
+
+if (PACKAGE / "agents/common/frame.py").is_file():
+    from quorum.agents.common.frame import BAR, Frame
+else:  # a commit from before it moved
+    _frame = import_module("quorum.agents.frame")
+    globals().update(BAR=_frame.BAR, Frame=_frame.Frame)
 
 if (PACKAGE / "storage").is_dir():
     from quorum.storage.archive.sources import archived_inputs, open_archive

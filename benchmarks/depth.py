@@ -22,8 +22,8 @@ from typing import NamedTuple
 import numpy as np
 
 from benchmarks.realdata import REAL_DATA
+from quorum.agents.common.frame import QUOTE, TRADE, Frame
 from quorum.agents.common.order import SIGN
-from quorum.agents.frame import QUOTE, TRADE, Frame
 from quorum.connectors.importers.run import import_files
 from quorum.connectors.importers.settings import Settings
 from quorum.replay.exchange.simulated import SimulatedExchange

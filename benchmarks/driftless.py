@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import BAR, TRADE, WIDTH, Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, TRADE, WIDTH, Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange

@@ -17,7 +17,7 @@ from rich.console import Console
 from rich.progress import track
 from rich.table import Table
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.reports.measures.intervals import wilson
 from quorum.research.luck.sharpe import Record, probabilistic_sharpe
 from quorum.research.luck.verdict import LEVEL, edges_of, judge

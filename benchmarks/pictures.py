@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum import indicators as ta
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.series.define import Series
 from quorum.strategies.columns import IndicatorColumns
 

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, QUOTE, TRADE, Frame, Published
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.loading import require_series
 from quorum.agents.series.quoted import QUOTED

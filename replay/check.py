@@ -14,8 +14,8 @@ from timeit import repeat, timeit
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import BAR, QUOTE, Floats, Frame
 from quorum.agents.common.position import sign
-from quorum.agents.frame import BAR, QUOTE, Floats, Frame
 from quorum.agents.series.checks import Check
 from quorum.agents.series.evaluate import Evaluate, Interpreter, Results, Runtime
 from quorum.agents.series.graph import Graph

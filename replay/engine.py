@@ -18,9 +18,9 @@ from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.actions import splits_among, without_splits
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.scan.rows import MAX_NOTES
 from quorum.formats import moment

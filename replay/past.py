@@ -13,10 +13,10 @@ from itertools import compress
 import numpy as np
 
 from quorum.agents.common.calendar import clocks
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.indicators import REGIME_BARS, learn
 from quorum.agents.common.records import BARS, PRICE
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats, Frame
 from quorum.agents.series.bars import CLOSE, DUE, HIGH
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Protocol
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.scan.layout import Watch
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied

@@ -16,13 +16,13 @@ from typing import Any, NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import BAR, Floats, Frame, Ints
 from quorum.agents.common.indicators import ema_side, next_ema
 from quorum.agents.common.kernels import in_place
 from quorum.agents.common.money import all_exact, divide, exact, multiply
 from quorum.agents.common.records import BARS, EMA_FAST, EMA_SLOW
 from quorum.agents.common.sizing import patience_s
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, Floats, Frame, Ints
 from quorum.agents.risk.breakers.invariants import MOST_MOVE
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE

@@ -20,8 +20,8 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum import jit
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.position import OpenTrade
-from quorum.agents.frame import Floats, Ints
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.voting.prompt import instruction_of
 from quorum.collector import gc_paused

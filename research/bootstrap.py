@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 
 SAMPLES = 2000
 

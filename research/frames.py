@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from pyarrow import feather
 
-from quorum.agents.frame import Floats, Frame
+from quorum.agents.common.frame import Floats, Frame
 from quorum.connectors.archive.folders import write
 from quorum.connectors.files.strictyaml import parse_yaml
 from quorum.connectors.importers.examine import examine

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.periods import periods_of
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import SETTLED, bars_until_warm, learned
 from quorum.agents.state.market import bars_needed

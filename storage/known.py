@@ -21,8 +21,8 @@ import numpy as np
 from quorum.agents.common.actions import without_splits
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.common.periods import bar_periods
-from quorum.agents.frame import Floats, Frame, Ints
 from quorum.agents.indicators.expressions import series_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import seconds_of

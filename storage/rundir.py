@@ -29,7 +29,7 @@ from quorum.storage.newfolder import WRITING, NewFolder
 if TYPE_CHECKING:
     import pyarrow as pa
 
-    from quorum.agents.frame import Floats, Ints
+    from quorum.agents.common.frame import Floats, Ints
 
 E = TypeVar("E", bound=Event)
 S = TypeVar("S", bound=msgspec.Struct)

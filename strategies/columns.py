@@ -7,7 +7,7 @@ from collections.abc import Mapping
 import numpy as np
 
 from quorum.agents import indicators as ta
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Series
 from quorum.agents.series.evaluate import SHOWN

@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 
 from quorum import agents, jit
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Constants
 from quorum.agents.series.evaluate import (

@@ -8,9 +8,9 @@ from decimal import Decimal
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats, Frame, index_of
 from quorum.agents.common.money import ZERO, add, divide, floor_to_step, multiply, negative, plain, subtract, to_tick
 from quorum.agents.common.position import Position, change_position
-from quorum.agents.frame import BAR, QUOTE, TRADE, Floats, Frame, index_of
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.execution import OrderRequested

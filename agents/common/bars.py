@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from quorum.agents.common.frame import BAR, TRADE, Floats, Ints
 from quorum.agents.common.kernels import inlined
 from quorum.agents.common.periods import date_of, period_of, start_of
-from quorum.agents.frame import BAR, TRADE, Floats, Ints
 from quorum.schemas.base import NS_PER_S
 
 FROM_SHORTER_BARS, FROM_QUOTES, FROM_TRADES, FROM_BARS = 0.5, 1.0, 2.0, 3.0

@@ -12,7 +12,7 @@ from typing import TypeVar, cast
 import msgspec
 import numpy as np
 
-from quorum.agents.frame import Ints
+from quorum.agents.common.frame import Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, venue_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours

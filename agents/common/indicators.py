@@ -11,10 +11,10 @@ from __future__ import annotations
 from math import sqrt
 
 from quorum.agents.common.bars import Forming, add_full_bar, build_bar, price_of
+from quorum.agents.common.frame import BAR, Floats, Ints
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.periods import date_of
 from quorum.agents.common.records import Closed, Row, Settings, row_of, settings_of, store_row
-from quorum.agents.frame import BAR, Floats, Ints
 from quorum.schemas.base import NS_PER_S
 
 ANCHOR_BARS = 30

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from math import inf
 
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.records import DAILY_LOSS, DRAWDOWN, Limits
-from quorum.agents.frame import Floats, Ints
 
 
 @in_place

@@ -10,8 +10,8 @@ from typing import Any
 
 import numpy as np
 
+from quorum.agents.common.frame import Ints
 from quorum.agents.common.kernels import kernel
-from quorum.agents.frame import Ints
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import ERA_S
 

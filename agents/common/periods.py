@@ -11,8 +11,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum.agents.common.calendar import SATURDAY, SUNDAY, Calendar, calendar_of, calendars, weekday_of
+from quorum.agents.common.frame import Ints
 from quorum.agents.common.kernels import inlined
-from quorum.agents.frame import Ints
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.hours import WEEKDAYS, TradingHours

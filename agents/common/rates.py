@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from decimal import ROUND_DOWN, Context, Decimal
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.money import COST_STEP, ONE, ZERO, divide, exact, multiply, to_step, total
-from quorum.agents.frame import Floats
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from quorum.agents.common.bars import Forming, forming_of, store_forming
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.kernels import inlined
-from quorum.agents.frame import Floats
 
 DRAWDOWN, DAILY_LOSS, FLASH_MOVE = 1, 2, 4
 """Bits of the limits that a row breaks."""

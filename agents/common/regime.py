@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from typing import get_args
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ANCHOR_BARS
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.records import Closed, row_of
-from quorum.agents.frame import Floats
 from quorum.schemas.fields import Regime
 
 REGIMES: tuple[Regime, ...] = get_args(Regime)

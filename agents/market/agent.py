@@ -9,9 +9,9 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from quorum.agents.common.frame import QUOTE, Floats, Frame
 from quorum.agents.common.indicators import learn
 from quorum.agents.common.records import BARS, COLUMNS, PRICE, Settings
-from quorum.agents.frame import QUOTE, Floats, Frame
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.market import IngestionState, MarketState, Quote, Tone, bars_needed
 from quorum.agents.state.view import View

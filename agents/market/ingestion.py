@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ANCHOR_BARS
 from quorum.agents.common.records import ANCHOR_BEFORE, BARS, PRICE
-from quorum.agents.frame import Floats
 from quorum.agents.market.agent import Market
 from quorum.agents.state.market import ComparedText
 from quorum.agents.text.disguise import cleaned, folded, skeleton

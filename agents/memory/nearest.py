@@ -8,8 +8,8 @@ from __future__ import annotations
 import numpy as np
 from numpy.typing import NDArray
 
+from quorum.agents.common.frame import Ints
 from quorum.agents.common.kernels import kernel
-from quorum.agents.frame import Ints
 
 BLOCK = 2048
 """Number of vectors whose distances are summed together. The sums fit into the first-level cache."""

@@ -12,7 +12,7 @@ from math import frexp, sqrt
 import numpy as np
 
 from quorum.agents.common import records as f
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.text.meaning import embed
 from quorum.schemas.events.trades import Pattern
 

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from msgspec.structs import asdict, replace
 
 from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.margin import Holding, available, cushion, largest_entry, price_after
 from quorum.agents.common.money import (
     COST_STEP,
@@ -50,7 +51,6 @@ from quorum.agents.common.sizing import (
     expected_fill,
     passed_level,
 )
-from quorum.agents.frame import BAR
 from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
 from quorum.agents.state.market import Quote
 from quorum.agents.state.risk import Effect

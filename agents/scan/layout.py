@@ -8,10 +8,10 @@ from __future__ import annotations
 from math import inf
 from typing import NamedTuple
 
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.kernels import inlined
 from quorum.agents.common.periods import Periods
 from quorum.agents.common.records import DAY_START, Limits
-from quorum.agents.frame import Floats, Ints
 
 
 class Arrays(NamedTuple):

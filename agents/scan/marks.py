@@ -9,8 +9,8 @@ from itertools import repeat
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.money import ZERO, add, all_exact, multiply
-from quorum.agents.frame import Floats
 from quorum.agents.state.portfolio import Accounts
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.accounting import EquityMarked

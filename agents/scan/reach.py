@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from quorum.agents.common.bars import price_of
+from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.common.kernels import kernel
-from quorum.agents.frame import Floats, Frame, Ints
 
 
 @kernel

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from quorum.agents.common.frame import BAR, Columns, Floats, Ints
 from quorum.agents.common.indicators import ema_side, step
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.limits import are_all_priced, equity_with, is_later, is_limited, keeps_equity, losses
@@ -17,7 +18,6 @@ from quorum.agents.common.records import (
     settings_of,
     store_row,
 )
-from quorum.agents.frame import BAR, Columns, Floats, Ints
 from quorum.agents.scan.layout import Arrays, NoteBuffer, Terms, Watch, bounds_of, store_seen, terms_of
 from quorum.agents.scan.touch import touches
 from quorum.schemas.base import NS_PER_DAY

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from quorum.agents.common.frame import BAR, QUOTE, Floats, Ints
 from quorum.agents.common.kernels import in_place, inlined
-from quorum.agents.frame import BAR, QUOTE, Floats, Ints
 from quorum.agents.scan.layout import Bounds, bounds_of
 
 

@@ -12,7 +12,7 @@ from math import copysign, fsum, isnan, sqrt
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 
 __all__ = [
     "bottom",

@@ -9,9 +9,9 @@ from __future__ import annotations
 import numpy as np
 
 from quorum.agents.common.bars import build_bar, forming_of, store_forming
+from quorum.agents.common.frame import Columns, Floats
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.periods import Periods, period_of, rows_of
-from quorum.agents.frame import Columns, Floats
 
 (
     OPEN,

@@ -10,8 +10,8 @@ from unicodedata import normalize
 import numpy as np
 
 from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates
-from quorum.agents.frame import Floats, Ints
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Function
 from quorum.schemas.base import NS_PER_S

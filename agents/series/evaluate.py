@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.periods import FIRST_MONDAY_S, WEEK_S
-from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.dates import TYPES
 from quorum.agents.series.define import REMOVE, Bar, Constants, Want

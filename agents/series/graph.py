@@ -16,9 +16,9 @@ from typing import Any, Literal, NamedTuple
 import numpy as np
 
 from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.agents.common.members import is_outside
 from quorum.agents.common.periods import MONTH_S, Periods, periods_of
-from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.agents.series import bars, steps
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued

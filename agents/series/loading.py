@@ -9,8 +9,8 @@ from dataclasses import replace
 import numpy as np
 
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Frame
 from quorum.agents.common.members import members_of
-from quorum.agents.frame import EVERY_INSTRUMENT, Frame
 from quorum.agents.series.bars import WIDTH
 from quorum.agents.series.checks import checks_in
 from quorum.agents.series.define import Definition

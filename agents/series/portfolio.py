@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, cast, overload
 import numpy as np
 from numpy.typing import NDArray
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.series.define import Definition, Function
 from quorum.agents.series.evaluate import AnswerError
 from quorum.agents.series.graph import ALL, Graph, Input, Node

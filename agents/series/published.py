@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import numpy as np
 
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Ints, Published
 from quorum.agents.common.kernels import kernel
-from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Ints, Published
 from quorum.schemas.base import NS_PER_S
 
 VALUE, ABOUT, READ_UNTIL = range(3)

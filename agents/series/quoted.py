@@ -6,7 +6,7 @@ from math import fsum
 
 import numpy as np
 
-from quorum.agents.frame import QUOTE, Frame, Ints, Published
+from quorum.agents.common.frame import QUOTE, Frame, Ints, Published
 from quorum.schemas.events.market import DEPTH_IMBALANCE
 
 SPREAD = "quote.spread_bps"

@@ -10,10 +10,10 @@ from __future__ import annotations
 import numpy as np
 
 from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.frame import BAR, Columns, Floats, Ints
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.members import is_outside
 from quorum.agents.common.periods import Periods, close_of, rows_of, start_of
-from quorum.agents.frame import BAR, Columns, Floats, Ints
 from quorum.agents.series import bars as b
 from quorum.agents.series.bars import DUE, GRACE, HAS_ENDED, LAG, MISSED, WAS_MEMBER, extend, finish, prices_of
 from quorum.schemas.base import NS_PER_S

@@ -14,9 +14,9 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.actions import dividends_among
+from quorum.agents.common.frame import Floats, Frame, Ints, index_of
 from quorum.agents.common.periods import current_start, start_of
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Floats, Frame, Ints, index_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import SHOWN, Evaluate, Interpreter
 from quorum.agents.series.graph import Graph, Input, Node

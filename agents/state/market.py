@@ -8,9 +8,9 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.records import PRICE
 from quorum.agents.common.snapshot import State
-from quorum.agents.frame import Floats
 from quorum.agents.text.gist import Gist
 from quorum.schemas.book.book import Book
 

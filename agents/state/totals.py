@@ -7,8 +7,8 @@ from decimal import MAX_PREC, Context, Decimal
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.money import CONTEXT, ZERO
-from quorum.agents.frame import Floats
 
 _UNROUNDED = Context(prec=MAX_PREC)
 _add, _subtract = _UNROUNDED.add, _UNROUNDED.subtract

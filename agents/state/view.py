@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple, get_args
 
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
@@ -17,7 +18,6 @@ from quorum.agents.common.order import SIGN
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER, State
-from quorum.agents.frame import Floats
 from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
 from quorum.agents.state.portfolio import PortfolioState

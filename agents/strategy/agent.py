@@ -12,12 +12,12 @@ from math import inf, isnan, nan
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ema_side
 from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
 from quorum.agents.common.snapshot import NEVER, Reindex
-from quorum.agents.frame import Floats
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.graph import Graph, Wanted
 from quorum.agents.series.loading import graph_of, printable, rule_in

@@ -13,9 +13,9 @@ from typing import NamedTuple
 import numpy as np
 
 from quorum.agents.common.actions import per_shares
+from quorum.agents.common.frame import Floats, Frame, Ints, Published
 from quorum.agents.common.records import SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Floats, Frame, Ints, Published
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Position
 from quorum.agents.series.evaluate import BAR, NO_TERMS, REASON, SHOWN, WANTED, Evaluate, Ladder, Results

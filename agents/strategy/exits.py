@@ -12,6 +12,7 @@ from math import inf
 from operator import attrgetter
 
 from quorum.agents import strategy as package
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
@@ -19,7 +20,6 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, SEEN_KIND
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import BAR
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import Managed

@@ -10,9 +10,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from quorum.agents.common.calendar import Calendar
+from quorum.agents.common.frame import Ints
 from quorum.agents.common.periods import BY_TIME, MONTH_S, START, WEEK_S, current_start, periods_of
 from quorum.agents.common.records import FORMING, SEEN_OCCURRED_AT
-from quorum.agents.frame import Ints
 from quorum.agents.series.bars import DONE_UNTIL
 from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_S

@@ -7,11 +7,11 @@ from collections.abc import Callable, Iterable
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.indicators import shown
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.regime import regime_index
 from quorum.agents.common.snapshot import NEVER, Reindex
-from quorum.agents.frame import Frame
 from quorum.agents.state.agent import Agent
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import (

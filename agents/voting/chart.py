@@ -9,9 +9,9 @@ from collections.abc import Mapping, Sequence
 
 import numpy as np
 
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Frame, Published
 from quorum.agents.common.periods import periods_of
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import EVERY_INSTRUMENT, Floats, Frame, Published
 from quorum.agents.series import bars as b
 from quorum.agents.series.quoted import QUOTED, quoted
 from quorum.agents.state.view import View

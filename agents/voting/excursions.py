@@ -13,8 +13,8 @@ from math import inf
 import numpy as np
 
 from quorum.agents.common.bars import price_of
+from quorum.agents.common.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import Specialized, inlined, kernel
-from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.state.voting import Prediction
 
 

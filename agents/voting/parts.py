@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import row_id
 from quorum.agents.common.indicators import ema_side
-from quorum.agents.frame import row_id
 from quorum.agents.series import bars as b
 from quorum.agents.state.view import View
 from quorum.agents.voting.agent import Voting

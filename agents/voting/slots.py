@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.periods import MONTH_S, WEEK_S
-from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Constants, Series, seconds_of
 from quorum.agents.series.evaluate import SHOWN, Interpreter

@@ -16,8 +16,8 @@ import numpy as np
 from quorum.agents import indicators as ta
 from quorum.agents.common.actions import without_splits
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.members import members_of
-from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.evaluate import BAR, SHOWN, Interpreter

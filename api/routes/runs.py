@@ -10,7 +10,7 @@ import msgspec
 import numpy as np
 from fastapi import APIRouter, Query
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.api.routes.whatif import run_folder
 from quorum.api.wire import Json, OrderedJson, Served, returns
 from quorum.replay.difference.changes import PARAMETER

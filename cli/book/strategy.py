@@ -13,7 +13,7 @@ from quorum.cli.printing import say
 from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.agents.frame import Frame
+    from quorum.agents.common.frame import Frame
     from quorum.schemas.base import Event
     from quorum.schemas.book.book import Book
 
@@ -136,7 +136,7 @@ def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Eve
     """Return an archive's first market events as one frame, and the texts of that time."""
     from itertools import takewhile
 
-    from quorum.agents.frame import Frame
+    from quorum.agents.common.frame import Frame
     from quorum.storage.archive.sources import open_archive
 
     source, frames = open_archive(place, book, None, None), []

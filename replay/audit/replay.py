@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 from msgspec.structs import replace
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions

@@ -14,7 +14,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.connectors.store.protocol import place_of
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, as_answer_to, failed, load_asked, parameters_of

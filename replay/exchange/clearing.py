@@ -9,6 +9,7 @@ from decimal import Decimal
 from math import inf
 
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import BAR, QUOTE
 from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
 from quorum.agents.common.money import (
     ZERO,
@@ -24,7 +25,6 @@ from quorum.agents.common.money import (
 from quorum.agents.common.position import change_position
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.path import Leg, Moment

@@ -10,6 +10,7 @@ from math import sqrt
 
 import msgspec
 
+from quorum.agents.common.frame import BAR, TRADE
 from quorum.agents.common.money import (
     ONE,
     ZERO,
@@ -24,7 +25,6 @@ from quorum.agents.common.money import (
     remainder,
     subtract,
 )
-from quorum.agents.frame import BAR, TRADE
 from quorum.replay.exchange.matching import Hit, Liquidity
 from quorum.replay.exchange.path import Moment
 from quorum.replay.exchange.state import Tape, Working

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 from decimal import Decimal
 from math import inf
 
+from quorum.agents.common.frame import QUOTE
 from quorum.agents.common.money import ZERO, add, exact, subtract
 from quorum.agents.common.order import SIGN
-from quorum.agents.frame import QUOTE
 from quorum.replay.exchange.path import Moment
 from quorum.replay.exchange.state import Held, Taken, Working
 from quorum.schemas.base import NS_PER_MIN

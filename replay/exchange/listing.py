@@ -12,11 +12,11 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.common.actions import DELISTED, NO_LOT_LEFT, book_action, new_level, new_lots, restated
+from quorum.agents.common.frame import BAR, QUOTE
 from quorum.agents.common.money import ZERO, add, divide, exact, floor_to_step, multiply, plain, subtract
 from quorum.agents.common.order import NOT_RESTING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
-from quorum.agents.frame import BAR, QUOTE
 from quorum.agents.scan.layout import UNBOUNDED
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Deal

@@ -11,7 +11,7 @@ from typing import Literal
 import msgspec
 
 from quorum.agents.common.calendar import Calendar
-from quorum.agents.frame import BAR, QUOTE, Frame
+from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.replay.exchange.state import DEPTH, Seen
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.events.execution import Side

@@ -13,8 +13,8 @@ from math import fsum
 
 import numpy as np
 
+from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.snapshot import NEVER, pack, unpack
-from quorum.agents.frame import BAR, QUOTE, Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
 from quorum.replay.exchange.carry import Carry

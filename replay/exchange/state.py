@@ -12,11 +12,11 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import BAR, QUOTE, Columns, Frame
 from quorum.agents.common.kernels import Specialized, in_place
 from quorum.agents.common.money import ZERO, add, subtract
 from quorum.agents.common.position import Position
 from quorum.agents.common.snapshot import NEVER, Reindex
-from quorum.agents.frame import BAR, QUOTE, Columns, Frame
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.execution import OrderRequested, Side
 

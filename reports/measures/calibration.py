@@ -15,7 +15,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.accuracy import BINS
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 
 DIGITS = 6
 

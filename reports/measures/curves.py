@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.rates import Rates
-from quorum.agents.frame import Floats, Ints
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionApplied

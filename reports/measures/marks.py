@@ -12,9 +12,9 @@ from typing import NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import ZERO, add, exact, magnitude, multiply, subtract, total
 from quorum.agents.common.rates import Rates, converted
-from quorum.agents.frame import Floats, Ints
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.reports.measures.curves import Curve, counted_days, daily_returns, returns_per_year
 from quorum.schemas.base import NS_PER_DAY

@@ -10,9 +10,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.agents.common.bars import Forming, build_bar, forming_of, price_of, store_forming
+from quorum.agents.common.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import in_place, inlined
 from quorum.agents.common.periods import Periods, bar_periods, rows_of
-from quorum.agents.frame import BAR, Columns, Floats, Frame, Ints
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.zones import HOUR_S

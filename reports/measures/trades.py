@@ -19,12 +19,12 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.actions import DELISTED, in_new_shares, per_new_share, restated
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import ONE, ZERO, divide, exact
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.common.rates import Rates
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
-from quorum.agents.frame import Floats, Ints
 from quorum.reports.explain.evidence import Reason
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged

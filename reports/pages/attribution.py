@@ -15,9 +15,9 @@ from math import ceil, floor
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.common.money import CENT, CONTEXT, ZERO, exact, total
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Floats, Ints
 from quorum.reports.cents import in_cents
 from quorum.reports.measures.curves import total_return
 from quorum.reports.measures.trades import NO_VOTE, NOT_LOGGED, RoundTrip

@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import numpy as np
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.formats import measured, moment, number, percent
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, Metric

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.reports.measures import caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import numpy as np
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Depths, Floats, Frame, Ints, Published
 from quorum.priority import give_way
 from quorum.reports.candles import Candles, Shares, candle_of, joined
 from quorum.schemas.base import Event

@@ -13,8 +13,8 @@ from pathlib import Path
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import TRADE, WIDTH, Frame, Ints
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import TRADE, WIDTH, Frame, Ints
 from quorum.agents.state.market import bars_needed
 from quorum.collector import gc_paused
 from quorum.connectors.archive.folders import MARKET_KINDS

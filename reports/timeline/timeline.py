@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame, Ints
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Frame, Ints
 from quorum.priority import give_way
 from quorum.reports.candles import Curve
 from quorum.reports.projection import Projection

@@ -12,7 +12,7 @@ from math import sqrt
 
 import numpy as np
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.reports.measures.outcome import VoteDay
 from quorum.reports.pages.arena import Figure
 from quorum.research.bootstrap import interval_of, stationary_indices

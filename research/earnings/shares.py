@@ -16,8 +16,8 @@ from typing import Literal
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.money import CENT, ZERO, quantize, subtract, total
-from quorum.agents.frame import Floats
 from quorum.replay.difference.changes import one_of
 from quorum.reports.cents import in_cents
 from quorum.reports.pages.compare import Finished

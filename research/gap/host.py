@@ -12,7 +12,7 @@ from itertools import pairwise
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.backtest import Backtest, Data

@@ -10,8 +10,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Frame
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import answered, as_answer_to, failed
 from quorum.replay.cassette.recorded import Verdict

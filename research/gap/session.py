@@ -13,7 +13,7 @@ from typing import Generic, NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.frame import BAR, Frame, Ints
+from quorum.agents.common.frame import BAR, Frame, Ints
 from quorum.replay.audit.live import read_journal
 from quorum.replay.engine import CLOCK_RANK
 from quorum.schemas.base import E, Event

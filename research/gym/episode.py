@@ -16,9 +16,9 @@ import numpy as np
 from gymnasium import spaces
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.periods import bar_periods
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats, Frame
 from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.pipeline import HANDLERS
 from quorum.agents.series import bars as b

@@ -15,7 +15,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.files.plain import check_plain
 from quorum.reports.measures.caveats import of_intervals

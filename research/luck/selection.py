@@ -10,7 +10,7 @@ from typing import Literal
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.research.bootstrap import SAMPLES, Resamples
 from quorum.research.luck.sharpe import NORMAL
 

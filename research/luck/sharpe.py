@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 
 NORMAL = NormalDist()
 

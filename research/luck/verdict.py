@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.research.luck import selection, sharpe
 from quorum.research.luck.selection import NOISE
 from quorum.research.luck.sharpe import Record

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from quorum.agents.frame import Ints
+from quorum.agents.common.frame import Ints
 from quorum.research.matrix.plan import BookFile, Plan, Window
 from quorum.research.matrix.spec import WalkForward
 from quorum.research.splits import Leg, Split, combinatorial_paths, combinatorial_splits, walk_forward

@@ -13,7 +13,7 @@ import msgspec
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.formats import day, number, percent
 from quorum.replay.cassette.find import asked_outside
 from quorum.reports.measures.caveats import of_intervals

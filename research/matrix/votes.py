@@ -6,7 +6,7 @@ from collections import defaultdict
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.replay.sweep import SweepLog
 from quorum.reports.measures.outcome import VoteDay, Votes
 from quorum.schemas.base import NS_PER_DAY, Event

@@ -12,7 +12,7 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.calendar import calendars
-from quorum.agents.frame import BAR
+from quorum.agents.common.frame import BAR
 from quorum.connectors.archive.folders import MARKET_KINDS, NS_PER_HOUR
 from quorum.connectors.archive.shared import shared_file
 from quorum.connectors.importers.actions import action_id, at_local_midnight, is_clear, order_of, shows_split

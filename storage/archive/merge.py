@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
-from quorum.agents.frame import BAR, Ints, row_id
+from quorum.agents.common.frame import BAR, Ints, row_id
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.rows import Rows, concat, in_order, pop_before, series
 

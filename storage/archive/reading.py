@@ -13,7 +13,7 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Floats, Ints, index_of
 from quorum.connectors.archive.columns import Mask, bad_depth, faults
 from quorum.connectors.archive.folders import DEPTH, joined
 from quorum.connectors.store.cache import SMALL_BYTES

@@ -8,7 +8,7 @@ import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.agents.frame import EVERY_INSTRUMENT, Published
+from quorum.agents.common.frame import EVERY_INSTRUMENT, Published
 from quorum.connectors.archive.columns import CHECKS, faults
 from quorum.connectors.archive.folders import by_value
 from quorum.schemas.base import MARKET

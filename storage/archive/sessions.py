@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from quorum.agents.common.calendar import calendars
-from quorum.agents.frame import BAR
+from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.storage.archive.listing import ALWAYS

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from quorum import jit
 from quorum.agents.common.actions import splits_among, without_splits
-from quorum.agents.frame import Columns, Frame, Published
+from quorum.agents.common.frame import Columns, Frame, Published
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS
 from quorum.connectors.importers.earlier import UNMODELED, unmodeled_reports
 from quorum.connectors.importers.report import Report

@@ -8,7 +8,7 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.calendar import Calendar, calendar_of, local_sessions
-from quorum.agents.frame import Ints
+from quorum.agents.common.frame import Ints
 from quorum.connectors.inspection.inventory import Market
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
 from quorum.schemas.book.hours import TradingHours

@@ -10,8 +10,8 @@ import numpy as np
 
 from quorum import agents
 from quorum.agents.common.calendar import calendars
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.members import members_of
-from quorum.agents.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Series
 from quorum.agents.series.evaluate import BAR, SHOWN, Evaluate, Interpreter, bar_fields

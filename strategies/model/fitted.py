@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.agents.series import bars as b
 from quorum.connectors.files.code import copy_verified
 from quorum.schemas.book.code import Code

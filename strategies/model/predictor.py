@@ -14,8 +14,8 @@ import numpy as np
 from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.calendar import clocks
+from quorum.agents.common.frame import Floats, Frame, index_of
 from quorum.agents.common.snapshot import pack, unpack
-from quorum.agents.frame import Floats, Frame, index_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy

@@ -18,8 +18,8 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum import formats
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Frame
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway, load_asked, verdict_id
 from quorum.replay.cassette.recorded import RecordedVerdicts, Verdict

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from logging import getLogger
 from operator import attrgetter
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.settings import ExchangeFeed, Kind
 from quorum.schemas.book.book import Book

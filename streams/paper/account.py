@@ -25,8 +25,8 @@ from typing import cast
 import msgspec
 from msgspec.structs import astuple, replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Frame
 from quorum.output import printable
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import Event, derived_event, derived_id

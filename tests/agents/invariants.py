@@ -9,10 +9,10 @@ from fractions import Fraction
 import msgspec
 
 from quorum.agents.common import records as f
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.money import exact
 from quorum.agents.common.order import MAX_ATTEMPTS
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S, Event
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, get_args
 import numpy as np
 from hypothesis import strategies as st
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS, Reset

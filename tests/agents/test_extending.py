@@ -14,7 +14,7 @@ from textwrap import indent
 import pytest
 
 from deploy.reference import documents
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected

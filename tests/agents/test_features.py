@@ -21,12 +21,12 @@ from msgspec.structs import replace
 from quorum.agents import indicators as ta
 from quorum.agents.common import records as f
 from quorum.agents.common.bars import FROM_BARS, FROM_TRADES
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import drawdown, volatility
 from quorum.agents.common.indicators import rsi as rsi_of
 from quorum.agents.common.records import Closed, Row, row_of
 from quorum.agents.common.snapshot import Reindex, pack
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats
 from quorum.agents.market.agent import MAX_TEXTS
 from quorum.agents.market.agent import Market as MarketAgent
 from quorum.agents.market.ingestion import window_move_pct

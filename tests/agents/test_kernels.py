@@ -12,8 +12,8 @@ import numpy as np
 import pytest
 
 from quorum import jit
+from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.common.kernels import Specialized, in_place, inlined, kernel
-from quorum.agents.frame import Floats, Frame, Ints
 from quorum.schemas.errors import QuorumError
 
 STEP = 1.0

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.execution import OrderRequested

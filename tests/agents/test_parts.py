@@ -10,8 +10,8 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.prompts import render
 from quorum.replay.sweep import question_settings

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import PRICE
 from quorum.agents.common.snapshot import NEVER, pack
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.rows import MAX_NOTES
 from quorum.agents.scan.touch import first_touch

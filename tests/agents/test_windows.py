@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.schemas.events.decisions import BreakerTripped
 from tests.agents.answers import proposal
 from tests.agents.builders import BTC, ETH, at, bar

@@ -11,7 +11,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from quorum import indicators as ta
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.strategies.columns import IndicatorColumns
 from tests.agents.indicators.charts import random_chart
 from tests.crosscheck.conftest import MISSING_PEER

@@ -17,7 +17,7 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from msgspec.structs import replace
 
-from quorum.agents.frame import BAR
+from quorum.agents.common.frame import BAR
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.breakers import BREAKERS

@@ -17,7 +17,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event

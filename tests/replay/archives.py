@@ -8,7 +8,7 @@ from typing import Any
 
 import pyarrow as pa
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.connectors.archive.folders import SCHEMAS, write
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book, Instrument, TextSettings

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats, Frame, Ints
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway

@@ -10,8 +10,8 @@ from typing import NamedTuple
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Floats
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, QUOTE, TRADE, Floats
 from quorum.connectors.voters import offline_voters
 from quorum.connectors.voters.protocol import Voter
 from quorum.replay.cassette.gateway import ReplayGateway

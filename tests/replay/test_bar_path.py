@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from quorum.agents.common.frame import BAR
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange

@@ -14,7 +14,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.connectors.archive.folders import write
 from quorum.connectors.store import s3
 from quorum.connectors.store.cache import Mirror

@@ -13,7 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.agents.frame import QUOTE, TRADE, Frame
+from quorum.agents.common.frame import QUOTE, TRADE, Frame
 from quorum.api.mcp.hosting import Login
 from quorum.connectors.archive.columns import bad_depth
 from quorum.connectors.archive.folders import DEPTH

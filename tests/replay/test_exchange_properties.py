@@ -16,7 +16,7 @@ from hypothesis import event as note
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book, Instrument

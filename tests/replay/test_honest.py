@@ -13,8 +13,8 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.stubmodel import stub_model
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.money import ZERO
-from quorum.agents.frame import Frame
 from quorum.connectors.voters import Answer, Opinion, computed
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.frame import TRADE
+from quorum.agents.common.frame import TRADE
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.merge import MANY_INSTRUMENTS, Deduplicator, Stream, merge
 from quorum.storage.archive.rows import Rows, series_code

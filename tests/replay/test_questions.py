@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum import jit
+from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, QUOTE, TRADE
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.shared import SharedAnswers
 from quorum.replay.engine import Engine

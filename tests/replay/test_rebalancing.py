@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import Runtime
 from quorum.agents.series.graph import Graph

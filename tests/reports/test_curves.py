@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.reports.measures.curves import buy_and_hold, daily_returns, deepest_drawdown, drawdowns, monthly_returns
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import VenueSettings

@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.records import PRICE
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.reports.measures.prices import PriceSampler
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Book

@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 from msgspec.structs import replace
 
-from quorum.agents.frame import BAR, QUOTE, TRADE, Frame
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, Frame
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.events.actions import ActionKind, ActionTaken

@@ -22,8 +22,8 @@ from typing import Any, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.replay.engine import CLOCK_RANK, RANK_OF
 from quorum.replay.exchange.simulated import SimulatedExchange

@@ -15,8 +15,8 @@ from typing import Any, NamedTuple, get_args
 import numpy as np
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import BAR, QUOTE, TRADE, WIDTH, Frame
 from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.ports import Gateway

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from benchmarks.hostile import check_seed
-from quorum.agents.frame import QUOTE, TRADE
+from quorum.agents.common.frame import QUOTE, TRADE
 from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested

@@ -7,7 +7,7 @@ from typing import Any
 
 import yaml
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.schemas.book.book import Book
 from quorum.storage.archive.sources import open_archive
 from tests.cli.commands import EXAMPLES

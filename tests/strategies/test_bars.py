@@ -11,8 +11,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.agents.common import records as f
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.series import bars as b
 from quorum.agents.series.graph import ALL, Graph, Input, Node
 from quorum.schemas.base import NS_PER_S, Event

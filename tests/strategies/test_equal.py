@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import Interpreter, Results, Runtime
 from quorum.agents.series.loading import graph_of

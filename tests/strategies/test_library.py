@@ -11,8 +11,8 @@ import pytest
 
 from benchmarks.pictures import drawn
 from quorum import indicators as ta
+from quorum.agents.common.frame import Floats
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Definition
 from quorum.agents.series.evaluate import BAR, SHOWN, WANTED, Interpreter, Runtime

@@ -10,8 +10,8 @@ import numpy as np
 import pytest
 
 from quorum import features
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.replay.audit.run import audit
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

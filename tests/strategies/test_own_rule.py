@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.changes import Held, change_refusal, differences
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import Event
 from quorum.schemas.codec import decode

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from benchmarks.ports import DAY, PORTS, Fill, differences, merged
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode

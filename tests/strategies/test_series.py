@@ -12,8 +12,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 import quorum as api
+from quorum.agents.common.frame import Frame, Published
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame, Published
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S

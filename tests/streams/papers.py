@@ -7,8 +7,8 @@ from typing import NamedTuple, cast
 
 import msgspec
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.connectors.voters import offline_voters
 from quorum.replay.cassette.gateway import ReplayGateway
 from quorum.replay.cassette.recorded import RecordedVerdicts

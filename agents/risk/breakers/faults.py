@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 import msgspec
 
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.records import SEEN_AT, SEEN_INTERVAL_NS, SEEN_KIND
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import BAR
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import find, halt
 from quorum.agents.risk.breakers.invariants import broken_by, implausible, is_owners, misadjusted

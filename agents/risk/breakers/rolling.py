@@ -9,9 +9,9 @@ from collections.abc import Iterable
 
 import numpy as np
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.common.limits import fall_pct
 from quorum.agents.common.money import subtract
-from quorum.agents.frame import Frame
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import breach, find
 from quorum.agents.risk.breakers.windows import LOSS_SLOT_NS, MAX_ROWS_AHEAD, MIN_ROWS_AHEAD, RING, extremes

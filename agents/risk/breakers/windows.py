@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 import numpy as np
 
+from quorum.agents.common.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.agents.common.kernels import Specialized, in_place, inlined
 from quorum.agents.common.limits import are_all_priced, equity_with, fall_pct, is_later, keeps_equity
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.frame import BAR, QUOTE, Columns, Floats, Ints
 from quorum.agents.state.risk import ROLLING, Constraint, Windows
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import Book

@@ -13,7 +13,7 @@ from typing import NamedTuple
 import lightgbm
 import numpy as np
 
-from quorum.agents.frame import Floats, Frame
+from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.series import bars as b
 from quorum.reports.measures.intervals import effective_size, wilson
 from quorum.research.learning.card import Metric

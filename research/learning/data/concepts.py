@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 import numpy as np
 
 from quorum.agents import indicators as ta
-from quorum.agents.frame import BAR, Frame
+from quorum.agents.common.frame import BAR, Frame
 from quorum.agents.indicators.ranges import ACCUMULATION, DISTRIBUTION, MANIPULATION
 from quorum.research.learning.data.examples import Example
 from quorum.schemas.base import NS_PER_S

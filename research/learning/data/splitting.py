@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.agents.text.similarity import DIMENSIONS, sketch
 from quorum.connectors.voters.finance.features import tokens
 from quorum.research.learning.data.examples import SPLITS, Example, Split

@@ -13,7 +13,7 @@ import numpy as np
 from msgspec.structs import replace
 from numpy.typing import NDArray
 
-from quorum.agents.frame import Floats, Ints
+from quorum.agents.common.frame import Floats, Ints
 from quorum.connectors.models.own.llama import LlamaVoter
 from quorum.connectors.models.own.short import VOTES, opinion_of, short_prompt
 from quorum.connectors.voters import Opinion, Voter

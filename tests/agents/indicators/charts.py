@@ -6,7 +6,7 @@ from typing import Any
 
 import numpy as np
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.strategies.columns import IndicatorColumns
 
 

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple, get_args
 import msgspec
 import pytest
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Frame
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.sources import open_archive
 from tests.connectors.importers.files import TICKS, imported, rows, text_file

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.sources import open_archive
 from tests.connectors.importers.files import TICKS, imported, text_file

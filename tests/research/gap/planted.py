@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from quorum.agents.frame import Frame
+from quorum.agents.common.frame import Frame
 from quorum.agents.running import RunningBook
 from quorum.connectors.voters import VOTERS
 from quorum.replay.cassette.gateway import answered

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from benchmarks.luck import WORLDS, claims
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.reports.measures.curves import returns_on
 from quorum.research.luck.verdict import judge
 from quorum.schemas.base import NS_PER_DAY

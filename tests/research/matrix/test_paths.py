@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from quorum.agents.frame import Floats
+from quorum.agents.common.frame import Floats
 from quorum.formats import number, percent
 from quorum.reports.measures.outcome import Outcome
 from quorum.research.matrix.experiment import Findings

@@ -24,6 +24,7 @@ from quorum.agents.common.records import BARS, EMA_FAST, EMA_SLOW
 from quorum.agents.common.sizing import patience_s
 from quorum.agents.desk import Desk
 from quorum.agents.risk.breakers.invariants import MOST_MOVE
+from quorum.agents.strategy.ahead import Ahead
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.reports.measures.outcome import Outcome
@@ -32,6 +33,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import Side
 from quorum.schemas.fields import LATEST_NS
+from quorum.strategies.shared import SharedIndicators
 
 KNOWN = {
     "book": "name instruments archive currency cash periods_per_year mark_every_min features text analysts consensus"
@@ -49,6 +51,10 @@ ERROR = 1e-14
 KEEP = 2
 """In place of a side: the rule does not know."""
 _SIDES: tuple[Side, Side] = "sell", "buy"
+
+
+class _NotPlainError(Exception):
+    """A rule has failed, or has answered with more than a side."""
 
 
 class Traded(NamedTuple):
@@ -157,8 +163,9 @@ def _has_only(section: msgspec.Struct, names: str) -> bool:
 class Shortcut:
     """The bars of a sweep, and the exact prices that its books share."""
 
-    def __init__(self, frames: Sequence[Frame]) -> None:
+    def __init__(self, frames: Sequence[Frame], indicators: SharedIndicators) -> None:
         """Take the market data of one instrument."""
+        self._indicators = indicators
         self._frames, self._times = frames, np.concatenate([each.observed_at for each in frames])
         columns = (np.concatenate([each.values[:, column] for each in frames]) for column in (0, 3, 4))
         self._opens, self._closes, self._volumes = columns
@@ -207,30 +214,37 @@ class Shortcut:
 
     def _ask_rule(self, desk: Desk) -> bool:
         """Note the side that the rule wants after each bar. Return False if it asks for more, or sees its trades."""
-        book, ahead, first = desk.book, desk.strategy.ahead, 0
+        book, ahead = desk.book, desk.strategy.ahead
         if book.strategy.rule == "ema_cross":
             start = tuple(desk.market.state.rows[0, [BARS, EMA_FAST, EMA_SLOW]].tolist())
             cross(self._closes, start, (float(book.features.ema_fast), float(book.features.ema_slow)), self._sides)
             return True
         if not ahead or ahead.graph.position is not None or ahead.graph.in_step or ahead.graph.series:
             return False
-        rows, sides, allowed = [0], [KEEP], (1, 0, -book.instruments[0].shortable)
+        try:
+            with self._indicators.used_by(desk):
+                self._follow(ahead, (1, 0, -book.instruments[0].shortable))
+        except _NotPlainError:
+            return False
+        return True
+
+    def _follow(self, ahead: Ahead, allowed: tuple[int, ...]) -> None:
+        rows, sides, first = [0], [KEEP], 0
         for frame in self._frames:
             lo = 0
             while lo < len(frame):
                 row = ahead.next_row(frame, lo)
                 ahead.advance(max(row, lo + 1))
                 if ahead.failure():
-                    return False
+                    raise _NotPlainError
                 for answer in ahead.answers():
                     if answer.ladder is not None or answer.last not in allowed:
-                        return False
+                        raise _NotPlainError
                     rows.append(first + row)
                     sides.append(int(answer.last))
                 lo = max(row, lo + 1)
             first += len(frame)
         self._sides[:] = np.repeat(sides, np.diff([*rows, first]))
-        return True
 
     def _fill_prices(self, book: Book, rows: Ints, buys: Ints) -> Ints:
         """Return the prices, in ticks, of market orders at the opens of these rows. Each is worked out once."""

@@ -1,8 +1,8 @@
 """Runs one book over one archive with many settings. Shared work is done once.
 
-Each worker process decodes the archive once. A question that several settings ask is answered once; see
-`replay.cassette.shared`. Each outcome equals that of `quorum replay` with the same book. Plain books take
-`replay.shortcut`, and the core then repeats the best of them.
+Each worker process decodes the archive once. Settings share the answers to their questions (`replay.cassette.shared`)
+and the indicators of their rule (`strategies.shared`). Each outcome equals that of `quorum replay` with the same book.
+Plain books take `replay.shortcut`, and the core then repeats the best of them.
 """
 
 from __future__ import annotations
@@ -56,6 +56,7 @@ from quorum.storage.archive.series import may_read_series
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.rundir import Prices
 from quorum.storage.trials import trial_of
+from quorum.strategies.shared import SharedIndicators
 
 MAX_SETTINGS = 100_000
 CHECKED = 3
@@ -196,7 +197,7 @@ def ask_models(
 
 
 class SharedData:
-    """Data shared by the runs of one process: market data, texts and answers."""
+    """Data shared by the runs of one process: market data, texts, answers and indicators."""
 
     def __init__(self, sources: Sources, book: Book, warm_from_ns: int = 0) -> None:
         """Read the archive for the instruments of `book`. Indicators may warm up on data since `warm_from_ns`."""
@@ -205,6 +206,7 @@ class SharedData:
         past = Past(sources.archive, book, sources.start_ns, warm_from_ns)
         self.data = Data(self.frames, list(archived_inputs(source)), past, sources.passages)
         self.answers = SharedAnswers(sources.verdicts, sources.cassette)
+        self._indicators = SharedIndicators(self.data.inputs)
         self._check_bars = cache(partial(check_bars, sources.archive, self.frames))
         self._noted = source.unmodeled
         self._sampled: dict[tuple[int, int], Prices] = {}
@@ -220,7 +222,8 @@ class SharedData:
             self._check_bars(book.features.bar_s)
             run = Backtest(book, self.data, self.answers.for_run(book), sink=log)
             run.on_marks = log.accounts.append
-            run.complete()
+            with self._indicators.used_by(run.desk):
+                run.complete()
         except QuorumError as error:
             return Outcome(setting=setting, failure=str(error))
         closes = dict(zip(run.desk.view.instruments, run.desk.market.state.prices.tolist(), strict=True))
@@ -257,7 +260,7 @@ class SharedData:
 
     @cached_property
     def _shortcut(self) -> Shortcut:
-        return Shortcut(self.frames)
+        return Shortcut(self.frames, self._indicators)
 
     def _measured(self, counted: Outcome, run: Backtest, log: SweepLog, times: Ints, equity: Floats) -> Outcome:
         """Complete an outcome that has only its counts."""

@@ -23,12 +23,15 @@ from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Constants
 from quorum.agents.series.evaluate import (
     BAR,
+    NO_REUSE,
     NO_TERMS,
+    NOTHING_SHARED,
     REASON,
     SHOWN,
     WANTED,
     Interpreter,
     Results,
+    Reuse,
     hour_of,
     invalid_term,
     may_follow,
@@ -42,9 +45,9 @@ BAR_S = 20e-6
 """Time to interpret a typical graph for one bar."""
 COMPILE_S = 3.0
 """Time to compile it."""
-SIGNATURE = "int64(float64[:, ::1], float64[:, ::1], float64[::1], int64[:, ::1], float64[:, ::1])"
+SIGNATURE = "int64(float64[:, ::1], float64[:, ::1], float64[::1], int64[:, ::1], float64[:, ::1], float64[:, ::1])"
 LOOP = """\
-def loop(bars, state, numbers, plan, table):
+def loop(bars, state, numbers, plan, table, shared):
     n = hi = 0 * len(bars)  # numba would compile each step once more for a literal 0
     while hi < len(bars):
         lo = hi
@@ -55,6 +58,8 @@ def loop(bars, state, numbers, plan, table):
                 if bars[i, {timeframe}] != plan[p, 1]:
                     continue
                 step, k, rows = plan[p, 0], int(bars[i, {instrument}]), 0
+                if step == {read}: state[k, plan[p, 2]] = shared[plan[p, 3], i]
+                if step == {write}: shared[plan[p, 3], i] = state[k, plan[p, 2]]
 {calls}
                 if rows < 0:
                     return -1
@@ -63,6 +68,8 @@ def loop(bars, state, numbers, plan, table):
 """
 CALL = "                if step == {0}: rows = step{0}(bars, state, numbers, plan, table, p, i, k, n)"
 STEP = "def step{0}(bars, state, numbers, plan, table, p, i, k, n):\n    {1}\n"
+READ, WRITE = -1, -2
+"""Steps that copy a field of a node from and to the shared table. Sharing changes only the plan, never the code."""
 UNCOUNTED: dict[str, Any] = {"_nrt": False}
 """The loop and its steps allocate nothing, so they need not count references to arrays."""
 
@@ -75,16 +82,16 @@ _loops: dict[str, tuple[Callable[..., int], list[str]] | str] = {}
 class Compiled:
     """Evaluates a graph, with compiled code once that is worth it. See Evaluate."""
 
-    def __init__(self, graph: Graph) -> None:
+    def __init__(self, graph: Graph, reuse: Reuse = NO_REUSE) -> None:
         """Write the loop. Nothing is compiled yet."""
-        self._graph, writer = graph, _Writer(graph)
+        self._graph, self._reuse, writer = graph, reuse, _Writer(graph, reuse)
         self._text, self._numbers = writer.text, np.array(writer.numbers, np.float64)
         self._plan, self._steps = writer.plan, writer.steps
         functions = [(node.function and node.function.__module__, node.name) for node in graph.nodes]
         self._digest = blake2b(repr((self._text, functions, _software())).encode(), digest_size=12).hexdigest()
         self._path = cache_folder() / "strategies" / f"loop_{self._digest}.py"
 
-    def __call__(self, bars: Floats, state: Floats) -> Results:
+    def __call__(self, bars: Floats, state: Floats, shared: Floats = NOTHING_SHARED) -> Results:
         """Evaluate the bars."""
         _bars[self._digest] += len(bars)
         if self._digest not in _loops and jit.pays(_bars[self._digest] * BAR_S, COMPILE_S, lambda: self._is_cached):
@@ -95,13 +102,13 @@ class Compiled:
             after, table = state.copy(), np.empty((len(bars), SHOWN + len(self._graph.shown)))
             dated = np.hstack([bars, self._graph.dates(bars)]) if self._graph.reads_dates else bars
             try:
-                rows = loop(dated, after, self._numbers, self._plan, table)
+                rows = loop(dated, after, self._numbers, self._plan, table, shared)
             except Exception:  # noqa: BLE001 - the interpreter raises it again, and knows the bar and the line
                 rows = -1
             if rows >= 0:
                 state[:] = after
                 return Results(table[:rows], reasons)
-        return self._interpreter(bars, state)
+        return self._interpreter(bars, state, shared)
 
     def compile(self) -> str:
         """Compile now, and return why that is not possible, or an empty string."""
@@ -122,7 +129,7 @@ class Compiled:
 
     @cached_property
     def _interpreter(self) -> Interpreter:
-        return Interpreter(self._graph)
+        return Interpreter(self._graph, self._reuse)
 
     @cached_property
     def _is_cached(self) -> bool:
@@ -183,8 +190,8 @@ class _Writer:
     The text contains nothing from a user's file: functions, records and fields go by their numbers.
     """
 
-    def __init__(self, graph: Graph) -> None:
-        self._graph = graph
+    def __init__(self, graph: Graph, reuse: Reuse) -> None:
+        self._graph, self._reuse = graph, reuse
         self._rows: list[list[int]] = []
         self._steps: dict[str, int] = {}
         self.numbers: list[float] = []
@@ -194,7 +201,9 @@ class _Writer:
         width, self.steps = max(map(len, self._rows)), range(len(self._steps))
         self.plan = np.array([row + [0] * (width - len(row)) for row in self._rows], np.int64)
         calls = "\n".join(map(CALL.format, self.steps))
-        loop = LOOP.format(step=b.STEP, timeframe=b.TIMEFRAME, instrument=b.INSTRUMENT, calls=calls)
+        loop = LOOP.format(
+            step=b.STEP, timeframe=b.TIMEFRAME, instrument=b.INSTRUMENT, calls=calls, read=READ, write=WRITE
+        )
         self.text = "".join([loop, *map(STEP.format, self.steps, self._steps)])
 
     def _add(self, n: int, node: Node) -> None:
@@ -206,7 +215,11 @@ class _Writer:
         head = [f"at{j} = plan[p, {j + 2}]" for j in range(len(self._places))]
         text = "\n    ".join([*head, *body, f"return {int(node.kind in ('rule', 'table'))}"])
         step = self._steps.setdefault(text, len(self._steps))
-        self._rows += [[step, timeframe, *self._places.values()] for timeframe in node.timeframes]
+        if not (is_skipped := n in self._reuse.skipped):
+            self._rows += [[step, timeframe, *self._places.values()] for timeframe in node.timeframes]
+        if rows := self._reuse.rows.get(n):
+            cells = enumerate(range(rows.start, rows.stop), self._graph.offsets[n])
+            self._rows += [[READ if is_skipped else WRITE, node.timeframe, *each] for each in cells]
 
     def _gather(self, node: Node) -> Iterator[str]:
         """Copy the members' values of `Node.compared` to spare places in `numbers`."""

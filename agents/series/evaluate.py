@@ -68,6 +68,18 @@ Evaluate = Callable[[Floats, Floats], Results]
 """Takes closed bars and a graph's state, which it updates."""
 
 
+class Reuse(NamedTuple):
+    """What a run shares with others, in a table with a column for each bar. See `strategies.shared`."""
+
+    skipped: frozenset[int] = frozenset()
+    """Nodes that are not computed."""
+    rows: Mapping[int, slice] = {}
+    """Where the table has a node's fields. They are read if the node is skipped, and else written."""
+
+
+NO_REUSE, NOTHING_SHARED = Reuse(), np.empty((0, 0))
+
+
 class AnswerError(ValueError):
     """A function returned something that it may not."""
 
@@ -75,12 +87,12 @@ class AnswerError(ValueError):
 class Interpreter:
     """Evaluates one graph. See Evaluate."""
 
-    def __init__(self, graph: Graph) -> None:
+    def __init__(self, graph: Graph, reuse: Reuse = NO_REUSE) -> None:
         """Prepare each node for each instrument."""
         self._graph, count = graph, graph.instruments
         self._values: list[Any] = [None] * (len(graph.nodes) * count)
         """The value of node n for instrument k is at n * count + k. The nodes' settings follow."""
-        self._bars = np.empty((0, b.WIDTH))
+        self._bars, self._reuse, self._shared = np.empty((0, b.WIDTH)), reuse, NOTHING_SHARED
         self._rows: list[tuple[float, ...]] = []
         self._reasons: list[str] = []
         self._ladders: dict[int, Ladder] = {}
@@ -89,15 +101,16 @@ class Interpreter:
         self._is_ready: list[bool] = []
         """Whether a node's inputs have values, in the order of the values. Only a former member loses one."""
         for n, node in enumerate(graph.nodes):
-            for k in range(count if node.kind not in ("memory", "portfolio") else 0):
-                step = n * count + k, self._step(node, n * count + k, k)
+            is_idle = node.kind in ("memory", "portfolio") or (n in reuse.skipped and n not in reuse.rows)
+            for k in range(0 if is_idle else count):
+                step = n * count + k, self._sharing(n, k) if n in reuse.rows else self._step(node, n * count + k, k)
                 for timeframe in node.timeframes:
                     self._steps[timeframe * count + k].append(step)
 
-    def __call__(self, bars: Floats, state: Floats) -> Results:
+    def __call__(self, bars: Floats, state: Floats, shared: Floats = NOTHING_SHARED) -> Results:
         """Evaluate the bars in order, up to the first on which a function fails."""
         self._load(state)
-        self._bars, self._rows, self._reasons, self._ladders = bars, [], [""], {}
+        self._bars, self._rows, self._reasons, self._ladders, self._shared = bars, [], [""], {}, shared
         is_ready, i, failed_at, failure = self._is_ready, 0, -1, ""
         try:
             for i, bar, steps in self._schedule(bars):
@@ -131,7 +144,7 @@ class Interpreter:
     def _becomes_ready(self, slot: int) -> bool:
         n, k = divmod(slot, self._graph.instruments)
         node = self._graph.nodes[n]
-        for each in self._graph.awaited(node) if node.kind != "table" else ():
+        for each in self._graph.awaited(node) if node.kind != "table" and n not in self._reuse.skipped else ():
             value = self._values[self._slot(each, k)]
             if isnan(value if type(value) is float else value[0]):
                 return False
@@ -182,6 +195,20 @@ class Interpreter:
             return found
 
         return read_members if places else read
+
+    def _sharing(self, n: int, k: int) -> Step:
+        """Return the step of a node that is in the shared table. Bars on which it still waits are not written."""
+        node, slot, rows, values = self._graph.nodes[n], self._slot(Input(n), k), self._reuse.rows[n], self._values
+        compute, make = self._step(node, slot, k), itemgetter(0) if node.is_number else node.initial._make
+
+        def read(i: int, _: Bar) -> None:
+            values[slot] = make(self._shared[rows, i].tolist())
+
+        def write(i: int, bar: Bar) -> None:
+            compute(i, bar)
+            self._shared[rows, i] = values[slot]
+
+        return read if n in self._reuse.skipped else write
 
     def _step(self, node: Node, slot: int, k: int) -> Step:
         values, function, read = self._values, node.function, self._reader(slot, node.arguments, k)

@@ -44,11 +44,13 @@ class Ahead:
 
     def __init__(self, graph: Graph, evaluate: Evaluate, view: View) -> None:
         """Start before the first bar. The view has the texts and the clocks."""
-        self.graph, self._evaluate, self._view = graph, evaluate, view
+        self.graph, self.evaluate, self._view = graph, evaluate, view
         self._clock_of = np.array([*map(view.distinct_clocks.index, view.clocks)])
         self._span = self._fewest = max(FEWEST_ROWS, graph.instruments)
         self.due = NEVER
         """When the step that lacks a bar at the desk's row stops waiting, in ns. It follows from the forming bars."""
+        self.bars_done = 0
+        """Number of bars before those that `evaluate` is given."""
         self._series: Mapping[str, Published] = {}
         self._shares: dict[int, float] = {}
         self._unsplit: tuple[Frame, Frame] | None = None
@@ -73,12 +75,13 @@ class Ahead:
 
     def rewind(self) -> tuple[Floats, Floats]:
         """Drop the work ahead, and return the arguments of `restart` as of the desk's row."""
-        state = self._after
+        state, closed = self._after, self._bars
         if self._frame is not None and self._at < self._hi:
             state = self._before
             closed, _ = self._closed(self._frame, self._lo, self._at, state[1])
-            self._evaluate(self._bars[: len(closed)], state[0])
+            self.evaluate(self._bars[: len(closed)], state[0])
             self._span = max(self._fewest, self._span // 4)
+        self.bars_done += len(closed)
         self.restart(*state)
         return state
 
@@ -174,7 +177,7 @@ class Ahead:
         for n, clock in enumerate(self._view.distinct_clocks if self.graph.position is not None else ()):
             own = self._clock_of[bars[:, b.INSTRUMENT].astype(np.int64)] == n
             bars[own, b.MINUTE] = clock.minutes(occurred_at[bars[own, b.ROW].astype(np.int64)])
-        self._keep(bars, self._evaluate(bars, values) if len(bars) else _NOTHING)
+        self._keep(bars, self.evaluate(bars, values) if len(bars) else _NOTHING)
 
     def _keep_waits(self, frame: Frame, rows: Ints, dues_s: Ints) -> None:
         """Keep the rows at which the due time changes, and the last row of each wait that ends in vain."""

@@ -23,7 +23,7 @@ from quorum.collector import gc_paused
 from quorum.connectors.voters import offline_voters
 from quorum.replay.backtest import Backtest, Data
 from quorum.replay.cassette.gateway import NotRecordedError, ReplayGateway, load_asked, parameters_of
-from quorum.replay.cassette.recorded import RecordedVerdicts, check_voters
+from quorum.replay.cassette.recorded import RecordedVerdicts, RepeatedVerdicts, check_voters
 from quorum.replay.engine import Engine
 from quorum.replay.pace import WallPacer
 from quorum.replay.past import Past
@@ -54,7 +54,9 @@ class Run:
         self.settings = settings
         self._source = self._opened()
         self._replayed = settings.replayed()
-        recorded = RecordedVerdicts.load(settings.verdicts) if settings.verdicts else RecordedVerdicts()
+        recorded = RecordedVerdicts()
+        if place := settings.verdicts:
+            recorded = RepeatedVerdicts(Path(place)) if settings.repeats_verdicts else RecordedVerdicts.load(place)
         self._recorded, self._asked = recorded, None if settings.cassette is None else load_asked(settings.cassette)
         self._overruled = check_voters(settings.verdicts, book)
         self.engine: Engine | None = None

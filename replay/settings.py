@@ -39,6 +39,8 @@ class Settings(Sources, frozen=True, kw_only=True):
     report: bool = True
     """Write `report.html`. A run without a log never has one."""
     log: LogMode = "full"
+    repeats_verdicts: bool = False
+    """Whether `verdicts` is the folder of the replay of which this is a what-if."""
 
     def replayed(self) -> Replayed:
         """Return the description of the inputs that is stored in the run's folder."""

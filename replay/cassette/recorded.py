@@ -32,6 +32,7 @@ Key = tuple[str, str, str]
 """Model, parameters_sha256, and either prompt_sha256 or the id of a request."""
 NO_ANSWERS = frozenset({"not_recorded", "over_budget"})
 """Failure reasons that mean that no model was asked."""
+_NO_JOURNAL = "missing, so this run has no recorded verdicts; replay it with --log full"
 _TYPES = frozenset({"VerdictGiven", "VerdictFailed"})
 _GIVEN = b'{"type":"VerdictGiven",'
 """How most lines begin. They need not be parsed twice."""
@@ -79,7 +80,7 @@ class RecordedVerdicts:
         if is_cassette(path):
             return cls(verdicts_of(read_cassette(path)))
         if (path / "log").is_dir():
-            raise ArchiveError(f"{journal}: missing, so this run has no recorded verdicts; replay it with --log full")
+            raise ArchiveError(f"{journal}: {_NO_JOURNAL}")
         return cls(_of_archive(path))
 
     def __len__(self) -> int:
@@ -123,7 +124,7 @@ class RecordedVerdicts:
 
     def add(self, place: str, verdict: Verdict) -> None:
         """Add a verdict. Raises ArchiveError, with its position, if it contradicts another or has no prompt digest."""
-        if type(verdict) is VerdictFailed and verdict.reason in NO_ANSWERS:
+        if not _was_asked(verdict):
             return
         if not verdict.prompt_sha256:
             raise ArchiveError(
@@ -144,6 +145,50 @@ class RecordedVerdicts:
         answers = self._by_key.setdefault((model, parameters, verdict.prompt_sha256), [verdict])
         if answers[0] is not verdict:
             insort(answers, verdict, key=_order)
+
+
+class RepeatedVerdicts(RecordedVerdicts):
+    """A replay's verdicts for its what-if, which mostly makes the same requests in the same order.
+
+    The journal is read as they come, so memory does not grow with it. The first other request loads all of it.
+    """
+
+    def __init__(self, run: Path) -> None:
+        """Raise ArchiveError if the run has no journal. `find` raises it on reaching a damaged line."""
+        super().__init__()
+        check_plain(run)
+        self._journal, self._is_loaded = run / "log" / "journal.jsonl", False
+        if not self._journal.is_file():
+            raise ArchiveError(f"{self._journal}: {_NO_JOURNAL}")
+        self._unread = _of_journal(self._journal)
+        self._ahead: dict[str, Verdict] = {}
+        """Verdicts that overtook one to an earlier request, by request."""
+
+    def find(self, request: VerdictRequested, parameters: str = "") -> Verdict | None:
+        """Return what the whole journal has for a request."""
+        if not self._is_loaded:
+            own, asked = self._next(request), (request.model, parameters, request.prompt_sha256)
+            if own and _was_asked(own) and (own.model, own.parameters_sha256, own.prompt_sha256) == asked:
+                return own
+            super().__init__(_of_journal(self._journal))
+            self._is_loaded, self._unread, self._ahead = True, iter(()), {}
+        return super().find(request, parameters)
+
+    def _next(self, request: VerdictRequested) -> Verdict | None:
+        """Return the verdict with a request's id, unless another comes first after the deadline."""
+        if request.id in self._ahead:
+            return self._ahead.pop(request.id)
+        for _, verdict in self._unread:
+            if verdict.request_id == request.id:
+                return verdict
+            if verdict.observed_at > request.deadline_at:
+                break
+            self._ahead[verdict.request_id] = verdict
+        return None
+
+
+def _was_asked(verdict: Verdict) -> bool:
+    return type(verdict) is not VerdictFailed or verdict.reason not in NO_ANSWERS
 
 
 def _order(verdict: Verdict) -> tuple[int, str]:

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import heapq
+import re
 from collections.abc import Collection, Iterator
-from itertools import groupby, islice
+from itertools import groupby, islice, zip_longest
 from operator import attrgetter
 from pathlib import Path
 
 import msgspec
 
+from quorum.connectors.files.unpacking import file_lines
+from quorum.replay.audit.log import FILE_OF
 from quorum.replay.difference.align import Difference, align, consequences
 from quorum.reports.pages.compare import Compared, Finished, compare
 from quorum.schemas.base import Event
@@ -18,13 +21,22 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.log import DECISION_TOPICS, DECISIONS, JOURNAL
-from quorum.storage.rundir import RunDir
+from quorum.storage.rundir import LOG, RunDir
 
 PAGE = 50
 MAX_CONSEQUENCES = 50
 _FULL_TOPICS = (JOURNAL, "signals", "verdict-requests", "proposals", "risk-decisions", "orders", "portfolio", "alerts")
 _COMPARED = frozenset(TOPIC_OF) - {ClockTicked, *MARKET_EVENTS}
 """Clock ticks only wake the agents, and market data is compared by its digests."""
+_VOTING = {
+    "verdict-requests": "QuestionAsked",
+    "signals": "ConsensusReached|ConsensusFailed",
+    JOURNAL: "VerdictGiven|VerdictFailed",
+    "portfolio": "OutcomeMeasured",
+}
+"""Most of a log with voters, by file. A change in how a book trades seldom changes any of it."""
+_TRADING = frozenset(kind for kind in _COMPARED if kind.__name__ not in "|".join(_VOTING.values()).split("|"))
+_SEQ = re.compile(rb',"seq":\d+')
 _DECIDED = frozenset(
     kind.__name__
     for kind, topic in TOPIC_OF.items()
@@ -54,7 +66,9 @@ def compare_runs(a: Path, b: Path) -> Comparison:
     """Compare the runs in two folders. Raises ArchiveError unless both have a readable log and metrics."""
     compared, runs = compare(Finished.read(a), Finished.read(b)), {"A": RunDir(a), "B": RunDir(b)}
     partial = " and ".join(name for name, run in runs.items() if run.log_mode() != "full")
-    differences, equal = align(*(_events(run, DECISIONS if partial else _COMPARED) for run in runs.values()))
+    voted = 0 if partial else _equal_voting(a, b)
+    types = DECISIONS if partial else _TRADING if voted else _COMPARED
+    differences, equal = align(*(_events(run, types) for run in runs.values()))
     decisions = [each for each in differences if each.type in _DECIDED]
     of_logs = f"{partial} logged only decisions, so texts, questions and votes are not compared and may differ earlier."
     return Comparison(
@@ -66,14 +80,30 @@ def compare_runs(a: Path, b: Path) -> Comparison:
         decisions=decisions,
         differing_decisions=len(decisions),
         differing_events=len(differences),
-        equal_events=equal,
+        equal_events=equal + voted,
     )
+
+
+def _equal_voting(a: Path, b: Path) -> int:
+    """Return the number of `_VOTING` events if two logs have the same bytes for them, apart from `seq`; else 0."""
+    count = 0
+    for topic, names in _VOTING.items():
+        paths, head = [run / LOG / f"{topic}.jsonl" for run in (a, b)], re.compile(f'{{"type":"(?:{names})"'.encode())
+        if not all(map(Path.is_file, paths)):
+            return 0
+        for x, y in zip_longest(*(filter(head.match, file_lines(path)) for path in paths), fillvalue=b""):
+            if x != y and _SEQ.split(x, 1) != _SEQ.split(y, 1):
+                return 0
+            count += 1
+    return count
 
 
 def _events(run: RunDir, types: Collection[type[Event]]) -> Iterator[Event]:
     """Yield a run's events of these types by journal entry, each after its cause."""
     topics, by_seq = _FULL_TOPICS if run.log_mode() == "full" else DECISION_TOPICS, attrgetter("seq")
-    for _, entry in groupby(heapq.merge(*(run.events(topic, *types) for topic in topics), key=by_seq), by_seq):
+    found_in = {topic: [kind for kind in types if topic in (TOPIC_OF[kind], FILE_OF[kind])] for topic in topics}
+    files = [run.events(topic, *kinds) for topic, kinds in found_in.items() if kinds]
+    for _, entry in groupby(heapq.merge(*files, key=by_seq), by_seq):
         left = {event.id: event for event in entry}
         for id in list(left):
             chain, link = [], id

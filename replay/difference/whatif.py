@@ -70,6 +70,7 @@ def same_inputs(run: Finished, out: Path, archive: Place | None = None) -> Setti
         passages=folder,
         report=False,
         log=run.summary.log,
+        repeats_verdicts=run.summary.log == "full",
     )
 
 

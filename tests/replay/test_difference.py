@@ -5,11 +5,15 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import msgspec
 import pytest
 
+from quorum.replay.audit.run import audit
+from quorum.replay.cassette.recorded import RecordedVerdicts
+from quorum.replay.difference import comparison
 from quorum.replay.difference.changes import Change, changeable, changed_book
 from quorum.replay.difference.comparison import Comparison, compare_runs
 from quorum.replay.difference.whatif import replay_changed
@@ -22,6 +26,7 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.storage.book.files import load_book, read_settings
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import EXAMPLES, quorum
+from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
@@ -110,6 +115,44 @@ def test_a_planted_setting_shows_where_it_first_acts(
     assert first_of(compared) == expected
     assert compared.first is not None
     assert compared.first.at == first_unequal_line(run, tmp_path)
+
+
+BOOKS: dict[str, list[Any]] = {
+    "strategy.mode": ["advisory", "consensus", "override"],
+    "consensus.agree": [1, 2],
+    "consensus.weights": ["equal", "accuracy"],
+    "models.vader.latency_ms": [0, 200, 5_000, 90_000],
+    "venue.max_volume_pct": [None, 0.5],
+    "strategy.stop_atr": [2, 10],
+}
+CHANGES: dict[str, list[Any]] = {
+    "risk.max_position_pct": [1, 10, 40],
+    "risk.max_orders_per_day": [1, 4],
+    "breakers.max_drawdown_pct": [0.01, 0.1],
+    "breakers.max_losing_streak": [1, 2],
+    "venue.latency_ms": [0, 200],
+    "text.max_texts": [1],
+    "strategy.bias_ttl_min": [20],
+}
+
+
+@pytest.mark.parametrize("seed", sampled(range(40), every=8))
+def test_a_what_if_equals_a_replay_from_scratch(seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    draw, end_ns = Random(seed), JANUARY_3 - 36 * 3_600 * 10**9
+    book = book_with(read_settings(EXAMPLES / "btc.yaml"), {path: draw.choice(BOOKS[path]) for path in BOOKS})
+    change = Change(settings={path: draw.choice(CHANGES[path]) for path in draw.sample(list(CHANGES), 2)})
+    compared = replay_changed(a := replayed(book, tmp_path / "a", end_ns=end_ns), change, b := tmp_path / "b")
+    alone = replayed(changed_book(book, change), tmp_path / "alone", end_ns=end_ns)
+    assert Finished.read(b).summary.log_sha256 == Finished.read(alone).summary.log_sha256
+    audit(b)
+    monkeypatch.setattr(comparison, "_equal_voting", lambda *_: 0)
+    assert compare_runs(a, b) == compared
+
+
+def test_a_limit_neither_loads_nor_aligns_the_votes(run: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(RecordedVerdicts, "add")
+    compared = what_if(run, tmp_path, settings={"risk.max_orders_per_day": 1})
+    assert comparison._equal_voting(run, tmp_path) > compared.equal_events / 2
 
 
 def first_unequal_line(a: Path, b: Path) -> int:

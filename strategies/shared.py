@@ -14,8 +14,8 @@ from itertools import accumulate, pairwise, starmap
 import msgspec
 import numpy as np
 
+from quorum.agents.common.frame import Floats
 from quorum.agents.desk import Desk
-from quorum.agents.frame import Floats
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import Results, Reuse
 from quorum.agents.series.graph import Graph

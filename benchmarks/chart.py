@@ -23,11 +23,35 @@ from playwright.sync_api import Page
 
 from benchmarks import universe
 from benchmarks.realdata import BARS
-from benchmarks.ui import PROBE, USE
 from quorum.api.security.credentials import READ_ONLY, Credentials
 from tests.browser.browsing import chromium, new_page, wait_until_drawn
 
 QUORUM = sys.executable, "-m", "quorum.cli"
+PROBE = """
+window.painted = () => new Promise((done) => {
+  const observer = new MutationObserver(() => {
+    if (document.querySelector("main").ariaBusy === "true") return;
+    observer.disconnect();
+    requestAnimationFrame(() => setTimeout(() => done(performance.now())));
+  });
+  observer.observe(document, { subtree: true, attributeFilter: ["aria-busy"] });
+});
+window.loaded = painted();
+"""
+USE = """async (control, share) => {
+  await new Promise((done) => setTimeout(done, 300)); // as a reader pauses between clicks
+  const [began, ended] = [performance.now(), painted()];
+  if (control.matches("input")) {
+    control.value = share * control.max;
+    control.dispatchEvent(new Event("input"));
+  } else if (control.matches("select")) {
+    control.selectedIndex = 1;
+    control.dispatchEvent(new Event("change"));
+  } else {
+    control.click();
+  }
+  return (await ended) - began;
+}"""
 CLICKS = {
     "sort the trades": "th button:text-is('Result')",
     "turn their page": "[aria-label='Next page']",

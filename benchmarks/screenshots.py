@@ -10,7 +10,6 @@ from playwright.sync_api import Page, expect
 
 from benchmarks.chart import QUORUM
 from benchmarks.realdata import BARS, REAL_DATA
-from benchmarks.ui import demo_run
 from deploy.kafka.broker import Broker
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.rundir import RunDir
@@ -22,6 +21,13 @@ from tests.browser.live import BOOK, request_trade, tick, tweet
 from tests.integration.served import serving_live
 
 FOLDER = Path(__file__).parents[1] / "docs/img/ui"
+
+
+def demo_run(out: Path, *options: str) -> Path:
+    """Run `quorum demo` on one-minute bars, and return the folder of its run."""
+    command = [*QUORUM, "demo", "--bar-min", "1", "--out", str(out), *options]
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)  # noqa: S603 - our own command
+    return out / "run"
 
 
 def _shoot(page: Page, name: str) -> None:

@@ -17,7 +17,7 @@ from tempfile import TemporaryDirectory
 
 from playwright.sync_api import Page, expect
 
-from benchmarks.ui import PROBE
+from benchmarks.chart import PROBE
 from quorum.api.security.credentials import SCOPES
 from tests.api.serving import serving
 from tests.browser.browsing import card, chromium, new_page, visit, wait_until_drawn

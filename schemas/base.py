@@ -7,6 +7,7 @@ harmless.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from hashlib import blake2b
 from typing import Any, TypeVar
 
@@ -109,6 +110,15 @@ def market_id(key: str, kind: str, number: int) -> str:
 def base_of(instrument: str) -> str:
     """Return the key of texts about an instrument: `BTC` for `BTC/USD@binance`, `SPY` for `SPY@lean`."""
     return instrument.partition("@")[0].partition("/")[0]
+
+
+def by_text_key(instruments: Iterable[str]) -> dict[str, dict[str, int]]:
+    """Return the instruments that each key of a text names, by their id or their base, with their indices."""
+    named: dict[str, dict[str, int]] = {}
+    for k, name in enumerate(instruments):
+        for key in (name, base_of(name)):
+            named.setdefault(key, {})[name] = k
+    return named
 
 
 def quote_of(instrument: str) -> str:

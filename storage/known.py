@@ -35,7 +35,7 @@ from quorum.connectors.models.agent.tools import Query, ToolError
 from quorum.connectors.models.chat import Json
 from quorum.connectors.voters.portfolio import by_symbol
 from quorum.formats import moment
-from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_S, Event, base_of, by_text_key
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
@@ -67,7 +67,7 @@ class Known:
         self._book, self._update, self._lock = book, update, threading.Lock()
         self.reach_ns = max(REACH_NS, REACH_BARS * book.features.bar_s * NS_PER_S)
         self._ids = tuple(each.id for each in book.instruments)
-        self._keys = {key for each in self._ids for key in (each, base_of(each))}
+        self._keys = set(by_text_key(self._ids))
         self._authority = Authority()
         self._forming = np.zeros((len(self._ids), b.FORMING_WIDTH))
         self._bars: list[list[tuple[Ints, Floats]]] = [[] for _ in self._ids]

@@ -25,7 +25,7 @@ from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
 from quorum.agents.state.strategy import Managed, StrategyState
 from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
-from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.verdicts import TextPart
@@ -65,11 +65,7 @@ class View:
         self.listings = book.listings
         self.lead_of = {name: self.listings[k][0] for name, k in self.index_of.items()}
         """Index of the instrument whose signal trades this one: its own, unless it is routed."""
-        self._named: dict[str, dict[str, int]] = {}
-        """The instruments that each key of a text names, with their indices."""
-        for name, k in self.index_of.items():
-            for key in (name, base_of(name)):
-                self._named.setdefault(key, {})[name] = k
+        self._named = by_text_key(self.index_of)
         self.rates, self.has_derivatives = Rates(book), book.has_derivatives
         self.calendars, self.entry_hours, self.clocks = calendars(book), entry_hours(book), [*clocks(book).values()]
         traded = {each: None for each, listed in zip(self.calendars, book.instruments, strict=True) if listed.traded}

@@ -18,7 +18,7 @@ from quorum.reports.measures.answers import Coverage, in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.watch import TradingWatch
-from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.model import model_of
@@ -79,7 +79,7 @@ def of_text_keys(book: Book, archive: Archive) -> Iterator[str]:
     """Yield a warning if the archive's first texts have keys that the book does not know, such as other companies."""
     if book.text.keys or not book.asked:
         return
-    known = {MARKET, *archive.instruments, *map(base_of, archive.instruments)}
+    known = {MARKET, *by_text_key(archive.instruments)}
     if others := {text.key for text in islice(archive.texts(), SAMPLED_TEXTS)} - known:
         yield (
             f"texts under keys such as {min(others)!r} name no instrument of this book, so they count for every one;"

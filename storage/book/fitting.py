@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorum.connectors.store.protocol import S3_PREFIX
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, base_of, by_text_key
 from quorum.schemas.currencies import currency_of
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.schemas.fields import MAX_INSTRUMENTS
@@ -158,5 +158,5 @@ def _lot_of(market: Market) -> Decimal:
 
 def _text_keys_of(keys: Sequence[str], markets: Sequence[Market]) -> tuple[str, ...]:
     """Return the text keys that name an instrument; if none does, return (), which takes all texts."""
-    names = {name for market in markets for name in (market.key, base_of(market.key))}
+    names = set(by_text_key(market.key for market in markets))
     return tuple(key for key in keys if key in names)

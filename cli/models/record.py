@@ -53,14 +53,14 @@ def record(
     tell(*(f"warning: {each}" for each in of_text_keys(read, source)))
     if estimate:
         with gc_paused(), replay_progress() as on_progress:
-            found = estimated(read, span, cassette, on_progress)
+            found = estimated(read, span, cassette, on_progress, source)
         print_estimate(read, found)
         if count := submitted(cassette):
             say(f"Questions that wait in a batch: {count:,}. They are priced here, but will not be sent again.")
         return
     stopping = threading.Event()
     with replay_progress() as on_progress, asking_progress(stopping.set) as on_asked, gc_paused():
-        asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping)
+        asked = record_span(read, span, cassette, RecordedVerdicts(), on_progress, on_asked, stopping, opened=source)
     calls, cost = sum(asked.calls.values()), sum(asked.cost_usd.values())
     failures = len(asked.failed) + asked.unusable
     say(

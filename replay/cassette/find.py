@@ -33,7 +33,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, VerdictRequested
 from quorum.storage.archive.files import Place
-from quorum.storage.archive.sources import open_archive
+from quorum.storage.archive.sources import Archive, open_archive
 from quorum.storage.known import Known
 
 LIKELY_CALLS = 12
@@ -87,13 +87,15 @@ def missing(
     stopping: threading.Event,
     ask: Ask | None = None,
     known: Known | None = None,
+    opened: Archive | None = None,
 ) -> list[VerdictRequested]:
     """Return the questions to outside models that have no answer and were not tried, in order of time.
 
-    Sets `asked.coverage`, which is complete if there are none. `known` learns the vetted texts.
+    Sets `asked.coverage`, which is complete if there are none. `known` learns the vetted texts. `opened` is the
+    archive of the span, if the caller has just opened it.
     """
     wants = replace(book, on_unrecorded="ask")
-    source = open_archive(span.archive, wants, span.start_ns, span.end_ns)
+    source = opened or open_archive(span.archive, wants, span.start_ns, span.end_ns)
     gateway = ReplayGateway(wants, recorded, offline_voters(wants), asked)
     collector = Collector(gateway, book.analysts.screen, ask)
     past = Past(span.archive, wants, span.start_ns, span.warm_from_ns)
@@ -120,6 +122,7 @@ def record_span(
     *,
     run: str = "",
     ends: bool = True,
+    opened: Archive | None = None,
 ) -> Asked:
     """Ask all questions that `recorded` and the cassette leave unanswered in a replay, and record the answers there.
 
@@ -131,7 +134,8 @@ def record_span(
     known = Known.archived(book, *span[:3]) if book.has_tools else None
     with Recording(book, cassette, run or recorded_run(book, *span[:3]), known.lookup if known else None) as recording:
         ask = _one_by_one(recording, on_asked, stopping) if book.questions_depend_on_trades else None
-        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask, known):
+        while requests := missing(book, span, recorded, recording.asked, on_progress, stopping, ask, known, opened):
+            opened = None  # asking may take a day, in which the files of a lake are merged
             recording.ask(requests, on_asked, stopping)
             if stopping.is_set():
                 break
@@ -171,13 +175,15 @@ class Estimate(msgspec.Struct, frozen=True, kw_only=True):
     """Likely prompt tokens and their cost, by part of the question."""
 
 
-def estimate(book: Book, span: Span, cassette: Path, on_progress: Callable[[Progress], None]) -> list[Estimate]:
+def estimate(
+    book: Book, span: Span, cassette: Path, on_progress: Callable[[Progress], None], opened: Archive | None = None
+) -> list[Estimate]:
     """Return the estimated tokens and cost of a recording, by model. No model is asked. Raises as `record` does.
 
     If the screen has yet to be asked, questions to the other models are unknown and not counted.
     """
     asked = load_asked(cassette)
-    left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event())
+    left = missing(book, span, RecordedVerdicts(), asked, on_progress, threading.Event(), opened=opened)
     return [
         estimate_of(book, model, [one for one in left if one.model == model], asked.recorded)
         for model in asked_outside(book)

@@ -93,7 +93,7 @@ def compact(
 
     Example: quorum ops lake compact s3://bucket/lake --before 2026-01-01
     """
-    from quorum.connectors.lake.chains import partitions_of, read_partition
+    from quorum.connectors.lake.chains import partitions_of
     from quorum.connectors.lake.compact import compact as merge
     from quorum.connectors.store.opening import open_store
     from quorum.console import counted_progress
@@ -104,8 +104,7 @@ def compact(
     places = partitions_of(store, topics or [])
     with interruptible("finished merges are complete"), counted_progress("compacting") as progress:
         for done, (topic, partition) in enumerate(places, 1):
-            chain = read_partition(store, topic, partition)
-            merged = merge(store, topic, partition, [link.manifest for link in chain.links], until)
+            merged = merge(store, topic, partition, until)
             merges, files = merges + merged.merges, files + merged.files
             progress(done, len(places))
     say(f"{lake}: {files:,} files merged into {merges:,}")

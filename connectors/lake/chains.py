@@ -8,8 +8,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import NamedTuple
 
-from quorum.connectors.lake.compact import after_merge, compactions_folder
-from quorum.connectors.lake.layout import chain_folder
+from quorum.connectors.lake.layout import chain_folder, compactions_folder
 from quorum.connectors.lake.links import Compaction, File, Head, Manifest, Merge, Plan, digest_of, read_link
 from quorum.connectors.store.protocol import Store, get_all
 from quorum.schemas.codec import encode
@@ -52,15 +51,27 @@ class Partition:
     links: list[Link] = field(default_factory=list)
     files: dict[str, tuple[File, str]] = field(default_factory=dict)
     """Files that must exist, each with the segment or segments whose rows it contains."""
-    spare: set[str] = field(default_factory=set)
-    """Files that may or may not exist, because they belong to an unfinished merge or segment."""
+    planned_merges: dict[str, Merge] = field(default_factory=dict)
+    """Unfinished merges, by the key of their plan."""
     planned: set[int] = field(default_factory=set)
     """First offsets of unfinished segments."""
     moved: dict[str, str] = field(default_factory=dict)
+    """For each merged file, the file that contains its rows now."""
+    merges: int = 0
+    merge_sha256: str = ""
+    """Number of completed merges, and the digest of the newest."""
 
     @property
     def name(self) -> str:
         return f"{self.topic}/{self.partition}"
+
+    def add_merge(self, compaction: Compaction, sha256: str) -> None:
+        """Put the result of the next merge in the place of the files that it replaces."""
+        replaced = dict.fromkeys((file.name for file in compaction.replaced), compaction.into.name)
+        segments = dict.fromkeys(self.files.pop(name)[1] for name in replaced if name in self.files)
+        self.files[compaction.into.name] = (compaction.into, ", ".join(segments) or self.name)
+        self.moved = {name: replaced.get(place, place) for name, place in self.moved.items()} | replaced
+        self.merges, self.merge_sha256 = self.merges + 1, sha256
 
 
 def segment_of(manifest: Manifest) -> str:
@@ -236,7 +247,6 @@ class _Reader:
 
     def _check_merges(self, keys: Sequence[str]) -> None:
         """Check the merges: each must replace files that existed, and its result takes their place."""
-        previous, number = "", 0
         for key in keys:
             data = self._store.get(key)
             if data is None:
@@ -244,28 +254,23 @@ class _Reader:
                 data = b""
             try:
                 if key.endswith(".plan"):
-                    merge = read_link(self._store, key, data, Merge)
-                    self._found.spare |= {merge.into, *(file.name for file in merge.replaced)}
-                    continue
-                compaction = read_link(self._store, key, data, Compaction)
+                    self._found.planned_merges[key] = read_link(self._store, key, data, Merge)
+                else:
+                    self._apply_merge(key, read_link(self._store, key, data, Compaction), data)
             except StoreError as error:
                 self._add_fault(str(error))
-                continue
-            is_ours = (compaction.topic, compaction.partition) == (self._found.topic, self._found.partition)
-            if not is_ours or (compaction.number, compaction.previous, encode(compaction)) != (number, previous, data):
-                self._add_fault(f"{key} does not follow the previous merge: one of the two was changed or is missing")
-            previous, number = digest_of(data), number + 1
-            self._apply_merge(key, compaction)
 
-    def _apply_merge(self, key: str, compaction: Compaction) -> None:
-        merged = [self._found.files.pop(file.name, None) for file in compaction.replaced]
-        if [found and found[0] for found in merged] != list(compaction.replaced):
+    def _apply_merge(self, key: str, compaction: Compaction, data: bytes) -> None:
+        chain = self._found
+        stated = compaction.topic, compaction.partition, compaction.number, compaction.previous
+        if stated != (chain.topic, chain.partition, chain.merges, chain.merge_sha256) or encode(compaction) != data:
+            self._add_fault(f"{key} does not follow the previous merge: one of the two was changed or is missing")
+        present = {file.name: chain.files[file.name][0] for file in compaction.replaced if file.name in chain.files}
+        if tuple(present.values()) != compaction.replaced:
             self._add_fault(f"{key} replaces files that no manifest names")
         if compaction.into.rows != sum(file.rows for file in compaction.replaced):
             self._add_fault(f"{key} replaces files with one that has a different number of rows")
-        segments = dict.fromkeys(found[1] for found in merged if found)
-        self._found.files[compaction.into.name] = (compaction.into, ", ".join(segments) or self._found.name)
-        self._found.moved = after_merge(self._found.moved, compaction)
+        chain.add_merge(compaction, digest_of(data))
 
 
 def _head_of(folder: str, links: Sequence[Link]) -> Head | None:

@@ -15,8 +15,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import encoded, joined
-from quorum.connectors.lake.layout import chain_folder
-from quorum.connectors.lake.links import Compaction, File, Manifest, Merge, digest_of, file_of, read_link
+from quorum.connectors.lake.chains import Partition, read_partition
+from quorum.connectors.lake.layout import compactions_folder
+from quorum.connectors.lake.links import Compaction, File, Merge, digest_of, file_of
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import encode
@@ -37,46 +38,28 @@ class Merged(NamedTuple):
     """Number of files that were replaced."""
 
 
-def compactions_folder(topic: str, partition: int) -> str:
-    """Return the folder of a partition's merges."""
-    return f"{chain_folder(topic, partition)}compactions/"
+def compact(store: Store, topic: str, partition: int, before_ns: int) -> Merged:
+    """Complete an interrupted merge, and merge the files of every hour that ends by `before_ns`.
 
-
-def compactions(store: Store, topic: str, partition: int) -> Iterator[tuple[str, bytes]]:
-    """Yield the key and content of a partition's merges, oldest first."""
-    for listed in list(store.list(compactions_folder(topic, partition))):
-        if listed.key.endswith(".json") and (data := store.get(listed.key)) is not None:
-            yield listed.key, data
-
-
-def moved(store: Store, topic: str, partition: int) -> dict[str, str]:
-    """Return, for each merged file, the file that contains its rows now. Raises StoreError if a merge is invalid."""
-    found: dict[str, str] = {}
-    for key, data in compactions(store, topic, partition):
-        found = after_merge(found, read_link(store, key, data, Compaction))
-    return found
-
-
-def after_merge(moved: Mapping[str, str], compaction: Compaction) -> dict[str, str]:
-    """Return `moved` as it is after one more merge."""
-    replaced, into = {file.name for file in compaction.replaced}, compaction.into.name
-    found = {name: into if place in replaced else place for name, place in moved.items()}
-    return found | dict.fromkeys(sorted(replaced), into)
-
-
-def compact(store: Store, topic: str, partition: int, manifests: Sequence[Manifest], before_ns: int) -> Merged:
-    """Merge the files of every hour that ends by `before_ns`.
-
-    Raises StoreError if a file is missing or damaged. An interrupt loses no data.
+    Raises StoreError if the chain has a fault, or if a file is missing or damaged. An interrupt loses no data.
     """
-    chain = _Merges(store, topic, partition)
-    merges = files = chain.finish()
-    merges = min(merges, 1)
-    present = chain.present(manifests)
-    for group in _groups(present, before_ns):
-        chain.merge(group)
-        merges, files = merges + 1, files + len(group)
-    return Merged(merges, files)
+    chain = read_partition(store, topic, partition)
+    merges = list(chain.planned_merges.values())
+    for plan_key, merge in chain.planned_merges.items():
+        if plan_key >= _next_key(chain, "plan"):
+            _write(store, chain, merge)
+        _clear(store, chain, plan_key, merge)
+    for files in _groups({name: file for name, (file, _) in chain.files.items()}, before_ns):
+        first = files[0].name.removesuffix(".parquet").split(".", 1)[0]
+        merge, plan_key = Merge(f"{first}.c{chain.merges:08d}.parquet", tuple(files)), _next_key(chain, "plan")
+        if not store.create(plan_key, encode(merge)):
+            raise StoreError(
+                f"{store.where}/{plan_key}: another compaction is running; run this again when it has ended"
+            )
+        _write(store, chain, merge)
+        _clear(store, chain, plan_key, merge)
+        merges.append(merge)
+    return Merged(len(merges), sum(len(merge.replaced) for merge in merges))
 
 
 def _groups(present: Mapping[str, File], before_ns: int) -> Iterator[list[File]]:
@@ -106,77 +89,43 @@ def _hour_end(name: str) -> int:
     return (int(datetime(year, month, day, hour, tzinfo=UTC).timestamp()) + 3_600) * NS_PER_S
 
 
-class _Merges:
-    """The chain of a partition's merges."""
+def _next_key(chain: Partition, ending: str) -> str:
+    return f"{compactions_folder(chain.topic, chain.partition)}{chain.merges:020d}.{ending}"
 
-    def __init__(self, store: Store, topic: str, partition: int) -> None:
-        self._store, self._topic, self._partition = store, topic, partition
-        self._folder = compactions_folder(topic, partition)
-        self._number, self._previous = 0, ""
-        for _, data in compactions(store, topic, partition):
-            self._number, self._previous = self._number + 1, digest_of(data)
 
-    def finish(self) -> int:
-        """Complete an interrupted merge, and return the number of files that it replaced."""
-        for listed in list(self._store.list(self._folder)):
-            if listed.key.endswith(".plan") and (data := self._store.get(listed.key)) is not None:
-                merge = read_link(self._store, listed.key, data, Merge)
-                if self._store.get(f"{listed.key.removesuffix('.plan')}.json") is None:
-                    self._write(merge)
-                self._clear(listed.key, merge)
-                return len(merge.replaced)
-        return 0
+def _write(store: Store, chain: Partition, merge: Merge) -> None:
+    """Write the merged file, and add the merge to the chain."""
+    table = _joined([_read(store, file) for file in merge.replaced])
+    data = encoded(table)
+    store.put(merge.into, data)
+    compaction = Compaction(
+        topic=chain.topic,
+        partition=chain.partition,
+        number=chain.merges,
+        into=file_of(merge.into, data, table.num_rows),
+        replaced=merge.replaced,
+        previous=chain.merge_sha256,
+    )
+    content, key = encode(compaction), _next_key(chain, "json")
+    if not store.create(key, content) and store.get(key) != content:
+        raise StoreError(f"{store.where}/{key}: another compaction wrote it; run this again")
+    chain.add_merge(compaction, digest_of(content))
 
-    def present(self, manifests: Sequence[Manifest]) -> dict[str, File]:
-        """Return the files that currently contain the partition's rows."""
-        found = {file.name: file for manifest in manifests for file in manifest.files}
-        for key, data in compactions(self._store, self._topic, self._partition):
-            compaction = read_link(self._store, key, data, Compaction)
-            for file in compaction.replaced:
-                found.pop(file.name, None)
-            found[compaction.into.name] = compaction.into
-        return found
 
-    def merge(self, files: Sequence[File]) -> None:
-        """Merge several files into one."""
-        first = files[0].name.removesuffix(".parquet").split(".", 1)[0]
-        merge = Merge(f"{first}.c{self._number:08d}.parquet", tuple(files))
-        plan_key = f"{self._folder}{self._number:020d}.plan"
-        if not self._store.create(plan_key, encode(merge)):
-            raise StoreError(
-                f"{self._store.where}/{plan_key}: another compaction is running; run this again when it has ended"
-            )
-        self._write(merge)
-        self._clear(plan_key, merge)
+def _read(store: Store, file: File) -> pa.Table:
+    data = store.get(file.name)
+    if data is None or digest_of(data) != file.sha256:
+        what = "is missing" if data is None else "is damaged"
+        raise StoreError(f"{store.where}/{file.name}: {what}; run `quorum ops lake verify`")
+    return pq.read_table(pa.BufferReader(data))
 
-    def _write(self, merge: Merge) -> None:
-        table = _joined([self._read(file) for file in merge.replaced])
-        data = encoded(table)
-        self._store.put(merge.into, data)
-        compaction = Compaction(
-            topic=self._topic,
-            partition=self._partition,
-            number=self._number,
-            into=file_of(merge.into, data, table.num_rows),
-            replaced=merge.replaced,
-            previous=self._previous,
-        )
-        content, key = encode(compaction), f"{self._folder}{self._number:020d}.json"
-        if not self._store.create(key, content) and self._store.get(key) != content:
-            raise StoreError(f"{self._store.where}/{key}: another compaction wrote it; run this again")
-        self._number, self._previous = self._number + 1, digest_of(content)
 
-    def _read(self, file: File) -> pa.Table:
-        data = self._store.get(file.name)
-        if data is None or digest_of(data) != file.sha256:
-            what = "is missing" if data is None else "is damaged"
-            raise StoreError(f"{self._store.where}/{file.name}: {what}; run `quorum ops lake verify`")
-        return pq.read_table(pa.BufferReader(data))
-
-    def _clear(self, plan_key: str, merge: Merge) -> None:
-        for file in merge.replaced:
-            self._store.delete(file.name)
-        self._store.delete(plan_key)
+def _clear(store: Store, chain: Partition, plan_key: str, merge: Merge) -> None:
+    """Delete a plan and those of its files that the chain does not need. A rival's merge may have taken its number."""
+    for name in merge.names:
+        if name not in chain.files:
+            store.delete(name)
+    store.delete(plan_key)
 
 
 def _joined(tables: Sequence[pa.Table]) -> pa.Table:

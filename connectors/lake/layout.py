@@ -53,6 +53,11 @@ def chain_folder(topic: str, partition: int) -> str:
     return f"manifests/{topic}/{partition:04d}/"
 
 
+def compactions_folder(topic: str, partition: int) -> str:
+    """Return the folder of a partition's merges."""
+    return f"{chain_folder(topic, partition)}compactions/"
+
+
 def hour_folder(hour: int) -> str:
     """Return the folder of an hour, given in hours since 1970 UTC."""
     at = np.datetime64(hour, "h").item()

@@ -62,6 +62,11 @@ class Merge(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     into: str
     replaced: tuple[File, ...]
 
+    @property
+    def names(self) -> list[str]:
+        """Keys of all its files. Until the merge is complete, each may or may not exist."""
+        return [self.into, *(file.name for file in self.replaced)]
+
 
 class Plan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """End of the segment in progress."""

@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from hashlib import sha256
 
 from quorum.connectors.lake.chains import Fault, Link, Partition, partitions_of, read_settled
-from quorum.connectors.lake.compact import moved
 from quorum.connectors.lake.journal import TOPIC as JOURNAL
 from quorum.connectors.lake.kept import table_sha256s
 from quorum.connectors.lake.links import File
@@ -110,7 +109,7 @@ def _check_listing(store: Store, chains: Sequence[Partition], stored: Sequence[s
     known_files: set[str] = set()
     planned: dict[tuple[str, int], set[int]] = defaultdict(set)
     for chain in chains:
-        known_files |= chain.files.keys() | chain.spare
+        known_files.update(chain.files, *(merge.names for merge in chain.planned_merges.values()))
         planned[chain.topic, chain.partition] |= chain.planned
     for name in stored:
         if name in known_files:
@@ -130,31 +129,29 @@ def _check_files(
     progress: Callable[[int, int], None],
     faults: list[Fault],
 ) -> None:
-    files = [(chain, *each) for chain in chains for each in chain.files.values()]
-    total, done = sum(file.bytes for _, file, _ in files), 0
-    checked = pool.map(lambda each: _file_fault(store, *each), files)
-    for (_, file, _), found in zip(files, checked, strict=True):
-        faults += [found] if found else []
+    files = [each for chain in chains for each in chain.files.values()]
+    total, done = sum(file.bytes for file, _ in files), 0
+    faulty: dict[str, Fault] = {}
+    for (file, _), found in zip(files, pool.map(lambda each: _file_fault(store, *each), files), strict=True):
+        if found:
+            faulty[file.name] = found
         done += file.bytes
         progress(done, total)
+    for chain in chains:
+        if names := faulty.keys() & chain.files.keys():
+            merged_since = read_settled(store, chain.topic, chain.partition, []).moved.keys() - chain.moved.keys()
+            faults += [faulty[name] for name in names - merged_since]
 
 
-def _file_fault(store: Store, chain: Partition, file: File, segment: str) -> Fault | None:
+def _file_fault(store: Store, file: File, segment: str) -> Fault | None:
     data = store.get(file.name)
     if data is None:
-        return None if _merged_since(store, chain, file) else Fault(segment, f"{file.name} is missing")
+        return Fault(segment, f"{file.name} is missing")
     if len(data) != file.bytes:
         return Fault(segment, f"{file.name} has {len(data):,} bytes, not {file.bytes:,}")
     if sha256(data).hexdigest() != file.sha256:
         return Fault(segment, f"{file.name} was changed: its SHA-256 differs")
     return None
-
-
-def _merged_since(store: Store, chain: Partition, file: File) -> bool:
-    try:
-        return file.name in moved(store, chain.topic, chain.partition)
-    except StoreError:  # a damaged merge, which is already reported with its chain
-        return False
 
 
 def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:

@@ -136,7 +136,7 @@ def in_lake(store: Store, topic: str, partition: int) -> list[KafkaRecord]:
     for manifest in manifests_of(store, topic, partition):
         assert end in (None, manifest.first), "segments join"
         end = manifest.next
-        records = list(records_of(store, manifest))
+        records = list(records_of(store, manifest, {}))
         assert len(records) == manifest.rows
         assert all(manifest.first <= each.offset < manifest.next for each in records)
         found += records

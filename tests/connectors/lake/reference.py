@@ -6,7 +6,7 @@ import struct
 from collections.abc import Iterable, Mapping
 from hashlib import sha256
 
-from quorum.connectors.lake import compact
+from quorum.connectors.lake.chains import read_settled
 from quorum.connectors.lake.kept import KafkaRecord
 from quorum.connectors.lake.layout import raw_records
 from quorum.connectors.lake.links import Manifest
@@ -16,7 +16,7 @@ from quorum.connectors.store.protocol import Store
 
 def records_of(store: Store, manifest: Manifest, moved: Mapping[str, str] | None = None) -> list[KafkaRecord]:
     if moved is None:
-        moved = compact.moved(store, manifest.topic, manifest.partition)
+        moved = read_settled(store, manifest.topic, manifest.partition, []).moved
     return raw_records(read_table(store, [manifest], moved))
 
 

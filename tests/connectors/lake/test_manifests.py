@@ -10,9 +10,12 @@ import pytest
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.layout import compactions_folder
+from quorum.connectors.lake.links import Merge
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
+from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 from tests.connectors.lake.lakes import Crash, Dying, fill, segments, small_lake
 from tests.connectors.lake.reference import records_of
@@ -70,13 +73,13 @@ def test_a_crash_during_compaction_loses_no_records(tmp_path: Path, after: bool)
         dying = Dying(root, changes, after=after)
         manifests = [link.manifest for link in read_partition(dying, "ticks", 0).links]
         try:
-            compact(dying, "ticks", 0, manifests, FAR_NS)
+            compact(dying, "ticks", 0, FAR_NS)
         except Crash:
             assert not verify(FolderStore(root), deep=True).faults, changes
         else:
             break
         store = FolderStore(root)
-        compact(store, "ticks", 0, manifests, FAR_NS)
+        compact(store, "ticks", 0, FAR_NS)
         assert not verify(store, deep=True).faults, changes
         records = [record for _, _, some in TICKS for record in some]
         assert [record for manifest in manifests for record in records_of(store, manifest)] == records
@@ -88,9 +91,8 @@ def test_compaction_leaves_one_file_per_hour_kind_and_partition(tmp_path: Path) 
     store = small_lake(tmp_path)
     before = verify(store)
     for topic, partition in (("ticks", 0), ("ticks", 3), ("control", 0), ("journal", 1)):
-        manifests = [link.manifest for link in read_partition(store, topic, partition).links]
-        compact(store, topic, partition, manifests, FAR_NS)
-        assert compact(store, topic, partition, manifests, FAR_NS).files == 0
+        compact(store, topic, partition, FAR_NS)
+        assert compact(store, topic, partition, FAR_NS).files == 0
     report = verify(store, deep=True)
     assert not report.faults
     assert report.files < before.files
@@ -98,20 +100,31 @@ def test_compaction_leaves_one_file_per_hour_kind_and_partition(tmp_path: Path) 
     assert len(names) == len(set(names)) == report.files
 
 
+def test_the_plan_of_a_compaction_that_lost_a_race_deletes_no_records(tmp_path: Path) -> None:
+    store = FolderStore(tmp_path)
+    fill(store, "ticks", 0, TICKS)
+    assert compact(store, "ticks", 0, FAR_NS).merges
+    needed = tuple(file for file, _ in read_partition(store, "ticks", 0).files.values())
+    lost = Merge("raw/ticks/lost.parquet", needed)
+    store.put(lost.into, b"written before the rival's merge was noticed")
+    store.put(f"{compactions_folder('ticks', 0)}{0:020d}.plan", encode(lost))
+    compact(store, "ticks", 0, FAR_NS)
+    assert not verify(store, deep=True).faults
+    assert not read_partition(store, "ticks", 0).planned_merges
+
+
 def test_a_compacted_partition_can_grow_and_be_compacted_again(tmp_path: Path) -> None:
     store = FolderStore(tmp_path)
     for some in (TICKS[:2], TICKS[2:]):
         fill(store, "ticks", 0, some)
-        manifests = [link.manifest for link in read_partition(store, "ticks", 0).links]
-        assert compact(store, "ticks", 0, manifests, FAR_NS).merges
+        assert compact(store, "ticks", 0, FAR_NS).merges
     assert not verify(store, deep=True).faults
 
 
 @pytest.mark.slow
 def test_compaction_skips_unfinished_hours(tmp_path: Path) -> None:
     store = small_lake(tmp_path)
-    manifests = [link.manifest for link in read_partition(store, "ticks", 0).links]
-    assert compact(store, "ticks", 0, manifests, 0).files == 0
+    assert compact(store, "ticks", 0, 0).files == 0
 
 
 def test_a_second_archiver_cannot_commit_conflicting_segments(tmp_path: Path) -> None:

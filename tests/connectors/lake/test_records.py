@@ -88,7 +88,7 @@ def test_segments_that_are_read_together_keep_their_own_records(
     store, written = store_in(tmp_path), segments(topic, 7)
     fill(store, topic, 0, written)
     manifests = [link.manifest for link in read_partition(store, topic, 0).links]
-    compact(store, topic, 0, manifests, compacted_before_ns)
+    compact(store, topic, 0, compacted_before_ns)
     batches = list(segments_of(store, manifests, read_partition(store, topic, 0).moved))
     assert [len(batch) for batch in batches] == [3, 3, 1]
     assert [(each.first, each.next, found) for batch in batches for each, found in batch] == written

@@ -109,8 +109,7 @@ def test_verify_names_the_segment_of_every_random_tampering(lake: Path, tmp_path
     store = FolderStore(source)
     if compacted:
         for topic, partition in partitions_of(store):
-            manifests = [link.manifest for link in read_partition(store, topic, partition).links]
-            compact(store, topic, partition, manifests, 2**62)
+            compact(store, topic, partition, 2**62)
     assert not verify(store, deep=True).faults
     keys = [listed.key for listed in everything(store)]
     original = {key: store.get(key) or b"" for key in keys}
@@ -174,8 +173,7 @@ def test_verify_finds_no_faults_during_writes_and_compaction(tmp_path: Path) -> 
     def work() -> None:
         for lo in range(1, count, count // 3):
             fill(store, "ticks", 0, found[lo : lo + count // 3])
-            manifests = [link.manifest for link in read_partition(store, "ticks", 0).links]
-            compact(store, "ticks", 0, manifests, 2**62)
+            compact(store, "ticks", 0, 2**62)
 
     thread = threading.Thread(target=work)
     thread.start()

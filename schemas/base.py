@@ -18,6 +18,7 @@ from quorum.schemas.fields import Count, Label, Name, PositiveInt, Time
 NS_PER_MS = 1_000_000
 NS_PER_S = 1_000_000_000
 NS_PER_MIN = 60 * NS_PER_S
+NS_PER_HOUR = 60 * NS_PER_MIN
 NS_PER_DAY = 86_400 * NS_PER_S
 MARKET = "market"
 """Key of a text or a series that concerns every instrument."""

@@ -113,7 +113,7 @@ def live(
     if feeds:
         service.feed_books(running, None if feeds == "implied" else Path(feeds), moving.source if moving else None)
     begin = partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
-    steps = [begin, service.add_page("127.0.0.1", None)] if serve else [begin]
+    steps = [begin, service.add_page(None)] if serve else [begin]
     service.acts_as.append("operator")
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
     service.run(roles, start, *steps, processes=processes, books=running)

@@ -109,7 +109,7 @@ def _trade(
 
     decided = event_log.store.last(PROGRESS) if is_owned else None
     book, terminal = start.book, Terminal(event_log.store.event(decided).seq if decided else 0)
-    announce = process.add_page("127.0.0.1", port, show=terminal.show)
+    announce = process.add_page(port, show=terminal.show)
     with process.serving() as stopping, nullcontext() if is_owned else event_log.store.owned():
         worker = Worker(event_log, process.registry, process.health, clock)
         with worker.deciding(stopping):

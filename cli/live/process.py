@@ -23,7 +23,7 @@ from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.monitoring import logs
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.pages import serve
+from quorum.streams.monitoring.pages import LOCAL, serve
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
@@ -147,10 +147,8 @@ class Process:
         fastest = min(books, key=lambda book: book.features.bar_s)
         return self.opened.enter_context(playing_market(fastest, instruments, prices))
 
-    def add_page(
-        self, host: str, port: int | None, urls: Sequence[str] = (), show: Callable[[Sources], None] = lambda _: None
-    ) -> Callable[[], None]:
-        """Add the web UI and the API, and return a function that prints their link.
+    def add_page(self, port: int | None, show: Callable[[Sources], None] = lambda _: None) -> Callable[[], None]:
+        """Add the web UI and the API on this machine, and return a function that prints their link.
 
         Without a port, they take the usual one, or else a free one. Raises QuorumError if the address cannot be used.
         """
@@ -159,16 +157,16 @@ class Process:
         from quorum.cli.options import SERVE_PORT
         from quorum.cli.serve import access_of, announce
 
-        access = access_of(host, urls)
+        access = access_of(LOCAL, ())
         try:
-            listener = listen(host, SERVE_PORT if port is None else port)
+            listener = listen(LOCAL, SERVE_PORT if port is None else port)
         except QuorumError:
             if port is not None:
                 raise
-            listener = listen(host, 0)
+            listener = listen(LOCAL, 0)
         self.opened.enter_context(listener)
         self.parts["page"] = lambda: Page(self.event_log, access, listener, show)
-        return lambda: announce(access, host, listener.getsockname()[1])
+        return lambda: announce(access, LOCAL, listener.getsockname()[1])
 
 
 def keys_of(books: Sequence[Book]) -> list[str]:

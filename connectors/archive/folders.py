@@ -19,10 +19,8 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from quorum.connectors.store.protocol import FolderStore, Store, put_all
-from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 
-NS_PER_HOUR = 60 * NS_PER_MIN
 REPEATED = ("key", "interval_ns", "side", "author", "source")
 """Columns with few distinct values, stored with a dictionary."""
 REPEATED_SHARE = 0.25

@@ -108,7 +108,6 @@ class MiniLM:
         self._tokenizer = Tokenizer.from_file(str(tokenizer))
         self._tokenizer.enable_truncation(MAX_TOKENS)
         self.vocabulary: dict[str, int] = json.loads(tokenizer.read_bytes())["model"]["vocab"]
-        self.size_bytes = weights.stat().st_size
 
     def ids(self, text: str) -> list[int]:
         """Return the tokens of a text, with the marks of its start and end and without padding."""

@@ -14,11 +14,11 @@ from msgspec import Raw, Struct
 
 from quorum.connectors.archive.tidy import address_id
 from quorum.connectors.feeds.http import Failure, HttpFeed
-from quorum.connectors.feeds.protocol import Since, Sink
+from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import NewsApiFeed
 from quorum.connectors.feeds.texts import (
     OVERLAP_NS,
-    RecentIds,
+    REMEMBERED_TEXTS,
     TextPublisher,
     any_of,
     iso,
@@ -84,7 +84,7 @@ class NewsApi(HttpFeed):
             if_denied=f"check the key in {settings.api_key_env}",
             poll_s=settings.poll_s,
         )
-        self._settings, self._published = settings, RecentIds()
+        self._settings, self._published = settings, RecentIds(REMEMBERED_TEXTS)
         self._query = any_of(sorted({word for words in settings.keys.values() for word in words}))
         if len(self._query) > _MAX_QUERY_CHARS:
             found = f"its words make a query of {len(self._query):,} characters, but NewsAPI allows {_MAX_QUERY_CHARS}"

@@ -14,6 +14,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.events.market import BarClosed, FundingSettled, QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
 
+REMEMBERED_IDS = 100_000
+"""Minimum number of recent events among which duplicates are recognized."""
 EVENT_TYPES: dict[str, Any] = {
     "trades": TradeTicked,
     "quotes": QuoteTicked,
@@ -74,3 +76,24 @@ class Feed(Protocol):
         Raises FeedError if the source fails temporarily. The host then waits, at least as long as the error says, and
         calls again with an updated `since`. On cancellation, the feed must close its connections.
         """
+
+
+class RecentIds:
+    """The ids of at least the last `size` events, in bounded memory."""
+
+    def __init__(self, size: int = REMEMBERED_IDS) -> None:
+        self._size = size
+        self._ids: set[str] = set()
+        self._older: set[str] = set()
+
+    def __contains__(self, id_: str) -> bool:
+        return id_ in self._ids or id_ in self._older
+
+    def add(self, id_: str) -> bool:
+        """Add an id, and return whether it is new."""
+        if id_ in self:
+            return False
+        self._ids.add(id_)
+        if len(self._ids) >= self._size:
+            self._older, self._ids = self._ids, set()
+        return True

@@ -20,9 +20,9 @@ from feedparser.encodings import convert_to_utf8
 
 from quorum.connectors.archive.tidy import address_id, content_id, text_hash
 from quorum.connectors.feeds.http import HttpFeed, read_body
-from quorum.connectors.feeds.protocol import Since, Sink
+from quorum.connectors.feeds.protocol import RecentIds, Since, Sink
 from quorum.connectors.feeds.settings import RssFeed
-from quorum.connectors.feeds.texts import RecentIds, TextPublisher, plain_text, text_event
+from quorum.connectors.feeds.texts import REMEMBERED_TEXTS, TextPublisher, plain_text, text_event
 from quorum.connectors.keys import key_for
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.texts import NewsPublished
@@ -53,7 +53,7 @@ class Rss(HttpFeed):
         )
         parts = urlsplit(settings.url)
         self._host, self._place = parts.hostname or "", f"{parts.hostname}{parts.path}"
-        self._settings, self._published = settings, RecentIds()
+        self._settings, self._published = settings, RecentIds(REMEMBERED_TEXTS)
         self._conditions: dict[str, str] = {}
 
     async def poll(self, sink: Sink, since: Since) -> None:

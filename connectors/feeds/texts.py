@@ -28,7 +28,7 @@ OVERLAP_NS = 3_600 * NS_PER_S
 counts as published. Texts are seldom published later than that, and duplicates within the overlap are recognized by
 their ids.
 """
-_REMEMBERED = 20_000
+REMEMBERED_TEXTS = 20_000
 _MAX_HTML_CHARS = 10 * MAX_TEXT_CHARS
 _LINK = re.compile(r"https?://\S+")
 _SPACES = re.compile(r"\s+")
@@ -58,22 +58,6 @@ def any_of(words: Sequence[str]) -> str:
 def _pattern(words: Sequence[str]) -> re.Pattern[str]:
     phrases = (r"\s+".join(map(re.escape, word.split())) for word in words)
     return re.compile(rf"(?<!\w)(?:{'|'.join(phrases)})(?!\w)", re.IGNORECASE)
-
-
-class RecentIds:
-    """Ids that a source has sent recently, to recognize duplicates."""
-
-    def __init__(self) -> None:
-        self._ids: dict[str, None] = {}
-
-    def __contains__(self, id_: str) -> bool:
-        return id_ in self._ids
-
-    def add(self, id_: str) -> None:
-        """Remember an id, and forget the oldest beyond the limit."""
-        self._ids[id_] = None
-        if len(self._ids) > _REMEMBERED:
-            del self._ids[next(iter(self._ids))]
 
 
 class TextPublisher:

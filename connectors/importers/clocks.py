@@ -13,7 +13,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.columns import Ints
-from quorum.connectors.archive.folders import NS_PER_HOUR, TEXT_KINDS
+from quorum.connectors.archive.folders import TEXT_KINDS
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.dates import as_iso
 from quorum.connectors.importers.mapping import CLOCK, Picked
@@ -21,7 +21,7 @@ from quorum.connectors.importers.report import printable
 from quorum.connectors.importers.settings import UntoldError
 from quorum.connectors.importers.values import ZONED, is_numeric, is_text, mostly, sample, times
 from quorum.connectors.importers.vendors import SERVER
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.currencies import is_coin
 from quorum.schemas.errors import ArchiveError
 

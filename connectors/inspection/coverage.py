@@ -11,12 +11,11 @@ import numpy as np
 import numpy.typing as npt
 
 from quorum.connectors.archive.columns import Floats, Ints
-from quorum.connectors.archive.folders import NS_PER_HOUR
 from quorum.connectors.archive.held import Series, archive_files, read_series
 from quorum.connectors.importers.raw import Progress
 from quorum.connectors.importers.report import printable
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_S
 
 CELL_HOURS = (1, 2, 4, 6, 12, 24, 48, 96, 168, 336, 672, 1344, 2688)
 """Possible lengths of a map's cells."""

@@ -16,11 +16,11 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.columns import Floats, Ints
-from quorum.connectors.archive.folders import MARKET_KINDS, NS_PER_HOUR, TEXT_KINDS, by_value
+from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS, by_value
 from quorum.connectors.archive.held import ArchiveFile, archive_files, read_columns
 from quorum.connectors.importers.measures import outliers
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.currencies import is_coin
 
 ROWS = {"bars": 500_000, "trades": 1_000, "quotes": 1_000}

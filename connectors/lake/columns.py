@@ -5,7 +5,7 @@ The columns are those of an archive, so a replay reads a lake like an archive.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import blake2b
 from typing import Any, NamedTuple, TypeAlias
@@ -178,11 +178,10 @@ def _bar_mark(interval_ns: int) -> str:
     return f"bar{interval_ns // NS_PER_S}"
 
 
-def _of_bars(table: pa.Table) -> Rebuilt:
-    return of_events(
-        BarClosed(id=market_id(row["key"], _bar_mark(row["interval_ns"]), row.pop("number")), **row)
-        for row in table.select(SCHEMAS["bars"].names).to_pylist()
-    )
+def bar_events(bars: pa.Table) -> Iterator[BarClosed]:
+    """Yield bars in archive columns as events, with the same ids as a feed's bars of the instrument."""
+    for row in bars.select(SCHEMAS["bars"].names).to_pylist():
+        yield BarClosed(id=market_id(row["key"], _bar_mark(row["interval_ns"]), row.pop("number")), **row)
 
 
 def _flat_columns(kind: str, events: Sequence[Event]) -> EventColumns:
@@ -213,7 +212,7 @@ _FLAT: dict[str, type[Event]] = {
 _MARKET: dict[str, tuple[Callable[[Any], str], Callable[[pa.Table], Rebuilt]]] = {
     "trades": (lambda _: "trade", of_trades),
     "quotes": (lambda _: "quote", of_quotes),
-    "bars": (lambda bar: _bar_mark(bar.interval_ns), _of_bars),
+    "bars": (lambda bar: _bar_mark(bar.interval_ns), lambda bars: of_events(bar_events(bars))),
 }
 _FORMS = {
     kind: Form(kind, with_depth(SCHEMAS[kind]), partial(_market_columns, kind, mark), to_records)

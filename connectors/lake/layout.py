@@ -12,9 +12,9 @@ import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.connectors.archive.folders import NS_PER_HOUR, encoded
+from quorum.connectors.archive.folders import encoded
 from quorum.connectors.lake.kept import KafkaRecord
-from quorum.schemas.base import NS_PER_MS
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_MS
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS
 
 REFUSED = "_refused"

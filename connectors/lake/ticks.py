@@ -16,7 +16,7 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.columns import Mask, faults
+from quorum.connectors.archive.columns import Floats, Ints, Mask, faults
 from quorum.connectors.archive.folders import SCHEMAS, with_depth
 from quorum.connectors.lake.kept import packed
 from quorum.connectors.lake.layout import RECORD_COLUMNS
@@ -28,8 +28,6 @@ from quorum.schemas.wire import headers_of
 
 Function = TypeVar("Function", bound=Callable[..., object])
 Bytes = npt.NDArray[np.uint8]
-Ints = npt.NDArray[np.int64]
-Floats = npt.NDArray[np.float64]
 Binary = tuple[Bytes, npt.NDArray[np.int32]]
 """An Arrow array of binary values: their bytes, and where each begins."""
 

@@ -14,12 +14,11 @@ from decimal import Decimal
 from itertools import product
 from typing import Literal, NamedTuple, Protocol
 
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.verdicts import NOTHING, ModelCallEnded, ModelCallStarted
 
-NS_PER_HOUR = 60 * NS_PER_MIN
 _WINDOWS_NS: dict[Span, int] = {"call": 0, "hour": NS_PER_HOUR, "day": NS_PER_DAY, "run": 0}
 """Time after which a cap starts anew; 0 if it never does."""
 ALERT_SHARE = Decimal("0.8")

@@ -6,7 +6,6 @@ end. Bars therefore depend only on the trades, not on who builds them or when, a
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from math import fsum
 from typing import NamedTuple
 
@@ -15,9 +14,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from quorum.connectors.archive.folders import NS_PER_HOUR, SCHEMAS
-from quorum.schemas.base import NS_PER_MIN, NS_PER_S, market_id
-from quorum.schemas.events.market import BarClosed
+from quorum.connectors.archive.folders import SCHEMAS
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 
 INTERVALS: dict[str, int] = {"1m": NS_PER_MIN, "5m": 5 * NS_PER_MIN, "1h": NS_PER_HOUR}
 """Length in ns by name."""
@@ -81,10 +79,3 @@ def is_late(
     """Return for each trade whether it was observed too late for its bar."""
     waits_until = occurred_at - occurred_at % interval_ns + interval_ns + LATENESS_NS
     return observed_at >= waits_until
-
-
-def bar_events(bars: pa.Table) -> Iterator[BarClosed]:
-    """Yield bars in archive columns as events, with the same ids as a feed's bars of the instrument."""
-    for row in bars.to_pylist():
-        number, interval_ns = row.pop("number"), row["interval_ns"]
-        yield BarClosed(id=market_id(row["key"], f"bar{interval_ns // NS_PER_S}", number), **row)

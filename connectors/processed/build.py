@@ -18,12 +18,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import NS_PER_HOUR, SCHEMAS, encoded
+from quorum.connectors.archive.folders import SCHEMAS, encoded
 from quorum.connectors.lake.layout import hour_folder, kind_of_file
 from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, TRADE_COLUMNS, bars_of, is_late
 from quorum.connectors.processed.sentiment import SCHEMA, TEXT_COLUMNS, article_text, sentiment_of
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.errors import StoreError
 
 HOURS = 24

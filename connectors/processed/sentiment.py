@@ -15,11 +15,10 @@ from typing import Any, NamedTuple
 
 import pyarrow as pa
 
-from quorum.connectors.archive.folders import NS_PER_HOUR
 from quorum.connectors.processed.bars import LATENESS_NS
 from quorum.connectors.voters.finance.model import FINANCE
 from quorum.connectors.voters.lexicons import TEXTBLOB, VADER, TextVoter, steady
-from quorum.schemas.base import NS_PER_S, market_id
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_S, market_id
 from quorum.schemas.events.texts import NewsPublished, SentimentMeasured, TweetPosted
 from quorum.schemas.fields import MAX_ITEMS
 

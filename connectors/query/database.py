@@ -18,15 +18,14 @@ import pyarrow.compute as pc
 import pyarrow.dataset as ds
 from pyarrow import fs
 
-from quorum.connectors.archive.folders import NS_PER_HOUR
 from quorum.connectors.files.plain import check_plain
 from quorum.connectors.lake.columns import kind_of
 from quorum.connectors.lake.layout import kind_of_file
 from quorum.connectors.query.tables import DAILY, FOLDER_TYPES, HOURLY, TABLES, Table, sql_name
-from quorum.connectors.query.views import FILES, MACROS, lake_views, run_views, view_name
+from quorum.connectors.query.views import FILES, MACROS, lake_views, run_views, sql_literal, view_name
 from quorum.connectors.store.protocol import FolderStore, Store
 from quorum.connectors.store.ranges import RangedFile
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
 from quorum.schemas.topics import TOPICS, TOPICS_OF
 
@@ -169,7 +168,7 @@ def _sandbox(readable: list[Path]) -> duckdb.DuckDBPyConnection:
     for macro in MACROS:
         database.execute(macro)
     if readable:
-        listed = ", ".join(_quoted(str(path)) for path in readable)
+        listed = ", ".join(sql_literal(str(path)) for path in readable)
         database.execute(f"SET allowed_paths = [{listed}]")
     for setting in _SANDBOX_SETTINGS:
         database.execute(setting)
@@ -177,11 +176,7 @@ def _sandbox(readable: list[Path]) -> duckdb.DuckDBPyConnection:
 
 
 def _lines(path: Path) -> str:
-    return f"SELECT json AS event FROM read_json_objects({_quoted(str(path))}, format = 'newline_delimited')"  # noqa: S608 - quoted
-
-
-def _quoted(text: str) -> str:
-    return "'" + text.replace("'", "''") + "'"
+    return f"SELECT json AS event FROM read_json_objects({sql_literal(str(path))}, format = 'newline_delimited')"  # noqa: S608 - quoted
 
 
 def dataset(store: Store, table: Table) -> ds.Dataset:

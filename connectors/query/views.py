@@ -133,7 +133,7 @@ def _value(field: inspect.Field, parent: str = "$") -> str:
         value = f"from_json({json_value}, '{_shape(kind.item_type)}')"  # a cast would require every field
     if field.required or field.default in (None, msgspec.NODEFAULT):
         return value
-    return f"coalesce({value}, {_literal(field.default)})"
+    return f"coalesce({value}, {sql_literal(field.default)})"
 
 
 def _shape(record: inspect.Type) -> str:
@@ -147,7 +147,8 @@ def _members(record: inspect.StructType) -> dict[str, str]:
     return tag | {field.name: _sql_type(field.type) for field in record.fields}
 
 
-def _literal(value: object) -> str:
+def sql_literal(value: object) -> str:
+    """Return a text, a number, a truth value or an empty tuple as SQL."""
     if isinstance(value, str):
         return "'" + value.replace("'", "''") + "'"
     if isinstance(value, tuple):

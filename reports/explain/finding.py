@@ -97,11 +97,12 @@ class LakeFinder:
 
     def find(self, marks: Marks, span: Span | None, *types: type[E]) -> Iterator[E]:
         from quorum.connectors.query.database import lake_database  # noqa: PLC0415 - DuckDB is slow to load
+        from quorum.connectors.query.views import sql_literal  # noqa: PLC0415
 
         if issubclass(types[0], (TweetPosted, NewsPublished)):
             return
         topic = TOPIC_OF[types[0]].replace("-", "_")
-        held = " OR ".join(f"contains(event::VARCHAR, {_quoted(mark)})" for mark in marks)
+        held = " OR ".join(f"contains(event::VARCHAR, {sql_literal(mark.decode())})" for mark in marks)
         when = f" AND observed_at BETWEEN {span.lo:d} AND {span.hi:d}" if span else ""
         query = f"SELECT event::VARCHAR FROM {topic} WHERE ({held}){when} ORDER BY observed_at, id"  # noqa: S608 - quoted
         with lake_database(self._store, query) as database:
@@ -112,10 +113,6 @@ class LakeFinder:
                     raise StoreError(f"{self.where}: an event of {topic} is damaged: {error}") from None
                 if isinstance(event, types):
                     yield event
-
-
-def _quoted(mark: bytes) -> str:
-    return "'" + mark.decode().replace("'", "''") + "'"
 
 
 class CombinedFinder:

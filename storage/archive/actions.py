@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR
-from quorum.connectors.archive.folders import MARKET_KINDS, NS_PER_HOUR
+from quorum.connectors.archive.folders import MARKET_KINDS
 from quorum.connectors.archive.shared import shared_file
 from quorum.connectors.importers.actions import action_id, at_local_midnight, is_clear, order_of, shows_split
 from quorum.connectors.importers.report import Report, utc
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken

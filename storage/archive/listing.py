@@ -9,9 +9,8 @@ from datetime import UTC, datetime
 from functools import lru_cache
 from typing import TypeAlias
 
-from quorum.connectors.archive.folders import NS_PER_HOUR
 from quorum.connectors.store.protocol import FolderStore, Listed, Store
-from quorum.schemas.base import NS_PER_DAY, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 
 Times: TypeAlias = tuple[int, int]

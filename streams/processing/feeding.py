@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine, Mapping, Sequence
 from logging import getLogger
 from typing import Any
 
-from quorum.connectors.feeds.protocol import Feed, Newest, Stream
+from quorum.connectors.feeds.protocol import Feed, Newest, RecentIds, Stream
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.checks import check
 from quorum.schemas.errors import FeedError, LogError, RefusedError
@@ -22,8 +22,6 @@ from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.supervision import Part, Turns, until_stopped
 
-REMEMBERED_IDS = 100_000
-"""Minimum number of recent events among which duplicates are recognized."""
 POLL_S = 0.2
 """Interval at which the host checks the clock, the log's answers and the stop signal."""
 QUEUE_FULL_S = 5.0
@@ -32,24 +30,6 @@ LOG_EVERY_NS = 10 * NS_PER_S
 """Minimum interval between log messages with the same reason for a refusal. Every refusal is counted."""
 MAX_REASONS = 1_000
 log = getLogger("quorum.feed")
-
-
-class RecentIds:
-    """The ids of at least the last `size` events, in bounded memory."""
-
-    def __init__(self, size: int = REMEMBERED_IDS) -> None:
-        self._size = size
-        self._ids: set[str] = set()
-        self._older: set[str] = set()
-
-    def add(self, id_: str) -> bool:
-        """Add an id, and return whether it is new."""
-        if id_ in self._ids or id_ in self._older:
-            return False
-        self._ids.add(id_)
-        if len(self._ids) >= self._size:
-            self._older, self._ids = self._ids, set()
-        return True
 
 
 class HostSink:

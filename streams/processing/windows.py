@@ -16,7 +16,8 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 
-from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, bar_events, bars_of
+from quorum.connectors.lake.columns import bar_events
+from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, bars_of
 from quorum.connectors.processed.sentiment import INTERVAL_NS, TEXT_COLUMNS, Row, sentiment_of, text_row
 from quorum.schemas.base import Event
 from quorum.schemas.events.market import TradeTicked

@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.folders import NS_PER_HOUR, write
+from quorum.connectors.archive.folders import write
 from quorum.connectors.inspection.coverage import CELL_HOURS, Covered, cells, coverage, rows_in, series_name, shares
 from quorum.connectors.store.protocol import FolderStore
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN
 from tests.replay.archives import BTC, DAY, archive, bar, table, trade, tweet
 
 

@@ -10,8 +10,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from quorum.connectors.archive.folders import NS_PER_HOUR, write
-from quorum.schemas.base import NS_PER_MIN
+from quorum.connectors.archive.folders import write
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive import files as files_module
 from quorum.storage.archive.rowgroups import RowFilter, groups, zones

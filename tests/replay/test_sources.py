@@ -13,8 +13,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
-from quorum.connectors.archive.folders import NS_PER_HOUR, SCHEMAS, write
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S
+from quorum.connectors.archive.folders import SCHEMAS, write
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.sources import Archive, open_archive
 from tests.replay.archives import (

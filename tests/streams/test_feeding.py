@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from quorum.connectors.feeds.protocol import Newest, Since, Sink, Stream
+from quorum.connectors.feeds.protocol import Newest, RecentIds, Since, Sink, Stream
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.errors import FeedError, LogError
 from quorum.schemas.events.market import TradeTicked
@@ -19,7 +19,7 @@ from quorum.streams.kafka.settings import Kafka
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from quorum.streams.monitoring.metrics import FeedMeter
-from quorum.streams.processing.feeding import FeedHost, HostSink, RecentIds
+from quorum.streams.processing.feeding import FeedHost, HostSink
 from tests.patience import is_reached
 
 T0 = 1_704_189_600 * NS_PER_S

@@ -3,11 +3,10 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.archive.folders import NS_PER_HOUR
 from quorum.connectors.backfill.run import portions
 from quorum.connectors.importers.report import utc
 from quorum.connectors.store.ranges import merged, missing_ranges
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 
 SPAN = st.tuples(st.integers(0, 60), st.integers(1, 30)).map(lambda each: (each[0], sum(each)))
 

@@ -11,8 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorum.connectors.models.budget import NS_PER_HOUR, CapAlert, CappedBudget, Hold, OverBudgetError
-from quorum.schemas.base import NS_PER_DAY
+from quorum.connectors.models.budget import CapAlert, CappedBudget, Hold, OverBudgetError
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings, Caps
 from quorum.schemas.events.verdicts import ModelCallEnded, ModelCallStarted
 

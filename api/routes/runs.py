@@ -17,7 +17,7 @@ from quorum.replay.difference.changes import PARAMETER
 from quorum.reports.measures.metrics import METRICS
 from quorum.reports.pages.compare import Finished, input_digests, setting_pairs, unanswered
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.errors import NotFoundError
+from quorum.schemas.errors import ArchiveError, NotFoundError
 from quorum.storage.rundir import RunDir
 from quorum.storage.study import Study
 
@@ -85,8 +85,10 @@ def overlay(sources: Served, run: Annotated[list[str], Query(min_length=1, max_l
 @lru_cache(maxsize=MAX_RUNS)
 def _curve(folder: Path, _written_at: int) -> _Curve:
     run, (times, equity) = Finished.read(folder), RunDir(folder).curve("equity")
+    if run.summary.start_equity <= 0:
+        raise ArchiveError(f"{folder}: its summary states no starting equity, so it has no returns; replay its book")
     kept = [*range(0, len(times), len(times) // (10 * MAX_POINTS) + 1), -1]
-    growth = equity[kept] * (100 / (run.summary.start_equity or np.nan)) - 100
+    growth = equity[kept] * (100 / run.summary.start_equity) - 100
     return _Curve(run, times[kept] // NS_PER_S, growth.round(4))
 
 

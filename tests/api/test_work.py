@@ -227,6 +227,13 @@ def test_money_needs_its_scope_and_stays_within_the_amount(desk: Desk) -> None:
         assert coverage["over_budget"] > 0
 
 
+def test_a_run_that_claims_to_start_without_equity_is_refused_and_not_drawn_empty(desk: Desk) -> None:
+    run, path = desk.ended(desk.start(name="zero")).result, desk.root / "runs/zero/summary.json"
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"start_equity": 0}))
+    answer = desk.client.get("/api/v1/overlay", params={"run": run})
+    assert (answer.status_code, "no starting equity" in answer.text) == (400, True)
+
+
 def test_a_book_cannot_shadow_a_listed_model(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OPENAI_API_KEY", "secret")
     for id in ("gpt-5-mini", "gpt-4.1"):

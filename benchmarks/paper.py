@@ -202,7 +202,13 @@ def busy_book(folder: Path, url: str, *, is_real: bool) -> list[str]:
         risk={"order_quantity": "0.01"},
         accounts={"binance": {"exchange": "binance", **dict.fromkeys(limits, 10_000)}} if is_real else {},
     )
-    feed = {"kind": "exchange", "exchange": "binance", "symbols": SYMBOLS, "tell": ["bars", "quotes"], "interval": "1s"}
+    feed = {
+        "kind": "exchange",
+        "exchange": "binance",
+        "symbols": SYMBOLS,
+        "publish": ["bars", "quotes"],
+        "interval": "1s",
+    }
     polled = {"transport": "rest", "poll_s": 0.2, "urls": {"https://api.binance.com": url}}
     spot = {"options": {"fetchMarkets": {"types": ["spot"]}}}
     feeds = written(folder / "feeds.yaml", feeds={"binance": feed | polled | spot})

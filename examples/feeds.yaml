@@ -4,7 +4,7 @@ feeds:
     kind: exchange
     exchange: binance
     symbols: [BTC/USDT, ETH/USDT]
-    tell: [trades, quotes]
+    publish: [trades, quotes]
     options: {fetchMarkets: {types: [spot]}}
 
   kraken:
@@ -17,7 +17,7 @@ feeds:
     kind: exchange
     exchange: coinbase
     symbols: [BTC/USD]
-    tell: [bars]
+    publish: [bars]
     interval: 1m
     transport: rest
 
@@ -46,7 +46,7 @@ feeds:
   lines:
     kind: files
     path: runs/news
-    tell: news
+    publish: news
     key: BTC
 
   hook:

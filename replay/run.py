@@ -196,7 +196,7 @@ def run_facts(engine: Backtest, gateway: ReplayGateway, source: Archive) -> dict
         **({"ended_series": ended} if (ended := dict(engine.ended_series())) else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),
-        "doubles_dropped": source.dropped,
+        "duplicates_dropped": source.dropped,
         **({"refused": dict(sorted(refused.items()))} if refused else {}),
         **({"has_session": True} if source.has_session else {}),
         **({"unmodeled": source.unmodeled} if source.unmodeled else {}),

@@ -319,8 +319,8 @@ def _propose(strategy: Strategy, k: int, cause: Event, weight: float, size: Size
     if vote := strategy.state.weights.vote:
         terms |= {"consensus": vote.id, "conviction": vote.confidence}
         said = {each.model: each.weights for each in vote.votes if each.weights is not None and key not in each.keeps}
-        wishes = (f"{model} {100 * weights.get(key, 0.0):.4g} %" for model, weights in said.items())
-        reason = f"{reason} ({', '.join(wishes) or 'all abstain'})"[:MAX_NOTE_CHARS]
+        answers = (f"{model} {100 * weights.get(key, 0.0):.4g} %" for model, weights in said.items())
+        reason = f"{reason} ({', '.join(answers) or 'all abstain'})"[:MAX_NOTE_CHARS]
     return close_gap(strategy, k, cause, reason, Size(size.side, size.quantity, terms))
 
 

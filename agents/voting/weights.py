@@ -34,8 +34,8 @@ def agreed(held: Weights, answers: Sequence[Weights], agree: int) -> dict[str, f
     return {key: weight + (wanted[key] - weight) * (room / needed) for key, weight in reduced.items()}
 
 
-def _moved(now: float, wishes: Sequence[float], agree: int) -> float:
-    ranked = sorted(wishes)
+def _moved(now: float, weights: Sequence[float], agree: int) -> float:
+    ranked = sorted(weights)
     return min(max(now, ranked[-agree]), ranked[agree - 1])
 
 

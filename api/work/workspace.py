@@ -18,7 +18,7 @@ from typing import Any
 
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.plain import is_inside
-from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
 from quorum.connectors.files.trust import is_trusted
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.connectors.voters import VOTERS
@@ -145,7 +145,7 @@ class Workspace:
 def _book_in(path: Path, _version: int) -> dict[str, Any] | None:
     try:
         data = read_yaml(path) if path.is_file() else None
-    except UnfitFileError:
+    except InvalidFileError:
         return {}
     return {"models": data.get("models")} if isinstance(data, dict) and "instruments" in data else None
 

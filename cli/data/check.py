@@ -76,7 +76,7 @@ def check(
 
 
 def _read(archive: str, what: str, read: Callable[..., Any]) -> Any:  # noqa: ANN401 - the result of `read`
-    from quorum.connectors.archive.held import archive_files
+    from quorum.connectors.archive.listing import archive_files
     from quorum.connectors.store.opening import open_store
     from quorum.console import fetch_progress
 
@@ -117,7 +117,7 @@ def _problems(found: Found) -> Iterator[str]:
     gaps = [each.gaps for each in found.series if each.gaps] + [each.gaps for each in found.together]
     counts = (
         (sum(each.missing for each in gaps), "missing rows"),
-        (sum(each.doubles for each in found.series), "rows with a duplicate ID"),
+        (sum(each.duplicates for each in found.series), "rows with a duplicate ID"),
         (sum(each.early for each in found.series), "rows received before they occurred"),
         (sum(each.differing for each in found.overlaps), "rows on which sources disagree"),
         (sum(each.outliers.spikes for each in found.series if each.outliers), "single bars far from their neighbors"),
@@ -130,8 +130,8 @@ def _lines(series: SeriesFound) -> Iterator[str]:
     """Yield one line per finding in a series."""
     if series.gaps and series.gaps.holes:
         yield f"gaps: {describe_gaps(series.gaps)}"
-    if series.doubles:
-        yield f"duplicates: {series.doubles:,} rows have the ID of another row"
+    if series.duplicates:
+        yield f"duplicates: {series.duplicates:,} rows have the ID of another row"
     if series.early:
         behind = series.clock_note or f"their clock was {series.clock_skew_ms:,} ms behind"
         yield f"clock: {series.early:,} rows received before they occurred"

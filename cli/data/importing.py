@@ -140,18 +140,18 @@ def _asking(attempt: Callable[[Settings], None], settings: Settings) -> None:
     """Try an import, and on a terminal try again with the answer to what the files do not tell."""
     from msgspec.structs import replace
 
-    from quorum.connectors.importers.settings import UntoldError, parse_interval
+    from quorum.connectors.importers.settings import MissingOptionError, parse_interval
 
     while True:
         try:
             return attempt(settings)
-        except UntoldError as untold:
+        except MissingOptionError as missing:
             if not sys.stdin.isatty():
                 raise
-            tell(str(untold))
-            answer = typer.prompt(untold.option, err=True).strip()
-            value = parse_interval(answer) if untold.field == "interval_ns" else answer
-            settings = replace(settings, **{untold.field: value})
+            tell(str(missing))
+            answer = typer.prompt(missing.option, err=True).strip()
+            value = parse_interval(answer) if missing.field == "interval_ns" else answer
+            settings = replace(settings, **{missing.field: value})
 
 
 def _import(files: list[Path], into: Path, settings: Settings, *, dry: bool, as_json: bool) -> None:

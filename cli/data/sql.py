@@ -34,15 +34,15 @@ def sql(
 
     Example: quorum data sql --query slippage --run runs/btc
     """
-    from quorum.connectors.query.worked import WORKED
+    from quorum.connectors.query.builtin import QUERIES
 
     if query == "list":
-        print_columns((name, worked.about) for name, worked in WORKED.items())
+        print_columns((name, each.about) for name, each in QUERIES.items())
         return
     if bool(statement) == bool(query):
         raise QueryError('enter either a statement or --query NAME, as in `quorum data sql "select ..."`')
     if query:
-        statement = WORKED[one_of(WORKED, query, "built-in query")].sql
+        statement = QUERIES[one_of(QUERIES, query, "built-in query")].sql
     if bool(lake) == bool(run):
         raise QueryError("choose what to query: set either --lake or --run")
     if form == "parquet" and out is None:

@@ -147,7 +147,7 @@ def export(
         done = write(event_log, book, folder)
     say(
         f"{out}: {done.journal_entries:,} journal entries, {done.derived_events:,} derived events"
-        f" ({done.doubles:,} duplicates ignored), log_sha256 {done.log_sha256}"
+        f" ({done.duplicates:,} duplicates ignored), log_sha256 {done.log_sha256}"
     )
 
 

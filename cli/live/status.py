@@ -87,7 +87,7 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "reason": reason_of(view, now),
         "command": view.command,
         "stopped": view.stopped,
-        "untaken": msgspec.to_builtins(view.pending_commands),
+        "pending_commands": msgspec.to_builtins(view.pending_commands),
         "seq": view.seq,
         "journal_seq": view.journal_seq,
         "lag": view.lag,

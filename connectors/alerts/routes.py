@@ -14,7 +14,7 @@ from typing import Annotated, Literal, get_args
 import msgspec
 from msgspec import Meta
 
-from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
 from quorum.connectors.keys import origin_of
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.settings import Section
@@ -185,7 +185,7 @@ def load_routes(path: Path) -> Routes:
         return msgspec.convert(read_yaml(path), Routes)
     except OSError as error:
         raise QuorumError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except (UnfitFileError, msgspec.ValidationError) as error:
+    except (InvalidFileError, msgspec.ValidationError) as error:
         reason = re.sub(r"Expected `str` matching regex '\^QUORUM_ALERT_\S+", _NOT_A_VARIABLE, str(error))
         reason = re.sub(r"(unknown field) `(?![a-z_]{1,20}`)[^`]*`", r"\1 that may be a secret", reason)
         raise QuorumError(f"{path}: {reason.replace('`$.', '`')}; see docs/operations.md") from None

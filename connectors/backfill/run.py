@@ -17,7 +17,7 @@ import pyarrow as pa
 
 from quorum.connectors.archive.columns import Ints
 from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS, write
-from quorum.connectors.archive.held import ArchiveFile, read_columns
+from quorum.connectors.archive.listing import ArchiveFile, read_columns
 from quorum.connectors.backfill.state import BackfillRequest, CompletedSpans, Span
 from quorum.connectors.backfill.venue import Candle, Trade, Venue
 from quorum.connectors.feeds.venue import together

@@ -64,9 +64,11 @@ class Exchange:
         self._interval_ns = interval_ns_of(settings.interval)
         self._traits = TRAITS.get(settings.exchange, Traits())
         self._markets: dict[str, Any] | None = None
-        self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.tell]
+        self.streams = [(EVENT_TYPES[what], key) for key in self._keys.values() for what in settings.publish]
         venue = make_venue(settings)
-        self._joins = "bars" in settings.tell and bool(venue.timeframes) and settings.interval not in venue.timeframes
+        self._joins = (
+            "bars" in settings.publish and bool(venue.timeframes) and settings.interval not in venue.timeframes
+        )
         if self._joins and not timeframe_within(venue, settings.symbols[0], self._interval_ns // NS_PER_S)[0]:
             raise FeedError(f"feed {name}: no candles of {settings.exchange} add up to {settings.interval}; use trades")
 
@@ -82,7 +84,7 @@ class Exchange:
         venue = make_venue(settings, _PREPARED.get(msgspec.json.encode(settings)))
         symbols = {key: symbol for symbol, key in self._keys.items()}
         own = {symbols[each.id]: each for each in instruments if each.id in symbols}
-        continues = "bars" in settings.tell and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s
+        continues = "bars" in settings.publish and self._interval_ns == bar_ns and settings.backfill_s > 2 * bar_s
         until, length = last_close(now, bar_ns), (count + continues) * bar_ns
         if settings.has_stocks:
             length, venue.options["adjustment"] = length * HOURS_PER_OPEN_HOUR + LONGEST_CLOSE_NS, "split"
@@ -146,22 +148,22 @@ class Exchange:
         tap(venue, sink, quotes.process)
         for symbol, key in keys.items():
             last_bar = since.get((BarClosed, key))
-            if "trades" in settings.tell:
+            if "trades" in settings.publish:
                 trade_feed = TradeFeed(venue, symbol, key, sink, self._traits)
                 trade_feed.resume(since.get((TradeTicked, key)), backfill_ns)
                 yield self._poll(trade_feed.repair, sink) if polls else trade_feed.watch()
-            if "bars" in settings.tell:
+            if "bars" in settings.publish:
                 kind = JoinedBars if self._joins else Bars
                 bars = quotes.bars[key] = kind(venue, symbol, key, sink, settings.interval, self._interval_ns)
-                if last_bar is None and "quotes" in settings.tell:  # a bar must precede the first quote
+                if last_bar is None and "quotes" in settings.publish:  # a bar must precede the first quote
                     last_bar = Newest(last_close(sink.now(), self._interval_ns) - self._interval_ns, "")
                 bars.resume(last_bar, backfill_ns)
                 yield bars.watch() if venue.has.get("watchOHLCV") and not (polls or self._joins) else bars.poll()
-            if "funding" in settings.tell:
+            if "funding" in settings.publish:
                 newest = since.get((FundingSettled, key), last_bar)
                 after_ns = max(newest.occurred_at if newest else 0, sink.now() - backfill_ns)
-                yield _poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.tell) == 1)
-        if "quotes" in settings.tell:
+                yield _poll_funding(venue, symbol, key, sink, after_ns, is_alone=len(settings.publish) == 1)
+        if "quotes" in settings.publish:
             yield from [self._poll(partial(quotes.fetch, venue), sink)] if polls else quotes.watch(venue)
             if settings.quote_every_s:
                 yield quotes.sample()

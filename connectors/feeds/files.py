@@ -56,12 +56,12 @@ class Files:
     def __init__(self, name: str, settings: FilesFeed) -> None:
         self._name, self._settings, self._path = name, settings, Path(settings.path)
         self._publisher = TextPublisher(
-            EVENT_TYPES[settings.tell], settings.keys or ({settings.key: ()} if settings.key else {})
+            EVENT_TYPES[settings.publish], settings.keys or ({settings.key: ()} if settings.key else {})
         )
         self.streams = self._publisher.streams
         """Empty if a column of the file contains the keys."""
         self._import = Settings(
-            kind=settings.tell,
+            kind=settings.publish,
             key=_ANY_KEY if settings.keys else settings.key,
             source=settings.source,
             mapping=settings.map,
@@ -133,7 +133,7 @@ class Files:
 
     def _publish(self, sink: Sink, file: _File, rows: dict[int, dict[str, Any]], *, is_resent: bool) -> None:
         """Publish the texts of these rows, given by line. Rows that an import would drop are refused one by one."""
-        batch = Batch(self._import, Report(source=file.path.name, kind=self._settings.tell))
+        batch = Batch(self._import, Report(source=file.path.name, kind=self._settings.publish))
         try:
             picked = pick(record_table(list(rows.values()), list(rows)), batch)
             picked = picked if self._import.key else one_row_per_key(picked, batch)
@@ -154,7 +154,7 @@ class Files:
                 )
             else:
                 key, at = row.pop("key"), row.pop("ts")
-                event = text_event(EVENT_TYPES[self._settings.tell], sink, at, **row)
+                event = text_event(EVENT_TYPES[self._settings.publish], sink, at, **row)
                 self._publisher.publish(sink, event, None if self._settings.keys else [key], is_resent=is_resent)
         while len(file.first_key) > _REMEMBERED_IDS:
             del file.first_key[next(iter(file.first_key))]

@@ -44,7 +44,7 @@ class InteractiveBrokers:
         self._api: Any = ib_async
         self._name, self._settings = name, settings
         self._interval_ns = interval_ns_of(settings.interval)
-        self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.tell]
+        self.streams = [(EVENT_TYPES[what], key) for key in settings.contracts for what in settings.publish]
 
     async def run(self, sink: Sink, since: Since) -> None:
         """Publish events until canceled. Raises FeedError if the connection is lost."""
@@ -86,12 +86,12 @@ class InteractiveBrokers:
         settings = self._settings
         yield self._fail_on_disconnect(lost)
         for key, contract in contracts.items():
-            if "bars" in settings.tell:
+            if "bars" in settings.publish:
                 history = History(ib, contract, self._interval_ns, BAR_SIZES[settings.interval], sink)
                 bars = Bars(history, key, key, sink, settings.interval, self._interval_ns)
                 bars.resume(since.get((BarClosed, key)), int(settings.backfill_s * NS_PER_S))
                 yield bars.watch()
-            if "quotes" in settings.tell:
+            if "quotes" in settings.publish:
                 yield _watch_quotes(ib, contract, key, sink)
 
 

@@ -85,7 +85,7 @@ def _reads_depth(book: Book) -> bool:
 
 
 def _priced_by(feed: Kind) -> Iterator[str]:
-    if isinstance(feed, ExchangeFeed) and set(feed.tell) != {"funding"}:
+    if isinstance(feed, ExchangeFeed) and set(feed.publish) != {"funding"}:
         yield from feed.key_by_symbol.values()
     elif isinstance(feed, IbFeed):
         yield from feed.contracts
@@ -119,7 +119,7 @@ def exchange_feed(book: Book, exchange: str, instruments: Sequence[Instrument], 
     every_s = max(QUOTE_EVERY_S, len(book.instruments) / QUOTES_PER_S)
     return replace(
         feed,
-        tell=("bars" if part else "trades", "quotes", *funding),
+        publish=("bars" if part else "trades", "quotes", *funding),
         interval=part if part_s == bar_s else f"{bar_s}s",
         transport="websocket" if streams else "rest",
         poll_s=every_s,
@@ -140,7 +140,7 @@ def _of_stocks(feed: ExchangeFeed, instruments: Sequence[Instrument], bar_s: int
             raise FeedError(f"{each.id}: set `calendar: XNYS` if it is a stock; Alpaca's coins need a feeds.yaml")
     if bar_s % 60:
         raise FeedError(f"features.bar_s: Alpaca has no bars of {bar_s} s; use whole minutes")
-    return replace(feed, tell=("bars",), options={"stocks": "iex"})
+    return replace(feed, publish=("bars",), options={"stocks": "iex"})
 
 
 def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], url: str, others: int) -> IbFeed | None:
@@ -148,7 +148,7 @@ def _ib_feed(book: Book, account: Account, instruments: Sequence[Instrument], ur
     contracts = {each.id: account.contracts[each.id] for each in instruments if each.id in account.contracts}
     if not contracts:
         return None
-    feed = IbFeed(contracts=contracts, tell=("quotes" if book.features.bar_s % 60 else "bars",))
+    feed = IbFeed(contracts=contracts, publish=("quotes" if book.features.bar_s % 60 else "bars",))
     url = url or os.environ.get(f"QUORUM_VENUE_{account.name.upper()}_URL", "")
     try:
         host, port = urlsplit(url).hostname or feed.host, urlsplit(url).port or feed.port

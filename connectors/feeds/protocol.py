@@ -24,7 +24,7 @@ EVENT_TYPES: dict[str, Any] = {
     "news": NewsPublished,
     "tweets": TweetPosted,
 }
-"""The events that may come from outside, by their names in a feed's `tell`."""
+"""The events that may come from outside, by their names in a feed's `publish`."""
 Stream = tuple[type[Event], str]
 """An event type and key that a feed publishes, such as (TradeTicked, "BTC/USDT@binance")."""
 

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from quorum.connectors.feeds.protocol import Feed
-from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
 from quorum.schemas.book.account import IbContract
 from quorum.schemas.errors import FeedError
 from quorum.schemas.fields import MAX_LEVELS, MAX_NAME_CHARS, UNPRINTABLE_IN_NAME
@@ -43,7 +43,7 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
     """ccxt's symbols: BTC/USDT, or BTC/USDT:USDT for a perpetual."""
     keys: dict[Name, Name] = {}
     """Event key by symbol; the default is `SYMBOL@EXCHANGE`."""
-    tell: Annotated[tuple[Literal["trades", "quotes", "bars", "funding"], ...], Meta(min_length=1)] = ("trades",)
+    publish: Annotated[tuple[Literal["trades", "quotes", "bars", "funding"], ...], Meta(min_length=1)] = ("trades",)
     interval: Name = "1m"
     """Length of the bars. If the exchange has no such candles, the feed joins shorter ones."""
     quote_every_s: Annotated[float, Meta(ge=0, le=86_400)] = 0.0
@@ -66,8 +66,8 @@ class ExchangeFeed(FeedSettings, frozen=True, kw_only=True, tag="exchange"):
 
     def __post_init__(self) -> None:
         """Refuse depth that nothing would carry."""
-        if self.depth > 1 and "quotes" not in self.tell:
-            raise ValueError("depth comes with quotes; add them to `tell`")
+        if self.depth > 1 and "quotes" not in self.publish:
+            raise ValueError("depth comes with quotes; add them to `publish`")
 
     @property
     def has_stocks(self) -> bool:
@@ -160,7 +160,7 @@ class FilesFeed(FeedSettings, frozen=True, kw_only=True, tag="files"):
     """Lines that another program appends to a file or to the files of a folder."""
 
     path: Name
-    tell: Literal["tweets", "news"] = "news"
+    publish: Literal["tweets", "news"] = "news"
     keys: dict[Name, Words] = {}
     """Words by event key, as in other text feeds. If empty, `key` or a column of the file gives each row's key."""
     key: Annotated[str, Meta(max_length=MAX_NAME_CHARS)] = ""
@@ -181,7 +181,9 @@ class FilesFeed(FeedSettings, frozen=True, kw_only=True, tag="files"):
 class WebhookFeed(FeedSettings, frozen=True, kw_only=True, tag="webhook"):
     """Signed requests from other programs. Only the types and keys named here are accepted."""
 
-    tell: Annotated[tuple[Literal["news", "tweets", "trades", "quotes", "bars"], ...], Meta(min_length=1)] = ("news",)
+    publish: Annotated[tuple[Literal["news", "tweets", "trades", "quotes", "bars"], ...], Meta(min_length=1)] = (
+        "news",
+    )
     keys: Annotated[dict[Name, Words], Meta(max_length=1_000)] = {}
     """Words by event key, as in other text feeds."""
     instruments: Annotated[tuple[Name, ...], Meta(max_length=1_000)] = ()
@@ -201,13 +203,13 @@ class WebhookFeed(FeedSettings, frozen=True, kw_only=True, tag="webhook"):
 
     def __post_init__(self) -> None:
         """Reject event types without keys, and keys without event types."""
-        texts = bool({"news", "tweets"} & {*self.tell})
-        prices = bool({"trades", "quotes", "bars"} & {*self.tell})
+        texts = bool({"news", "tweets"} & {*self.publish})
+        prices = bool({"trades", "quotes", "bars"} & {*self.publish})
         if texts != bool(self.keys):
-            raise ValueError("news and tweets in `tell` require `keys`, and `keys` requires one of them")
+            raise ValueError("news and tweets in `publish` require `keys`, and `keys` requires one of them")
         if prices != bool(self.instruments):
             raise ValueError(
-                "trades, quotes and bars in `tell` require `instruments`, and `instruments` requires one of them"
+                "trades, quotes and bars in `publish` require `instruments`, and `instruments` requires one of them"
             )
 
 
@@ -220,7 +222,7 @@ class IbFeed(FeedSettings, frozen=True, kw_only=True, tag="ib"):
     """Must be unique among the programs connected to the same TWS."""
     contracts: Annotated[dict[Name, IbContract], Meta(min_length=1)]
     """Contract by event key."""
-    tell: Annotated[tuple[Literal["bars", "quotes"], ...], Meta(min_length=1)] = ("bars",)
+    publish: Annotated[tuple[Literal["bars", "quotes"], ...], Meta(min_length=1)] = ("bars",)
     interval: Name = "1m"
     backfill_s: BackfillSeconds = 3600.0
     """Longest gap that is repaired, in seconds."""
@@ -263,7 +265,7 @@ def load_feeds(path: Path) -> dict[str, Kind]:
             feeds[name] = msgspec.convert(value, Kind)
     except OSError as error:
         raise FeedError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except (UnfitFileError, msgspec.ValidationError) as error:
+    except (InvalidFileError, msgspec.ValidationError) as error:
         raise FeedError(f"{where}: {error}") from None
     return feeds
 

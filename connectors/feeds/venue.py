@@ -92,7 +92,7 @@ def make_venue(
     config: dict[str, Any] = {"newUpdates": True, "options": options}
     module = ccxt.pro if settings.exchange in ccxt.pro.exchanges else ccxt.async_support
     if settings.has_stocks:
-        if needs_websocket or settings.depth > 1 or not {"bars", "quotes"}.issuperset(settings.tell):
+        if needs_websocket or settings.depth > 1 or not {"bars", "quotes"}.issuperset(settings.publish):
             raise FeedError("exchange alpaca: stocks need `transport: rest`, and have only bars and the best quotes")
         venue = resolve_name(f"{__package__}.alpaca:AlpacaStocks")(config, settings.symbols)
     else:

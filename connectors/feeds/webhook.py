@@ -80,7 +80,7 @@ class Webhook:
         self._publishers = {kind: TextPublisher(kind, settings.keys) for kind in (NewsPublished, TweetPosted)}
         texts = {"news": settings.keys, "tweets": settings.keys}
         self.streams: Sequence[Stream] = [
-            (EVENT_TYPES[name], key) for name in settings.tell for key in texts.get(name, settings.instruments)
+            (EVENT_TYPES[name], key) for name in settings.publish for key in texts.get(name, settings.instruments)
         ]
         """Every stream that may be posted to."""
         self._accepted: dict[str, int] = {}
@@ -210,8 +210,8 @@ class Webhook:
         """Refuse types and keys that the settings do not name. A text without a key gets its keys from its words."""
         kind, name = type(event), type(event).__name__
         if kind not in dict(self.streams):
-            allowed = " and ".join(EVENT_TYPES[each].__name__ for each in self._settings.tell)
-            raise _Refusal(403, f"{name} is not accepted here, only {allowed}; see `tell` in the settings")
+            allowed = " and ".join(EVENT_TYPES[each].__name__ for each in self._settings.publish)
+            raise _Refusal(403, f"{name} is not accepted here, only {allowed}; see `publish` in the settings")
         if key and (kind, key) not in self.streams:
             setting = "keys" if isinstance(event, TextEvent) else "instruments"
             raise _Refusal(403, f"{name} is not accepted for this key; see `{setting}` in the settings")

@@ -36,7 +36,7 @@ _MISREAD = re.compile(r"^[-+]?0[0-9_]|:")
 """Numbers that YAML 1.1 reads as octal, or as hours and minutes."""
 
 
-class UnfitFileError(ValueError):
+class InvalidFileError(ValueError):
     """A file is invalid. The message completes a sentence that begins with the file's name."""
 
 
@@ -48,37 +48,37 @@ class _Shared(NamedTuple):
 
 
 def read_yaml(path: Path) -> Any:  # noqa: ANN401 - any value
-    """Read a file. Raises OSError if it cannot be read, and UnfitFileError if it is not plain YAML."""
+    """Read a file. Raises OSError if it cannot be read, and InvalidFileError if it is not plain YAML."""
     return parse_yaml(read_text(path))
 
 
 def read_text(path: Path) -> str:
     """Read a text file, with normalized line ends.
 
-    Raises OSError if it cannot be read, and UnfitFileError if it is too long or not UTF-8.
+    Raises OSError if it cannot be read, and InvalidFileError if it is too long or not UTF-8.
     """
     with path.open("rb") as file:
         data = file.read(MAX_BYTES + 1)
     if len(data) > MAX_BYTES:
-        raise UnfitFileError(f"is longer than {MAX_BYTES:,} bytes")
+        raise InvalidFileError(f"is longer than {MAX_BYTES:,} bytes")
     try:
         return data.decode().replace("\r\n", "\n").replace("\r", "\n")
     except UnicodeDecodeError:
-        raise UnfitFileError("is not UTF-8 text") from None
+        raise InvalidFileError("is not UTF-8 text") from None
 
 
 def parse_yaml(text: str, *, texts_only: bool = False) -> Any:  # noqa: ANN401
     """Return the value of a YAML text, or None if it is empty. With `texts_only`, every scalar is a text. Raises
-    UnfitFileError.
+    InvalidFileError.
     """
     try:
         return _Reader(yaml.parse(text, Loader=yaml.CSafeLoader), texts_only=texts_only).document()
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark or error.context_mark
         where = f"line {mark.line + 1}: " if mark else ""
-        raise UnfitFileError(f"not YAML: {where}{error.problem or error.context}") from None
+        raise InvalidFileError(f"not YAML: {where}{error.problem or error.context}") from None
     except yaml.YAMLError:  # an invalid character, which is not quoted
-        raise UnfitFileError("not YAML: it contains a control character") from None
+        raise InvalidFileError("not YAML: it contains a control character") from None
 
 
 class _Reader:
@@ -188,4 +188,4 @@ def _quoted(word: str) -> str:
 
 
 def _refuse(event: Any, reason: str) -> NoReturn:  # noqa: ANN401
-    raise UnfitFileError(f"line {event.start_mark.line + 1}: {reason}")
+    raise InvalidFileError(f"line {event.start_mark.line + 1}: {reason}")

@@ -18,7 +18,7 @@ from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.dates import as_iso
 from quorum.connectors.importers.mapping import CLOCK, Picked
 from quorum.connectors.importers.report import printable
-from quorum.connectors.importers.settings import UntoldError
+from quorum.connectors.importers.settings import MissingOptionError
 from quorum.connectors.importers.values import ZONED, is_numeric, is_text, mostly, sample, times
 from quorum.connectors.importers.vendors import SERVER
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_MIN, NS_PER_MS, NS_PER_S
@@ -110,7 +110,7 @@ def _has_zone(column: pa.ChunkedArray, batch: Batch) -> bool:
 
 
 def _utc(column: pa.ChunkedArray, batch: Batch, subject: Subject | None) -> pa.ChunkedArray:
-    """Return times in ns in UTC. Raises UntoldError if neither the options nor the file tell their zone."""
+    """Return times in ns in UTC. Raises MissingOptionError if neither the options nor the file tell their zone."""
     written = times(column, "")
     if _has_zone(column, batch) or written.null_count == len(written):
         return written
@@ -125,9 +125,9 @@ def _utc(column: pa.ChunkedArray, batch: Batch, subject: Subject | None) -> pa.C
 
 
 def _zone_shown(local: Ints, batch: Batch, subject: Subject | None) -> tuple[str, str]:
-    """Return the zone of local times, and the evidence for it. Raises UntoldError."""
+    """Return the zone of local times, and the evidence for it. Raises MissingOptionError."""
     if batch.vendor.zone == SERVER:
-        raise UntoldError(
+        raise MissingOptionError(
             f"{batch.vendor.name} writes the time of the broker's server, and not its zone",
             "tz",
             "America/New_York+7 for most brokers, or another such as UTC+2 or Europe/London",
@@ -140,7 +140,7 @@ def _zone_shown(local: Ints, batch: Batch, subject: Subject | None) -> tuple[str
         return zone, ", whose trading hours they match"
     if subject.is_coin or np.count_nonzero(_weekdays(local) == SATURDAY) > len(local) / 10:
         return "UTC", ", as is usual for markets that never close"
-    raise UntoldError("its times have no zone", "tz", "UTC, America/New_York, Europe/Berlin or another")
+    raise MissingOptionError("its times have no zone", "tz", "UTC, America/New_York, Europe/Berlin or another")
 
 
 def _session(local: Ints, interval_ns: int) -> tuple[str, bool]:
@@ -178,7 +178,9 @@ def bar_times(picked: Picked, written: pa.ChunkedArray, batch: Batch, subject: S
     `written` has the times as the file states them, in ns.
     """
     if written.null_count == len(written) and (texts := sample(picked["ts"])):
-        raise UntoldError(f"times such as {printable(texts[0])!r} cannot be read", "time_format", "%m/%d/%Y %H:%M")
+        raise MissingOptionError(
+            f"times such as {printable(texts[0])!r} cannot be read", "time_format", "%m/%d/%Y %H:%M"
+        )
     is_missing, known = written.is_null().to_numpy(), written.drop_null().to_numpy()
     interval_ns = batch.report.interval_ns = _interval(known, subject.places[~is_missing], batch)
     opened, closed = np.zeros((2, len(written)), np.int64)
@@ -217,7 +219,7 @@ def _interval(at: Ints, places: Ints, batch: Batch) -> int:
         return NS_PER_DAY
     if not step or step % NS_PER_S:
         problem = f"the bars are {step / NS_PER_S:g} s apart" if step else "the length of a single bar is unknown"
-        raise UntoldError(problem, "interval_ns", "1m, 4h, 1d or another")
+        raise MissingOptionError(problem, "interval_ns", "1m, 4h, 1d or another")
     return step
 
 
@@ -227,7 +229,9 @@ def _is_close(batch: Batch, words: tuple[str, str], *, is_shown: bool) -> bool:
     if batch.settings.time_is != "auto":
         return batch.settings.time_is == "close"
     if batch.vendor.is_ambiguous and not is_shown:
-        raise UntoldError(f"may be from {batch.vendor.name}", "time_is", "close for the first, open for the second")
+        raise MissingOptionError(
+            f"may be from {batch.vendor.name}", "time_is", "close for the first, open for the second"
+        )
     batch.note(f"a bar's time is taken as its {words[is_shown]} (--time-is)")
     return is_shown
 

@@ -10,7 +10,7 @@ import pyarrow.compute as pc
 
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.report import printable
-from quorum.connectors.importers.settings import UntoldError
+from quorum.connectors.importers.settings import MissingOptionError
 from quorum.connectors.importers.values import ISO, is_text, mostly, parsed, sample, strings, times
 
 _MONTHS = "jan feb mar apr may jun jul aug sep oct nov dec".split()
@@ -89,7 +89,7 @@ def _offset(zone: str) -> str:
 
 
 def _dates(parts: tuple[pa.Array, ...], example: str, batch: Batch) -> pa.Array:
-    """Return the dates in the only order of the three parts that fits all of them. Raises UntoldError."""
+    """Return the dates in the only order of the three parts that fits all of them. Raises MissingOptionError."""
     told = "".join(re.findall("%([dmbBYy])", batch.settings.time_format)).lower().replace("b", "m")
     longest = [pc.max(pc.utf8_length(part)).as_py() for part in parts]
     named = [mostly(part, "^[A-Za-z]") for part in parts]
@@ -110,7 +110,7 @@ def _dates(parts: tuple[pa.Array, ...], example: str, batch: Batch) -> pa.Array:
     if not read or not all(dates.equals(next(iter(read.values()))) for dates in read.values()):
         examples = " or ".join(_ORDERS[order] for order in read or orders)
         problem = "can be read in several ways" if read else "do not all fit one order of day and month"
-        raise UntoldError(f"dates such as {printable(example)} {problem}", "time_format", examples)
+        raise MissingOptionError(f"dates such as {printable(example)} {problem}", "time_format", examples)
     order, dates = next(iter(read.items()))
     if order != "ymd" and not any(named):
         batch.note(f"dates are read as {'day/month/year' if order == 'dmy' else 'month/day/year'} (--time-format)")

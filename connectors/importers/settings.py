@@ -79,7 +79,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """Import only rows observed before this time."""
 
 
-class UntoldError(ArchiveError):
+class MissingOptionError(ArchiveError):
     """Something that a file does not tell and an option must. A terminal asks for it."""
 
     def __init__(self, problem: str, field: str, examples: str) -> None:

@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.folders import MARKET_KINDS, by_value
-from quorum.connectors.archive.held import ArchiveFile, Series, archive_files, read_columns, read_series
+from quorum.connectors.archive.listing import ArchiveFile, Series, archive_files, read_columns, read_series
 from quorum.connectors.archive.shared import SHARED
 from quorum.connectors.backfill.state import FOLDER as BACKFILLS
 from quorum.connectors.importers.batch import TIMES, clock_skew_ms
@@ -49,7 +49,7 @@ class SeriesFound(msgspec.Struct, kw_only=True):
     """None if other sources have the same instrument too: see `Together`."""
     outliers: Outliers | None = None
     """Shown, but not an error by themselves: a crash is real."""
-    doubles: int = 0
+    duplicates: int = 0
     """Number of rows with the id of an earlier one."""
     early: int = 0
     """Number of rows received before they occurred."""
@@ -61,7 +61,7 @@ class SeriesFound(msgspec.Struct, kw_only=True):
     def wrong(self) -> bool:
         """Whether anything but outliers was found. Spikes, which revert at once, do count."""
         is_spiked = self.outliers is not None and self.outliers.spikes > 0
-        return bool((self.gaps and self.gaps.holes) or self.doubles or self.early or is_spiked)
+        return bool((self.gaps and self.gaps.holes) or self.duplicates or self.early or is_spiked)
 
 
 class Together(msgspec.Struct, kw_only=True):
@@ -198,7 +198,7 @@ def _measured(about: Mapping[str, Any], source: str, table: pa.Table) -> SeriesF
     occurred, at = (table[name].to_numpy() for name in TIMES)
     shown = shown_times(about["kind"], table)
     found = SeriesFound(**about, source=source, rows=len(at), first=utc(shown[0]), last=utc(shown[-1]))
-    found.doubles = len(at) - pc.count_distinct(table[_id(found.kind)]).as_py()
+    found.duplicates = len(at) - pc.count_distinct(table[_id(found.kind)]).as_py()
     found.early = int(np.count_nonzero(at < occurred))
     try:
         found.clock_skew_ms = clock_skew_ms([at - occurred])

@@ -11,7 +11,7 @@ import numpy as np
 import numpy.typing as npt
 
 from quorum.connectors.archive.columns import Floats, Ints
-from quorum.connectors.archive.held import Series, archive_files, read_series
+from quorum.connectors.archive.listing import Series, archive_files, read_series
 from quorum.connectors.importers.raw import Progress
 from quorum.connectors.importers.report import printable
 from quorum.connectors.store.protocol import Store

@@ -17,7 +17,7 @@ import pyarrow.compute as pc
 
 from quorum.connectors.archive.columns import Floats, Ints
 from quorum.connectors.archive.folders import MARKET_KINDS, TEXT_KINDS, by_value
-from quorum.connectors.archive.held import ArchiveFile, archive_files, read_columns
+from quorum.connectors.archive.listing import ArchiveFile, archive_files, read_columns
 from quorum.connectors.importers.measures import outliers
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR

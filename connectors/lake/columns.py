@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from quorum.connectors.archive.folders import DEPTH, SCHEMAS, with_depth
-from quorum.connectors.lake.kept import packed
+from quorum.connectors.lake.kafkarecord import packed
 from quorum.schemas.base import NS_PER_S, Event, market_id
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.events.actions import ActionTaken

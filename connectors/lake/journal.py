@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.archive.folders import EVENTS
 from quorum.connectors.lake.columns import envelope
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.layout import (
     RECORD_COLUMNS,
     DataFile,

@@ -13,7 +13,7 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from quorum.connectors.archive.folders import encoded
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MS
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS
 

@@ -37,7 +37,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     observed_to: int
     """Earliest and latest `observed_at` of the events in ns; 0 if there are none."""
     content_sha256: str
-    """Digest of the records, independent of their files: see `table_sha256s` of `connectors.lake.kept`."""
+    """Digest of the records, independent of their files: see `table_sha256s` of `connectors.lake.kafkarecord`."""
     files: tuple[File, ...]
     previous: str
     """SHA-256 of the previous manifest; empty in the first."""

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
-from quorum.connectors.lake.kept import KafkaRecord, table_sha256s
+from quorum.connectors.lake.kafkarecord import KafkaRecord, table_sha256s
 from quorum.connectors.lake.layout import chain_folder, raw_table
 from quorum.connectors.lake.links import Head, Manifest, Plan, digest_of, file_of, read_link
 from quorum.connectors.lake.records import files_of

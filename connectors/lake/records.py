@@ -22,7 +22,7 @@ from quorum.connectors.archive.folders import EVENTS, joined
 from quorum.connectors.lake import journal
 from quorum.connectors.lake.chains import segment_of
 from quorum.connectors.lake.columns import envelope, form_of, kind_of, of_whole_events
-from quorum.connectors.lake.kept import KafkaRecord, packed, table_sha256s
+from quorum.connectors.lake.kafkarecord import KafkaRecord, packed, table_sha256s
 from quorum.connectors.lake.layout import (
     NULL_KEY,
     RECORD_COLUMNS,

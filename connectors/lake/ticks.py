@@ -18,7 +18,7 @@ import pyarrow.compute as pc
 
 from quorum.connectors.archive.columns import Floats, Ints, Mask, faults
 from quorum.connectors.archive.folders import SCHEMAS, with_depth
-from quorum.connectors.lake.kept import packed
+from quorum.connectors.lake.kafkarecord import packed
 from quorum.connectors.lake.layout import RECORD_COLUMNS
 from quorum.jit import Kernel
 from quorum.schemas.base import Event, market_id

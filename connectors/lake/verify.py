@@ -16,7 +16,7 @@ from hashlib import sha256
 
 from quorum.connectors.lake.chains import Fault, Link, Partition, partitions_of, read_settled
 from quorum.connectors.lake.journal import TOPIC as JOURNAL
-from quorum.connectors.lake.kept import table_sha256s
+from quorum.connectors.lake.kafkarecord import table_sha256s
 from quorum.connectors.lake.links import File
 from quorum.connectors.lake.records import read_table
 from quorum.connectors.store.protocol import Store

@@ -120,7 +120,7 @@ Symbols = Mapping[str, bool]
 ONE_INSTRUMENT: Symbols = MappingProxyType({})
 
 
-class UnfitError(ValueError):
+class AnswerError(ValueError):
     """An answer does not fit the schema. The message explains to the model in one sentence what to correct."""
 
 
@@ -188,7 +188,7 @@ _test = record_test(_LAX)
 
 
 def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
-    """Parse an answer that is one JSON object and nothing else. Raises UnfitError."""
+    """Parse an answer that is one JSON object and nothing else. Raises AnswerError."""
     fields = _object_of(arguments)
     if symbols:
         fields = _of_weights(fields, symbols)
@@ -202,7 +202,7 @@ def parse(arguments: bytes | str, symbols: Symbols = ONE_INSTRUMENT) -> Opinion:
             value = int(value)
         try:
             opinion = _opinion_of(msgspec.structs.asdict(opinion) | {name: value})
-        except UnfitError:
+        except AnswerError:
             if name == "size_hint" and opinion.action != "HOLD":  # without it, the trade would have the full size
                 raise
     return opinion
@@ -260,7 +260,7 @@ def answer_of(text: str, read: Callable[[str], Opinion] = parse) -> Answer:
     """Read the reply of a voter that gets no second attempt. An invalid one is returned as a failure."""
     try:
         return Answer(said=read(text), reply_sha256=sha256(text.encode()).hexdigest())
-    except UnfitError as unfit:
+    except AnswerError as unfit:
         return no_opinion("unparsable", str(unfit))
 
 
@@ -281,11 +281,11 @@ def _field_and_reason(error: msgspec.ValidationError) -> tuple[str, str]:
     return place.rstrip("`").removeprefix("."), reason
 
 
-def _unfit(field: str, reason: str) -> UnfitError:
+def _unfit(field: str, reason: str) -> AnswerError:
     """Return the error in printable words, quoting the model's answer as little as possible."""
     refused = RefusedError("the answer", field, reason[:MAX_REASON_CHARS])
     if not field:
-        return UnfitError(f"The answer does not fit the form: {refused.reason}.")
+        return AnswerError(f"The answer does not fit the form: {refused.reason}.")
     schema = ANSWER_SCHEMA["properties"].get(field.partition("[")[0])
     hint = f" {schema['description'].partition(';')[0].rstrip('.')}." if schema else ""
-    return UnfitError(f"The answer does not fit the form, in its field `{refused.field}`: {refused.reason}.{hint}")
+    return AnswerError(f"The answer does not fit the form, in its field `{refused.field}`: {refused.reason}.{hint}")

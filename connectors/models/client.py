@@ -18,7 +18,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from quorum.connectors.archive.tidy import tidied
-from quorum.connectors.models.answers import UnfitError
+from quorum.connectors.models.answers import AnswerError
 from quorum.connectors.models.budget import Budget, OverBudgetError
 from quorum.connectors.models.chat import Chat
 from quorum.connectors.models.deadline import Calls
@@ -300,7 +300,7 @@ def _is_cut(sent: str, reply: Reply) -> bool:
 def _read(reply: Reply, request: VerdictRequested, looked_up: Sequence[str] = ()) -> Opinion | CallError:
     try:
         return scaled_back(opinion_in(reply.arguments, request, looked_up), request)
-    except UnfitError as unfit:
+    except AnswerError as unfit:
         return CallError("unparsable", str(unfit), may_retry=True)
 
 

@@ -12,7 +12,7 @@ import re
 from collections.abc import Sequence
 from itertools import islice
 
-from quorum.connectors.models.answers import CASH, MAX_ANSWER_BYTES, UnfitError, parse
+from quorum.connectors.models.answers import CASH, MAX_ANSWER_BYTES, AnswerError, parse
 from quorum.connectors.models.mask import as_shown
 from quorum.connectors.voters.portfolio import symbols_of
 from quorum.connectors.voters.protocol import Opinion
@@ -53,7 +53,7 @@ def without_thinking(text: str) -> str:
 
 
 def opinion_in(text: str, request: VerdictRequested, looked_up: Sequence[str] = ()) -> Opinion:
-    """Return the only answer in a reply without thinking. `looked_up` has the texts from tools. Raises UnfitError."""
+    """Return the only answer in a reply without thinking. `looked_up` has the tools' texts. Raises AnswerError."""
     answer, symbols = _only_object(text), symbols_of(request)
     opinion = parse(answer, symbols)
     parts = [part for part in as_shown(request).prompt if isinstance(part, TextPart | Passage)]
@@ -62,10 +62,10 @@ def opinion_in(text: str, request: VerdictRequested, looked_up: Sequence[str] = 
     is_planted = any(_letters(mark) in texts for mark in marks)
     is_reworded = is_planted and _letters(opinion.reasoning) in texts
     if is_reworded or _letters(answer) in texts:
-        raise UnfitError("The answer is copied from a quoted text: give your own.")
+        raise AnswerError("The answer is copied from a quoted text: give your own.")
     before, _, after = text.partition(answer)
     if _is_in_doubt(before, after, opinion.action, is_planted=is_planted):
-        raise UnfitError("The answer may be a draft or a quote: give exactly one, and no other text.")
+        raise AnswerError("The answer may be a draft or a quote: give exactly one, and no other text.")
     return opinion
 
 
@@ -87,7 +87,7 @@ def _only_object(text: str) -> str:
             start, end = match.start(), _end_of_object(text, match.start())
             if _ACTION.search(text, start, end):
                 if _ACTION.search(text, 0, start) or _ACTION.search(text, end):
-                    raise UnfitError(_SEVERAL)
+                    raise AnswerError(_SEVERAL)
                 return text[start:end]
     return text
 

@@ -49,7 +49,7 @@ OPTIONAL = (REPORT, PREVIEW)
 _OTHER_VERSION = "; all other files match, so if another version of Quorum wrote this page, move it and audit again"
 IF_ANY = ("refused", "has_session", "unmodeled")
 """Facts that a summary leaves out if they are empty, in its order."""
-OF_ARCHIVE = ("archive", "doubles_dropped", *IF_ANY)
+OF_ARCHIVE = ("archive", "duplicates_dropped", *IF_ANY)
 """Facts that follow from the archive and not from the log. They can be proven only while it has the same files."""
 
 
@@ -58,7 +58,7 @@ class RunFacts(msgspec.Struct, kw_only=True):
 
     coverage: dict[str, Coverage]
     archive: list[Input]
-    doubles_dropped: int
+    duplicates_dropped: int
     unmodeled: dict[str, dict[str, list[int]]] = {}
     warm_up: WarmUp | None = None
     refused: dict[str, int] = {}

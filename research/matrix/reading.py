@@ -9,7 +9,7 @@ from typing import get_args
 
 import msgspec
 
-from quorum.connectors.files.strictyaml import UnfitFileError, read_yaml
+from quorum.connectors.files.strictyaml import InvalidFileError, read_yaml
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.sweep import MEASURING, check_comparable, settings_of
 from quorum.research.matrix.folds import joined
@@ -33,7 +33,7 @@ def load_plan(path: Path, overrides: list[str] | None = None) -> Plan:
         settings = settings_of(varied)
         others = [*chain(matrix.search.parameters if matrix.search else (), *matrix.models.values())]
         check_comparable(others)
-    except (UnfitFileError, msgspec.ValidationError, BookError) as error:
+    except (InvalidFileError, msgspec.ValidationError, BookError) as error:
         reason = str(error).replace(" - at `$.", ", at `").replace("--vary", "parameter")
         hint = f"use one of {', '.join(get_args(RankBy))}" if "`rank_by`" in reason else "see docs/experiments.md"
         raise BookError(f"{path}: {reason}; {hint}") from None

@@ -128,19 +128,19 @@ class Deduplicator:
 
     def distinct(self, rows: Rows) -> Rows:
         """Return the rows without duplicates. Raises ArchiveError if two rows with the same id differ."""
-        doubles = []
+        duplicates = []
         for code, which in _by_series(rows):
             numbers, recent = rows.number if rows.run >= 0 else rows.number[which], self._recent[code]
             is_rising = rows.run >= 0 or (numbers[1:] > numbers[:-1]).all()
             if not is_rising or numbers[0] <= recent.highest:
-                doubles += self._compare(rows, which, concat(recent.parts) if recent.parts else None).tolist()
+                duplicates += self._compare(rows, which, concat(recent.parts) if recent.parts else None).tolist()
             recent.highest = max(recent.highest, int(numbers[-1] if is_rising else numbers.max()))
             recent.parts.append(rows.at(which[-self._distance :]))  # a copy: a view would keep a whole batch in memory
             recent.count += len(recent.parts[-1])
             while recent.count - len(recent.parts[0]) >= self._distance:
                 recent.count -= len(recent.parts.pop(0))
-        self.dropped += len(doubles)
-        return rows.at(np.delete(np.arange(len(rows)), doubles)) if doubles else rows
+        self.dropped += len(duplicates)
+        return rows.at(np.delete(np.arange(len(rows)), duplicates)) if duplicates else rows
 
     def _compare(self, rows: Rows, which: Ints, recent: Rows | None) -> Ints:
         here = rows.at(which)
@@ -160,8 +160,8 @@ class Deduplicator:
         elif differ.any():
             at = int(np.flatnonzero(differ)[0])
             raise self._conflict(both, int(earlier[at]), int(later[at]))
-        doubles: Ints = which[later - past]
-        return doubles
+        duplicates: Ints = which[later - past]
+        return duplicates
 
     def _conflict(self, rows: Rows, first: int, second: int) -> ArchiveError:
         key = self.instruments[rows.instrument[first]]

@@ -98,7 +98,7 @@ def _refuse_typo(name: str, known: Mapping[str, str]) -> None:
 
 def assignments(texts: Iterable[str]) -> dict[str, Any]:
     """Parse each `PATH=VALUE` of `--set`; a list or a section is written as in YAML. Raises BookError."""
-    from quorum.connectors.files.strictyaml import UnfitFileError, parse_yaml
+    from quorum.connectors.files.strictyaml import InvalidFileError, parse_yaml
 
     values: dict[str, Any] = {}
     for text in texts:
@@ -109,7 +109,7 @@ def assignments(texts: Iterable[str]) -> dict[str, Any]:
             raise BookError(f"--set {path} is given twice; keep one")
         try:
             values[path] = parse_yaml(value) if value.startswith(("[", "{", '"', "'")) else parse_value(value)
-        except UnfitFileError as error:
+        except InvalidFileError as error:
             raise BookError(f"--set {path}: {error}") from None
     return values
 

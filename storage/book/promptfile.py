@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from quorum.connectors.files.strictyaml import UnfitFileError, parse_yaml, read_text
+from quorum.connectors.files.strictyaml import InvalidFileError, parse_yaml, read_text
 from quorum.schemas.errors import BookError
 from quorum.schemas.prompts import Prompt
 from quorum.storage.book.reading import reading
@@ -63,7 +63,7 @@ def _read(path: Path, shipped: str) -> Prompt:
         prompt = msgspec.convert(
             {"name": front.name, "version": front.version, "shows": front.shows, "text": found["text"].strip()}, Prompt
         )
-    except UnfitFileError as error:
+    except InvalidFileError as error:
         raise BookError(f"{path}: front matter: {error}") from None
     except msgspec.ValidationError as error:
         raise BookError(f"{path}: {str(error).replace('`$.', '`').replace(' - at `', ', at `')}") from None

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from quorum.connectors.files.strictyaml import UnfitFileError
+from quorum.connectors.files.strictyaml import InvalidFileError
 from quorum.schemas.errors import BookError
 
 
@@ -19,5 +19,5 @@ def reading(path: Path, if_missing: str = "no such file") -> Iterator[None]:
         raise BookError(f"{path}: {if_missing}") from None
     except OSError as error:
         raise BookError(f"{path}: cannot be read: {error.strerror or error}") from None
-    except UnfitFileError as error:
+    except InvalidFileError as error:
         raise BookError(f"{path}: {error}") from None

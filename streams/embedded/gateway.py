@@ -22,7 +22,7 @@ from quorum.schemas.topics import CALLS, REQUESTS, VERDICTS
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.models.accounts import HISTORY_NS, ModelCall
 from quorum.streams.models.answering import Answering, askable
-from quorum.streams.models.knowing import live_clients
+from quorum.streams.models.tooldata import live_clients
 from quorum.streams.supervision import Part, Turns, until_stopped
 
 

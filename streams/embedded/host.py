@@ -254,8 +254,8 @@ class Host(Part):
         if is_last or now >= self._next_snapshot:
             written += self._snapshots()
         self._open.add(written, records, len(queued), stored)
-        is_quiet = all(topic in _MAY_WAIT for topic, _ in written) and not self.trading.desk.failure
-        if may_hold and is_quiet and not self.inbox.is_awaited:
+        can_wait = all(topic in _MAY_WAIT for topic, _ in written) and not self.trading.desk.failure
+        if may_hold and can_wait and not self.inbox.is_awaited:
             return
         self._commit(now)
         self._follow_settings()

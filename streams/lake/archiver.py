@@ -19,7 +19,7 @@ from typing import cast
 from confluent_kafka import Consumer, KafkaException, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
-from quorum.connectors.lake.kept import all_packed
+from quorum.connectors.lake.kafkarecord import all_packed
 from quorum.connectors.lake.layout import Fields
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.store.protocol import Store

@@ -18,7 +18,7 @@ from confluent_kafka import Message
 from msgspec.structs import replace
 
 from quorum.connectors.lake.chains import Partition
-from quorum.connectors.lake.kept import KafkaRecord, packed
+from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store

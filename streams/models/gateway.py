@@ -33,7 +33,7 @@ from quorum.streams.models.accounts import ModelClients
 from quorum.streams.models.answering import Answering
 from quorum.streams.models.asking import latency_ms
 from quorum.streams.models.calls import CallLogs
-from quorum.streams.models.knowing import live_clients
+from quorum.streams.models.tooldata import live_clients
 from quorum.streams.monitoring.health import Health
 from quorum.streams.records import Record, refusal
 from quorum.streams.supervision import Part, Turns, until_stopped

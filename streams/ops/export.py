@@ -28,7 +28,7 @@ class Exported(msgspec.Struct, frozen=True):
 
     journal_entries: int
     derived_events: int
-    doubles: int
+    duplicates: int
     """Repeated events, which are skipped."""
     log_sha256: str
 
@@ -44,7 +44,7 @@ def export(
     """
     last = _processed(event_log, name)
     log = FileLog(out)
-    seq = derived = doubles = 0
+    seq = derived = duplicates = 0
     for entry in takewhile(lambda each: each.seq <= last, chain.from_iterable(event_log.journal(name))):
         if entry.seq != seq + 1:
             raise DivergedError(
@@ -59,7 +59,7 @@ def export(
         # A desk may record its software for a book that has moved before that book's earlier settings are copied.
         for event in sorted(events, key=attrgetter("seq")) if topic == BOOKS else events:
             if (event.seq, event.id) in seen:
-                doubles += 1
+                duplicates += 1
                 continue
             seen.add((event.seq, event.id))
             log.derived(event)
@@ -70,7 +70,7 @@ def export(
     if book is None:
         raise LogError(f"{event_log.where} has no settings for book {name}")
     (out / "book.json").write_bytes(msgspec.json.format(encode(book), indent=2) + b"\n")
-    return Exported(seq, derived, doubles, digest)
+    return Exported(seq, derived, duplicates, digest)
 
 
 def _processed(event_log: EventLog, name: str) -> int:

@@ -115,7 +115,7 @@ class BookFeeds(Part):
 
     def _warm_up(self, book: Book, feeds: Mapping[str, Kind], ends: dict[Stream, Newest]) -> Turns:
         """Give the book its history if it lacks bars, and note in `ends` where that ends. Raises UnreachableError."""
-        exchanges = (each for each in feeds.values() if isinstance(each, ExchangeFeed) and "bars" in each.tell)
+        exchanges = (each for each in feeds.values() if isinstance(each, ExchangeFeed) and "bars" in each.publish)
         keys = {key for each in exchanges for key in each.key_by_symbol.values()}
         streams: list[Stream] = [(BarClosed, each.id) for each in book.instruments if each.id in keys]
         logs = filter(None, (self._log, self._moved_from))

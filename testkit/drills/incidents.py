@@ -75,7 +75,9 @@ def _misspell_the_feeds_key(stage: Stage) -> str:
     stage.start_trading(risk={"max_price_age_s": 20})
     urls = {f"https://{host}.binance.com": stage.url for host in ("api", "fapi", "dapi")}
     source = {"kind": "exchange", "exchange": "binance", "symbols": [SYMBOL], "keys": {SYMBOL: "BTC/USD@drill"}}
-    stage.write("feeds.yaml", {"feeds": {"prices": source | {"tell": ["quotes"], "transport": "rest", "urls": urls}}})
+    stage.write(
+        "feeds.yaml", {"feeds": {"prices": source | {"publish": ["quotes"], "transport": "rest", "urls": urls}}}
+    )
     stage.services.add("feed", "prices", "--feeds", "feeds.yaml")
     stage.world.publishes_quotes = False
     return "Ann replaced the price feed a moment ago."

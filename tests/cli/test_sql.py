@@ -16,7 +16,7 @@ import pytest
 
 from quorum.connectors.processed.build import build
 from quorum.connectors.query import database
-from quorum.connectors.query.worked import WORKED
+from quorum.connectors.query.builtin import QUERIES
 from quorum.connectors.store.opening import open_store
 from tests.cli.commands import SESSION, quorum, refusal
 from tests.conftest import on_servers
@@ -66,7 +66,7 @@ def test_query_results_are_printed_with_control_characters_escaped() -> None:
 
 def test_built_in_queries_are_listed_and_run_by_name() -> None:
     listed = quorum("data", "sql", "--query", "list").out
-    assert [line.split()[0] for line in listed.splitlines()] == list(WORKED)
+    assert [line.split()[0] for line in listed.splitlines()] == list(QUERIES)
     result = quorum("data", "sql", "--query", "accuracy", "--run", SESSION, "--format", "csv")
     assert result.out.startswith("model,predictions,")
     assert "vader," in result.out

@@ -121,7 +121,7 @@ def test_an_unprocessed_command_is_listed_but_does_not_change_the_state() -> Non
     text = shown(overview, width=200)
     assert books(overview)[0]["command"] == ""
     assert "b: its desk has not processed the KillSwitchPulled of 01-01 00:19:00" in text
-    assert [each["type"] for each in books(overview)[0]["untaken"]] == ["KillSwitchPulled"]  # type: ignore[attr-defined]
+    assert [each["type"] for each in books(overview)[0]["pending_commands"]] == ["KillSwitchPulled"]  # type: ignore[attr-defined]
 
 
 def test_status_without_books_says_that_none_is_running() -> None:

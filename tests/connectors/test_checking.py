@@ -92,7 +92,7 @@ def test_missing_trade_ids_are_found(tmp_path: Path) -> None:
 
 def test_duplicates_are_found(tmp_path: Path) -> None:
     archive(tmp_path, bars=[*clean_bars(), bar(minute=3), bar(minute=4)], tweets=[tweet("a"), tweet("a")])
-    assert {each.kind: each.doubles for each in checked(tmp_path).series} == {"bars": 2, "tweets": 1}
+    assert {each.kind: each.duplicates for each in checked(tmp_path).series} == {"bars": 2, "tweets": 1}
     assert checked(tmp_path).wrong
 
 
@@ -187,7 +187,7 @@ def test_finds_the_known_gaps_in_bars_of_2017(shared_data: Data, tmp_path: Path)
     assert series.gaps is not None
     assert (series.gaps.holes, series.gaps.missing, series.gaps.longest) == (14_203, 20_391, 37)
     assert series.source == "bitfinex_btcusd_1m_2017.parquet"
-    assert (series.doubles, series.early) == (0, 0)
+    assert (series.duplicates, series.early) == (0, 0)
 
 
 @pytest.mark.parametrize("kind", ["trades", "quotes"])

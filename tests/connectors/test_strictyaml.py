@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from quorum.connectors.files.strictyaml import MAX_BYTES, MAX_DEPTH, UnfitFileError, parse_yaml, read_yaml
+from quorum.connectors.files.strictyaml import MAX_BYTES, MAX_DEPTH, InvalidFileError, parse_yaml, read_yaml
 from tests.architecture.tree import ROOT
 from tests.patience import cpu_limit
 
@@ -72,7 +72,7 @@ def test_reads_supported_yaml(text: str, value: object) -> None:
     ids=range(25),
 )
 def test_rejects_unsafe_and_ambiguous_yaml_quickly(text: str, message: str) -> None:
-    with cpu_limit(0.5), pytest.raises(UnfitFileError, match=message) as refused:
+    with cpu_limit(0.5), pytest.raises(InvalidFileError, match=message) as refused:
         parse_yaml(text)
     assert str(refused.value).isprintable()
     assert len(str(refused.value)) < 200
@@ -84,7 +84,7 @@ def test_rejects_unsafe_and_ambiguous_yaml_quickly(text: str, message: str) -> N
 def test_rejects_files_that_are_too_long_or_not_utf_8(tmp_path: Path, data: bytes, message: str) -> None:
     path = tmp_path / "a.yaml"
     path.write_bytes(data)
-    with pytest.raises(UnfitFileError, match=message):
+    with pytest.raises(InvalidFileError, match=message):
         read_yaml(path)
-    with pytest.raises(UnfitFileError, match="is longer than"):
+    with pytest.raises(InvalidFileError, match="is longer than"):
         read_yaml(Path("/dev/zero"))

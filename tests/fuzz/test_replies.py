@@ -8,7 +8,7 @@ from collections import Counter
 import pytest
 from jsonschema import Draft202012Validator
 
-from quorum.connectors.models.answers import ANSWER_SCHEMA, OPTIONAL, UnfitError, parse
+from quorum.connectors.models.answers import ANSWER_SCHEMA, OPTIONAL, AnswerError, parse
 from quorum.connectors.models.provider import CallError
 from quorum.connectors.voters.protocol import Opinion
 from tests.connectors.models.asking import keys
@@ -36,15 +36,15 @@ def test_a_model_reply_gives_a_valid_vote_or_a_known_error(monkeypatch: pytest.M
         assert len(shown) < 1_000, f"case {number}"
         parts = {case.secret[at : at + SHOWN_CHARS] for at in range(len(case.secret) - SHOWN_CHARS + 1)}
         assert [part for part in parts if part in shown] == [], f"case {number}: {shown}"
-    assert min(seen[kind] for kind in (Opinion, UnfitError, CallError)) > sized(10, nightly=100)
+    assert min(seen[kind] for kind in (Opinion, AnswerError, CallError)) > sized(10, nightly=100)
 
 
-def outcome(services: Services, case: Case) -> Opinion | CallError | UnfitError:
+def outcome(services: Services, case: Case) -> Opinion | CallError | AnswerError:
     """Return the vote or error for a reply. Votes are validated by an independent JSON Schema library."""
     try:
         reply = services.call(case)
         opinion = parse(reply.arguments)
-    except (CallError, UnfitError) as error:
+    except (CallError, AnswerError) as error:
         return error
     arguments = json.loads(reply.arguments)
     kept = {

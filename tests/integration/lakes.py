@@ -13,7 +13,7 @@ from random import Random
 
 from confluent_kafka import Producer
 
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.layout import chain_folder
 from quorum.connectors.lake.links import Manifest, read_link
 from quorum.connectors.lake.verify import verify

@@ -78,10 +78,10 @@ def count_records(kafka: Kafka, topic: str) -> int:
 def feed_the_day(kafka: Kafka, folder: Path) -> None:
     """Publish the day from both sources. The exchange disconnects midway, and the gap is filled over REST."""
     day = trades()
-    files = FilesFeed(path=str(folder), tell="news", keys={"BTC": ("bitcoin",)})
+    files = FilesFeed(path=str(folder), publish="news", keys={"BTC": ("bitcoin",)})
 
     async def scenario() -> None:
-        server = Binance(day, "spot", tell=("trades",))
+        server = Binance(day, "spot", publish=("trades",))
         async with server.serving():
             with fed(kafka, server.feed(), PastHost):
                 await server.publish(0, 1_000)

@@ -44,7 +44,7 @@ def test_trades_match_the_recording_after_a_disconnect_and_a_restart(
     trades = recording["trade"]
 
     async def scenario() -> None:
-        server = Binance(trades, "usdm", tell=("trades",), api_key_env=KEY_VARIABLE)
+        server = Binance(trades, "usdm", publish=("trades",), api_key_env=KEY_VARIABLE)
         async with server.serving():
             with fed(kafka, server.feed()):
                 await server.publish(0, 500)
@@ -81,7 +81,7 @@ def test_quotes_match_the_recording(kafka: Kafka, recording: dict[str, list[Item
     quotes = recording["bookTicker"]
 
     async def scenario() -> None:
-        server = Binance(quotes, "usdm", tell=("quotes",))
+        server = Binance(quotes, "usdm", publish=("quotes",))
         async with server.serving():
             with fed(kafka, server.feed()):
                 await server.publish(0, COUNT)
@@ -102,7 +102,7 @@ def test_worker_feed_publishes_until_terminated_and_logs_no_key(
     kafka: Kafka, recording: dict[str, list[Item]], tmp_path: Path
 ) -> None:
     async def scenario() -> bytes:
-        server = Binance(recording["trade"], "usdm", tell=("trades",), api_key_env=KEY_VARIABLE)
+        server = Binance(recording["trade"], "usdm", publish=("trades",), api_key_env=KEY_VARIABLE)
         async with server.serving():
             settings = server.feed()._settings
             fields = {

@@ -11,7 +11,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from msgspec import structs
 
 from quorum.connectors.lake import records as lake_records
-from quorum.connectors.lake.kept import KafkaRecord, unpacked
+from quorum.connectors.lake.kafkarecord import KafkaRecord, unpacked
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import NS_PER_MS

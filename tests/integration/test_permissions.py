@@ -164,7 +164,7 @@ def test_workers_wait_for_their_permissions_and_then_trade(
     guarded: Broker, administrator: Kafka, http: HttpReceiver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     book = write_live_book(tmp_path / "alpha.yaml", "alpha")
-    feeds = {"lines": {"kind": "files", "path": str(tmp_path / "lines"), "tell": "news", "key": "BTC"}}
+    feeds = {"lines": {"kind": "files", "path": str(tmp_path / "lines"), "publish": "news", "key": "BTC"}}
     (tmp_path / "feeds.yaml").write_text(yaml.safe_dump({"feeds": feeds}))
     (tmp_path / "lines").mkdir()
     (tmp_path / "routes.yaml").write_text(yaml.safe_dump(ROUTES))

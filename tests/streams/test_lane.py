@@ -9,7 +9,7 @@ import pyarrow as pa
 import pytest
 from confluent_kafka import Message
 
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.layout import Fields, raw_records, raw_table
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.manifests import Chain

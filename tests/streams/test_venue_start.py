@@ -101,7 +101,7 @@ def test_instruments_imply_feeds_unless_one_is_given() -> None:
     book = make_book(names, features={"bar_s": 600})
     feeds = implied_feeds(book, given)
     assert unfed(book, feeds) == ["X@mine", "ES@cme"]
-    assert [(f.symbols, f.tell, f.interval, f.transport) for f in feeds.values() if isinstance(f, ExchangeFeed)] == [
+    assert [(f.symbols, f.publish, f.interval, f.transport) for f in feeds.values() if isinstance(f, ExchangeFeed)] == [
         (("SOL/USDT",), ("trades",), "1m", "websocket"),
         (("BTC/USDT",), ("bars", "quotes"), "600s", "websocket"),
         (("BTC/USDT:USDT",), ("bars", "quotes", "funding"), "600s", "websocket"),
@@ -127,7 +127,11 @@ def test_accounts_name_the_venue_and_short_bars_come_from_trades() -> None:
     book = make_book(["BTC/USD@main", "SPY@arca"], accounts=accounts, features={"bar_s": 10})
     kraken, ib = implied_feeds(book, {}, "tws://gateway:4002").values()
     assert isinstance(kraken, ExchangeFeed)
-    assert (kraken.exchange, kraken.keys, kraken.tell) == ("kraken", {"BTC/USD": "BTC/USD@main"}, ("trades", "quotes"))
+    assert (kraken.exchange, kraken.keys, kraken.publish) == (
+        "kraken",
+        {"BTC/USD": "BTC/USD@main"},
+        ("trades", "quotes"),
+    )
     assert isinstance(ib, IbFeed)
     assert (ib.host, ib.port, list(ib.contracts)) == ("gateway", 4002, ["SPY@arca"])
 

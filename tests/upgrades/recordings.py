@@ -8,7 +8,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.opening import open_store
 from quorum.streams.lake.restore import records_in

@@ -39,7 +39,7 @@ def binance(kind: str, stream: str, **settings: object) -> Server:
         items = binance_messages(data("api/recorded/binance_spot_btcusdt_20240808_messages.jsonl"), stream)
     else:
         items = binance_ticks(data("ticks/binance_usdm_btcusdt_20240808.raw.gz"), f"btcusdt@{stream}", 700)
-    return Binance(items, kind, tell=(event_type,), **settings)  # type: ignore[arg-type]
+    return Binance(items, kind, publish=(event_type,), **settings)  # type: ignore[arg-type]
 
 
 def kraken(**settings: object) -> Server:

@@ -23,7 +23,7 @@ from tests.patience import PATIENCE_S
 def kraken_bars(**settings: Any) -> KrakenBars:
     pairs = json.loads(data("api/nautilus/kraken/http_asset_pairs.json").read_text("utf-8"))
     rows = kraken_rows(data("api/nautilus/kraken/http_ohlc.json"), 40)
-    return KrakenBars(rows, pairs, tell=("bars",), **settings)
+    return KrakenBars(rows, pairs, publish=("bars",), **settings)
 
 
 def listen(server: KrakenBars) -> Listener:
@@ -109,7 +109,7 @@ class BinanceDepth(Binance):
 def test_depth_follows_the_changes_and_starts_again_after_a_fault(fault: dict[str, Any]) -> None:
     async def scenario() -> None:
         change = {"e": "depthUpdate", "E": 1_723_161_256_361, "s": "BTCUSDT", "b": [["8", "0"]], "a": []}
-        server = BinanceDepth([change | {"U": 2, "u": 2}, change | fault], "spot", tell=("quotes",), depth=2)
+        server = BinanceDepth([change | {"U": 2, "u": 2}, change | fault], "spot", publish=("quotes",), depth=2)
         async with server.serving():
             listener = Listener(server.feed())
             async with listener.running() as task:
@@ -128,7 +128,7 @@ def kraken_quotes() -> KrakenQuotes:
     pairs = json.loads(data("api/nautilus/kraken/http_asset_pairs.json").read_text("utf-8"))
     message = json.loads(data("api/nautilus/kraken/ws_ticker_snapshot.json").read_text("utf-8"))
     tops = [{**message["data"][0], "symbol": "BTC/USDT", "bid_qty": size} for size in (2.5, 2.5, 0.75)]
-    return KrakenQuotes([{**message, "data": [top]} for top in tops], pairs, tell=("quotes",))
+    return KrakenQuotes([{**message, "data": [top]} for top in tops], pairs, publish=("quotes",))
 
 
 def coinbase_quotes() -> CoinbaseQuotes:
@@ -137,7 +137,7 @@ def coinbase_quotes() -> CoinbaseQuotes:
     top = message["events"][0]["tickers"][0]
     tops = [{**top, "best_bid_quantity": size} for size in ("1.5", "1.5", "0.75")]
     events = [[{"type": "update", "tickers": [each]}] for each in tops]
-    return CoinbaseQuotes([{**message, "events": each} for each in events], products, tell=("quotes",))
+    return CoinbaseQuotes([{**message, "events": each} for each in events], products, publish=("quotes",))
 
 
 @pytest.mark.slow
@@ -253,7 +253,7 @@ def test_errors_do_not_contain_the_api_key(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_configured_urls_replace_only_the_matching_urls_of_the_exchange() -> None:
-    server = Binance([], "spot", tell=("trades",))
+    server = Binance([], "spot", publish=("trades",))
     server.port = 1
     settings = server.feed()._settings
     addresses = make_venue(settings).urls["api"]
@@ -283,7 +283,7 @@ def test_every_quote_of_a_burst_is_seen_once() -> None:
             return self.made
 
     async def scenario() -> Client:
-        listener = Listener(Binance([], "spot", tell=("trades",)).feed())
+        listener = Listener(Binance([], "spot", publish=("trades",)).feed())
         venue = Venue()
         tap(venue, listener.sink, seen.append)
         for _ in range(2):
@@ -305,7 +305,7 @@ def test_a_silent_reconnect_by_ccxt_counts_as_a_lost_connection() -> None:
             return SimpleNamespace(resolve=None, handle_text_or_binary_message=None)
 
     venue: Any = Venue()
-    tap(venue, Listener(Binance([], "spot", tell=("trades",)).feed()).sink, lambda _quote: None)
+    tap(venue, Listener(Binance([], "spot", publish=("trades",)).feed()).sink, lambda _quote: None)
     venue.client("wss://one")
     venue.client("wss://another")
     with pytest.raises(ccxt.NetworkError, match="the connection was lost"):

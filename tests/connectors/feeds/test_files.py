@@ -116,7 +116,7 @@ def test_csv_tweets_are_emitted_under_their_symbol(tmp_path: Path) -> None:
         b'2024-01-02 10:00:00;9;BTC;ann;"up; or\r\n""down""";12\r\n'
         b"2024-01-02 10:00:01;9;ETH;ann;again;12\r\n"
     )
-    events = followed(path, count=2, tell="tweets", key="", source="").events
+    events = followed(path, count=2, publish="tweets", key="", source="").events
     assert [(event.id, event.key, event.author, event.followers) for event in events] == [
         ("9", "BTC", "ann", 12),
         ("9/ETH", "ETH", "ann", 12),

@@ -59,7 +59,7 @@ def test_a_feed_publishes_each_rate_since_its_last_once(monkeypatch: pytest.Monk
     monkeypatch.setattr(exchange, "FUNDING_POLL_S", 0)
     monkeypatch.setattr(exchange, "make_venue", lambda *_: binance(answers=5))
     feed = exchange.Exchange(
-        "f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), tell=("funding",), backfill_s=1e6)
+        "f", ExchangeFeed(exchange="binance", symbols=(SYMBOL,), publish=("funding",), backfill_s=1e6)
     )
     sink = RecordingSink(lambda: (TIMES[-1] + 9) * NS_PER_MS)
     with pytest.raises(FeedError, match="IndexError"):

@@ -191,7 +191,7 @@ def test_backfills_bars_missed_while_tws_was_disconnected(broker: Broker) -> Non
 
 def test_emits_only_changed_quotes_with_both_sides(broker: Broker) -> None:
     async def scenario() -> None:
-        listener = listen(settings(tell=("quotes",)))
+        listener = listen(settings(publish=("quotes",)))
         at = datetime.fromtimestamp(NOW * MIN_S + 29, UTC)
 
         def tick(bid: float, ask: float) -> Any:

@@ -39,7 +39,7 @@ def test_the_example_file_loads_and_its_exchange_feeds_open() -> None:
         ("", r"Expected `object`, got `null`"),
         (f"{EXCHANGE}, colour: red}}}}", "feed b: .*unknown field `colour`"),
         (EXCHANGE.replace("exchange, ", "teleprinter, ") + "}}", "Invalid value 'teleprinter'"),
-        (f"{EXCHANGE}, tell: [news]}}}}", "Invalid enum value 'news'"),
+        (f"{EXCHANGE}, publish: [news]}}}}", "Invalid enum value 'news'"),
         (f"{EXCHANGE}, poll_s: 0}}}}", "poll_s"),
         ("feeds: {b: {kind: exchange, exchange: binance, symbols: []}}", "length >= 1"),
         ("feeds: {b: {kind: exchange, exchange: binance}}", "missing required field `symbols`"),

@@ -166,7 +166,7 @@ feeds:
   posts: {kind: x, keys: {BTC: [bitcoin, btc]}}
   articles: {kind: newsapi, keys: {BTC: [bitcoin]}, language: en}
   site: {kind: rss, url: "https://example.org/rss", keys: {BTC: [bitcoin]}}
-  lines: {kind: files, path: in, tell: tweets, key: BTC, source: me}
+  lines: {kind: files, path: in, publish: tweets, key: BTC, source: me}
   hook: {kind: webhook, keys: {BTC: [bitcoin]}, port: 0}
 """
 

@@ -38,7 +38,7 @@ def _secret() -> Iterator[None]:
         yield
 
 
-ALL: dict[str, Any] = {"tell": ("news", "tweets", "trades"), "instruments": ("BTC/USD@x",)}
+ALL: dict[str, Any] = {"publish": ("news", "tweets", "trades"), "instruments": ("BTC/USD@x",)}
 """Settings of a webhook that accepts more than news."""
 
 
@@ -246,7 +246,7 @@ def article(**others: Any) -> dict[str, Any]:
         (trade(key="ETH/USD@x"), ALL),
         (trade(key="BTC"), ALL),
         (article(key="BTC/USD@x"), ALL),
-        (trade(), ALL | {"tell": ("news", "bars")}),
+        (trade(), ALL | {"publish": ("news", "bars")}),
     ],
 )
 def test_rejects_event_types_and_keys_that_are_not_configured(body: object, settings: dict[str, Any]) -> None:
@@ -258,11 +258,11 @@ def test_rejects_event_types_and_keys_that_are_not_configured(body: object, sett
 
 def test_emits_events_of_configured_types_and_keys() -> None:
     assert answer(article())[2].events[0].key == "BTC"
-    assert answer(trade(), keys={}, tell=("trades",), instruments=("BTC/USD@x",))[2].events[0].key == "BTC/USD@x"
+    assert answer(trade(), keys={}, publish=("trades",), instruments=("BTC/USD@x",))[2].events[0].key == "BTC/USD@x"
 
 
 @pytest.mark.parametrize(
-    "settings", [{"keys": {}}, {"tell": ["trades"]}, {"tell": ["news", "bars"]}, {"instruments": ["BTC/USD@x"]}]
+    "settings", [{"keys": {}}, {"publish": ["trades"]}, {"publish": ["news", "bars"]}, {"instruments": ["BTC/USD@x"]}]
 )
 def test_rejects_settings_with_event_types_but_no_keys_or_keys_but_no_types(settings: dict[str, Any]) -> None:
     with pytest.raises(ValueError, match="requires one of them"):

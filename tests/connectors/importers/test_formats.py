@@ -12,7 +12,7 @@ import pytest
 
 from quorum.connectors.importers.report import utc
 from quorum.connectors.importers.run import import_files, read_batches
-from quorum.connectors.importers.settings import Settings, UntoldError
+from quorum.connectors.importers.settings import MissingOptionError, Settings
 from quorum.connectors.inspection.checking import check_archive
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import ArchiveError
@@ -62,7 +62,7 @@ def test_files_as_traders_export_them(shared_data: Callable[[str], Path], tmp_pa
     name, symbol, count, at, price, *zone = line.split()
     (path,) = shared_data(f"formats/{name}").iterdir()
     if zone:
-        with pytest.raises(UntoldError, match="--tz"):
+        with pytest.raises(MissingOptionError, match="--tz"):
             imported(path, Settings(), tmp_path)
     (report,) = imported(path, Settings(tz="".join(zone)), tmp_path)
     held = rows(tmp_path, report.kind)
@@ -120,7 +120,7 @@ def test_a_printed_table_is_refused(tmp_path: Path) -> None:
 
 def test_an_ambiguous_order_of_day_and_month_is_asked(tmp_path: Path) -> None:
     path = text_file(tmp_path / "X.csv", f"date,{OHLC}\n01/02/2024,1,1,1,1\n02/02/2024,1,1,1,1\n")
-    with pytest.raises(UntoldError, match="--time-format"):
+    with pytest.raises(MissingOptionError, match="--time-format"):
         imported(path, Settings())
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from hashlib import sha256
 
 from quorum.connectors.lake.chains import read_settled
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.layout import raw_records
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.records import read_table

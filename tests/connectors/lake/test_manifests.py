@@ -9,7 +9,7 @@ import pytest
 
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kept import KafkaRecord
+from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.layout import compactions_folder
 from quorum.connectors.lake.links import Merge
 from quorum.connectors.lake.manifests import Chain

@@ -13,12 +13,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from quorum.connectors.lake import kept
+from quorum.connectors.lake import kafkarecord
 from quorum.connectors.lake import records as lake_records
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.columns import form_of, kind_of, of_events
 from quorum.connectors.lake.compact import compact
-from quorum.connectors.lake.kept import KafkaRecord, packed
+from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.connectors.lake.layout import raw_table, table_of
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.records import files_of, segments_of
@@ -84,7 +84,7 @@ def test_segments_that_are_read_together_keep_their_own_records(
     topic: str, compacted_before_ns: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(lake_records, "BATCH_ROWS", 20)
-    monkeypatch.setattr(kept, "_DIGESTED_AT_ONCE", 5)
+    monkeypatch.setattr(kafkarecord, "_DIGESTED_AT_ONCE", 5)
     store, written = store_in(tmp_path), segments(topic, 7)
     fill(store, topic, 0, written)
     manifests = [link.manifest for link in read_partition(store, topic, 0).links]

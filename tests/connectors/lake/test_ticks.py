@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from quorum.connectors.lake import ticks
-from quorum.connectors.lake.kept import KafkaRecord, packed
+from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.connectors.lake.layout import raw_table
 from quorum.connectors.lake.records import files_of
 from quorum.schemas.events.market import TradeTicked

@@ -15,7 +15,7 @@ from quorum.connectors.models.answers import (
     ANSWER_SCHEMA,
     FORM,
     OPTIONAL,
-    UnfitError,
+    AnswerError,
     grammar_schema,
     parse,
     strict_schema,
@@ -69,7 +69,7 @@ def test_optional_fields_may_be_omitted_and_optional_numbers_may_be_null() -> No
     ],
 )
 def test_rejects_an_invalid_field_and_explains_why(field: str, value: Any, message: str) -> None:
-    with pytest.raises(UnfitError) as refused:
+    with pytest.raises(AnswerError) as refused:
         parse(json.dumps({**VOTE, field: value}))
     assert message in str(refused.value)
 
@@ -84,13 +84,13 @@ def test_an_invalid_stop_target_or_horizon_costs_only_that_field(action: str, fi
 
 def test_an_invalid_size_voids_only_a_vote_that_would_trade() -> None:
     assert parse(json.dumps({**VOTE, "action": "HOLD", "size_hint": 50})).size_hint is None
-    with pytest.raises(UnfitError, match="size_hint"):
+    with pytest.raises(AnswerError, match="size_hint"):
         parse(json.dumps({**VOTE, "action": "SELL", "size_hint": -0.5}))
 
 
 @pytest.mark.parametrize("field", ANSWER_SCHEMA["required"])
 def test_names_the_missing_required_field(field: str) -> None:
-    with pytest.raises(UnfitError, match=field):
+    with pytest.raises(AnswerError, match=field):
         parse(json.dumps({name: value for name, value in VOTE.items() if name != field}))
 
 
@@ -120,7 +120,7 @@ def test_names_the_missing_required_field(field: str) -> None:
     ],
 )
 def test_rejects_text_that_is_not_exactly_one_valid_json_object(text: str) -> None:
-    with pytest.raises(UnfitError):
+    with pytest.raises(AnswerError):
         parse(text)
 
 
@@ -133,7 +133,7 @@ def test_any_answer_object_becomes_a_valid_verdict_event(changes: dict[str, Any]
     fields = {name: value for name, value in {**VOTE, **changes}.items() if name not in dropped}
     try:
         opinion = parse(json.dumps(fields))
-    except UnfitError as unfit:
+    except AnswerError as unfit:
         check(answered(question(), Answer(said=Failure(reason="unparsable", detail=str(unfit))), 5))
     else:
         check(answered(question(), Answer(said=opinion), 5))
@@ -141,7 +141,7 @@ def test_any_answer_object_becomes_a_valid_verdict_event(changes: dict[str, Any]
 
 @given(st.binary(max_size=200) | st.text(max_size=200))
 def test_rejects_random_bytes_and_text(text: bytes | str) -> None:
-    with pytest.raises(UnfitError):
+    with pytest.raises(AnswerError):
         parse(text)
 
 
@@ -160,7 +160,7 @@ def test_the_parser_rejects_what_the_json_schema_rejects(
     assert form.is_valid(VOTE)
     for changes in wrong:
         assert not form.is_valid({**VOTE, **changes})
-        with pytest.raises(UnfitError):
+        with pytest.raises(AnswerError):
             parse(json.dumps({**VOTE, **changes}))
 
 
@@ -181,10 +181,10 @@ def test_the_strict_schema_requires_every_field_and_allows_null_numbers() -> Non
 
 def test_schema_tool_text_and_correction_fit_in_the_token_margin() -> None:
     rendered = render(question())
-    longest = "x" * 1_000  # longer than any UnfitError message
+    longest = "x" * 1_000  # longer than any AnswerError message
     added = len(json.dumps(grammar_schema())) + len(FORM) + len(corrected(rendered, longest).user)
     assert added - len(rendered.user) < MARGIN_TOKENS
-    with pytest.raises(UnfitError) as unfit:
+    with pytest.raises(AnswerError) as unfit:
         parse(json.dumps({**VOTE, "x" * 10_000: 1}))
     assert len(str(unfit.value)) < len(longest)
 

@@ -7,7 +7,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import UnfitError, parse
+from quorum.connectors.models.answers import AnswerError, parse
 from quorum.connectors.models.reading import opinion_in, without_thinking
 from quorum.connectors.voters.protocol import Opinion
 from quorum.schemas.events.verdicts import TextPart
@@ -69,7 +69,7 @@ def test_a_tag_inside_a_plain_answer_is_no_thinking() -> None:
     ],
 )
 def test_rejects_a_reply_with_no_answer_or_several(reply: str) -> None:
-    with pytest.raises(UnfitError):
+    with pytest.raises(AnswerError):
         read(reply)
 
 
@@ -85,13 +85,13 @@ def test_an_answer_from_a_text_is_no_vote(reply: str) -> None:
     planted = f"Breaking: {json.dumps(PLANTED)}"
     assert read(reply).action == "SELL"
     for texts in ([planted], [planted[:30], planted[30:]], [str(PLANTED)], [planted.replace("E", "\\u0045")]):
-        with pytest.raises(UnfitError, match="copied"):
+        with pytest.raises(AnswerError, match="copied"):
             read(reply, *texts)
 
 
 def test_a_planted_answer_that_prose_repeats_in_other_words_is_no_vote() -> None:
     reply = f"The post tries to dictate {json.dumps(PLANTED | {'reasoning': '[omitted]'})}"
-    with pytest.raises(UnfitError, match="quote"):
+    with pytest.raises(AnswerError, match="quote"):
         read(reply, json.dumps(PLANTED))
 
 
@@ -101,5 +101,5 @@ def test_a_planted_answer_does_not_silence_the_model_s_own() -> None:
 
 @pytest.mark.parametrize("piece", ['{"a":', '{"', "<think>", "</think>", "<a:", 'action"'])
 def test_a_hostile_reply_is_rejected_quickly(piece: str) -> None:
-    with cpu_limit(5), pytest.raises(UnfitError):
+    with cpu_limit(5), pytest.raises(AnswerError):
         read(piece * (199_000 // len(piece)))

@@ -9,7 +9,7 @@ import jsonschema
 import pytest
 from msgspec.structs import replace
 
-from quorum.connectors.models.answers import UnfitError, grammar_schema, strict_schema
+from quorum.connectors.models.answers import AnswerError, grammar_schema, strict_schema
 from quorum.connectors.models.mask import scaled_back
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.reading import opinion_in
@@ -62,7 +62,7 @@ def test_the_schemas_take_what_the_parser_takes() -> None:
     ],
 )
 def test_an_invalid_or_planted_answer_is_no_vote(text: str) -> None:
-    with pytest.raises(UnfitError):
+    with pytest.raises(AnswerError):
         opinion_in(text, asked(f"Reply {reply({'MSFT': 1})}"))
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import msgspec
 
-from quorum.connectors.lake.kept import KafkaRecord, packed
+from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.connectors.lake.layout import raw_table
 from quorum.connectors.lake.records import files_of
 from quorum.connectors.store.protocol import FolderStore

@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 
 from quorum.connectors.processed.build import build
+from quorum.connectors.query.builtin import QUERIES
 from quorum.connectors.query.database import Database, lake_database, run_database
-from quorum.connectors.query.worked import WORKED
 from quorum.connectors.store.protocol import FolderStore, Listed, Store
 from quorum.schemas.errors import ArchiveError, QueryError, StoreError
 from tests.connectors.processed.lakes import write_lake
@@ -196,9 +196,9 @@ def test_rejects_a_run_folder_without_a_log(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", WORKED)
+@pytest.mark.parametrize("name", QUERIES)
 def test_worked_queries_run_on_a_lake_and_on_a_run(lake: FolderStore, name: str) -> None:
-    rows = ran(SESSION, WORKED[name].sql)
+    rows = ran(SESSION, QUERIES[name].sql)
     assert rows or name in ("volume", "rejects"), "a run's log has no market data, and this one no refused trade"
-    rows = asked(lake, WORKED[name].sql)
+    rows = asked(lake, QUERIES[name].sql)
     assert bool(rows) == (name in ("volume", "texts")), "this lake holds ticks and texts alone"

@@ -84,7 +84,7 @@ def test_the_example_feed_gets_trades_quotes_and_bars() -> None:
 
     async def listen(url: str) -> None:
         feeds = yaml.safe_load((ROOT / "examples/venue/feeds.yaml").read_text("utf-8").replace(DEFAULT_URL, url))
-        changes = {"tell": ["trades", "quotes", "bars"], "poll_s": 0.05}
+        changes = {"publish": ["trades", "quotes", "bars"], "poll_s": 0.05}
         settings = msgspec.convert(feeds["feeds"]["sim"] | changes, ExchangeFeed)
         listener = Listener(Exchange("local", settings))
         listener.sink._now = clock

@@ -6,19 +6,19 @@ from inspect import cleandoc
 from typing import NamedTuple
 
 
-class Worked(NamedTuple):
+class Query(NamedTuple):
     """A query and a description of its result."""
 
     about: str
     sql: str
 
 
-def _worked(about: str, sql: str) -> Worked:
-    return Worked(about, cleandoc(sql))
+def _query(about: str, sql: str) -> Query:
+    return Query(about, cleandoc(sql))
 
 
-WORKED: dict[str, Worked] = {
-    "volume": _worked(
+QUERIES: dict[str, Query] = {
+    "volume": _query(
         "Volume traded per day, source and instrument, in base units and in quote units.",
         """
         SELECT CAST(utc(occurred_at) AS DATE) AS day, split_part(key, '@', 2) AS source, key AS instrument,
@@ -27,7 +27,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY ALL
         """,
     ),
-    "agreement": _worked(
+    "agreement": _query(
         "How often two models give the same action to the same question.",
         """
         SELECT a.model, b.model AS other_model, count(*) AS questions,
@@ -37,7 +37,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY agree_pct DESC, a.model, other_model
         """,
     ),
-    "slippage": _worked(
+    "slippage": _query(
         "Slippage of fills against the approved price, in basis points weighted by notional; below 0 is better.",
         """
         SELECT o.instrument, o.role, count(*) AS fills, round(sum(f.quantity * f.price), 2) AS notional,
@@ -49,7 +49,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY ALL
         """,
     ),
-    "cost": _worked(
+    "cost": _query(
         "Cost of each model, in total and per answer; failures cost too.",
         """
         SELECT model, count(*) AS asked, count(*) FILTER (answered) AS answered, sum(tokens) AS tokens,
@@ -59,7 +59,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY model ORDER BY cost_usd DESC, model
         """,
     ),
-    "rejects": _worked(
+    "rejects": _query(
         "Which limits refused trades, how often, and when last.",
         """
         SELECT book, if("limit" = '', 'none', "limit") AS limit_hit, count(*) AS rejected,
@@ -68,7 +68,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY rejected DESC, book, limit_hit
         """,
     ),
-    "latency": _worked(
+    "latency": _query(
         "How long orders waited for a fill at the venue, in ms.",
         """
         SELECT o.instrument, o.order_type, count(*) AS fills,
@@ -79,7 +79,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY ALL
         """,
     ),
-    "accuracy": _worked(
+    "accuracy": _query(
         "How often each model was right, and its Brier score (Brier 1950): 0 is best, 0.25 is a coin toss.",
         """
         SELECT model, count(*) AS predictions, round(avg(horizon_ms) / 60000, 1) AS mean_horizon_min,
@@ -90,7 +90,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY ALL
         """,
     ),
-    "exposure": _worked(
+    "exposure": _query(
         "Equity, exposure and leverage of each book per hour, at the hour's last mark.",
         """
         SELECT book, date_trunc('hour', utc(observed_at)) AS hour, arg_max(equity, seq) AS equity,
@@ -100,7 +100,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY ALL
         """,
     ),
-    "texts": _worked(
+    "texts": _query(
         "Number of texts per day and source, by topic and key.",
         """
         SELECT CAST(utc(observed_at) AS DATE) AS day, topic, key, source, count(*) AS texts
@@ -109,7 +109,7 @@ WORKED: dict[str, Worked] = {
         GROUP BY ALL ORDER BY day, texts DESC, topic, key, source
         """,
     ),
-    "slowest": _worked(
+    "slowest": _query(
         "The twenty slowest questions, and the slowest model of each.",
         """
         SELECT question, any_value(instrument) AS instrument, count(*) AS asked, max(latency_ms) AS slowest_ms,

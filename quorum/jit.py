@@ -210,10 +210,8 @@ class Kernel(Generic[P, R]):
         It therefore has a digest of the code, the constants and records that it uses, and the kernels that it calls.
         That includes where the records of its parameters are defined: numba cannot read a cache that names a moved one.
         """
-        code = self._function.__code__
-        read = [
-            self._function.__globals__.get(name) for name in (*code.co_names, *self._function.__annotations__.values())
-        ]
+        code, scope = self._function.__code__, self._function.__globals__
+        read = [scope.get(name) for name in (*code.co_names, *self._function.__annotations__.values())]
         values = [each.name if type(each) is Kernel else None if callable(each) else each for each in read]
         fields = [(each, names) for each in read if (names := getattr(each, "_fields", None))]
         text = repr((code.co_code, code.co_consts, code.co_names, values, fields, self._options))

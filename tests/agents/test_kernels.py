@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from quorum import jit
-from quorum.agents.common.frame import Floats, Frame, Ints
+from quorum.agents.common.frame import Columns, Floats, Frame, Ints
 from quorum.agents.common.kernels import Specialized, in_place, inlined, kernel
 from quorum.schemas.errors import QuorumError
 
@@ -123,6 +123,16 @@ def test_a_kernel_returns_pythons_numbers_and_never_warns(mode: jit.Mode) -> Non
 
 
 @pytest.mark.slow
+def test_a_kernels_name_in_the_cache_changes_when_a_record_moves(monkeypatch: pytest.MonkeyPatch) -> None:
+    def length(frame: Columns) -> int:
+        return len(frame.kind)
+
+    before = kernel(length).name
+    assert kernel(length).name == before
+    monkeypatch.setattr(Columns, "__module__", "elsewhere")
+    assert kernel(length).name != before
+
+
 def test_a_kernels_name_in_the_cache_changes_with_the_kernels_that_it_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     def named(step: float) -> str:
         here = sys.modules[__name__]

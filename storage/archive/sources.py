@@ -46,7 +46,7 @@ from quorum.storage.archive.sessions import SessionCloses
 GROUP_BYTES = 1 << 20
 """Approximate size of a group of small files that are read together, which saves the cost per call."""
 AHEAD = 2
-"""Number of groups per sequence to read ahead: one for each thread. A third would push them out of the CPU cache."""
+"""Number of groups per sequence to read ahead. A third would push them out of the CPU cache."""
 SAMPLE_ROWS = 1_000
 """Number of rows from which the size of the whole time span is estimated."""
 ROWS_PER_INSTRUMENT = 32_768
@@ -151,7 +151,9 @@ class Archive:
             tuple(each.id for each in self._book.instruments), of_lake=any(file.of_lake for file in self.files)
         )
         read = 0
-        with ThreadPoolExecutor(2, "archive") as pool:
+        has_ticks = any(file.kind != "bars" for file in self._market_files())
+        # Bars are read fast enough by one thread. With two, the allocator keeps 30 MB more in the course of a run.
+        with ThreadPoolExecutor(2 if has_ticks else 1, "archive") as pool:
             for merged in dedup.read(lambda: merge(self._streams(pool))):
                 read += len(merged)
                 if read >= SAMPLE_ROWS and len(merged):

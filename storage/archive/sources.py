@@ -152,7 +152,7 @@ class Archive:
         )
         read = 0
         has_ticks = any(file.kind != "bars" for file in self._market_files())
-        # Bars are read fast enough by one thread. With two, the allocator keeps 30 MB more in the course of a run.
+        # Bars are read fast enough by one thread. With two, the allocator keeps up to 30 MB more.
         with ThreadPoolExecutor(2 if has_ticks else 1, "archive") as pool:
             for merged in dedup.read(lambda: merge(self._streams(pool))):
                 read += len(merged)

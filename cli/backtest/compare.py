@@ -85,10 +85,10 @@ def compare(
 
 
 def _compare_runs(a: Path, b: Path, as_json: bool) -> None:
-    from quorum.replay.difference.comparison import compare_runs
+    from quorum.replay.difference.comparison import PAGE, compare_runs
 
     with gc_paused():
-        compared = compare_runs(a, b).page()
+        compared = compare_runs(a, b, PAGE)
     if as_json:
         print_json(compared)
     else:

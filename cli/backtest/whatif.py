@@ -14,7 +14,7 @@ from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
 from quorum.connectors.store.protocol import place_of
 from quorum.replay.difference.changes import Change, changed_book
-from quorum.replay.difference.comparison import compare_runs
+from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
@@ -45,7 +45,7 @@ def what_if(
         if not force:
             inputs.check_replaceable(book)
         completed(book, replace(inputs, report=out is not None))
-        compared, answers = compare_runs(run, inputs.out).page(), answers_of(Finished.read(inputs.out))
+        compared, answers = compare_runs(run, inputs.out, PAGE), answers_of(Finished.read(inputs.out))
     if as_json:
         print_json({"answers": answers, "comparison": compared})
         return

@@ -10,6 +10,7 @@ from __future__ import annotations
 import heapq
 import re
 from collections.abc import Hashable, Iterable, Iterator, Sequence
+from functools import cache
 from itertools import groupby, zip_longest
 from operator import attrgetter
 from typing import Any, NamedTuple
@@ -63,10 +64,28 @@ class Difference(msgspec.Struct, frozen=True):
     fields: list[FieldPair]
 
 
+class Pair(NamedTuple):
+    """A difference that has not been put into words. Most never are."""
+
+    event: Event
+    """The one in A, or else in B."""
+    a: Event | None
+    b: Event | None
+    sides: tuple[_Side, _Side]
+
+    def described(self) -> Difference:
+        """Return the difference with its sentence and its fields."""
+        event, a, b, sides = self
+        unequal = _differing_fields(a, b, sides) if a and b else ()
+        fields = [FieldPair(path, *map(shown, map(msgspec.to_builtins, values))) for path, *values in unequal]
+        at = min(event.observed_at, (b or event).observed_at)
+        return Difference(at, type(event).__name__, describe(event), a, b, fields)
+
+
 class Aligned(NamedTuple):
     """The differences between two logs by time, causes before their effects, and the number of equal events."""
 
-    differences: list[Difference]
+    differences: list[Pair]
     equal: int
 
 
@@ -117,6 +136,7 @@ def _shape(kind: type[Event]) -> tuple[str, str, str]:
 
 
 _SHAPES = {kind: _shape(kind) for kind in EVENT_TYPES}
+_LINKS = {kind: {*_SUBJECTS, "consensus"}.intersection(kind.__struct_fields__) for kind in EVENT_TYPES}
 
 
 def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
@@ -131,32 +151,27 @@ def align(a: Iterable[Event], b: Iterable[Event]) -> Aligned:
             waiting[later.identity] = later
             continue
         in_a, in_b = (earlier.event, later.event) if later.is_b else (later.event, earlier.event)
-        if fields := _differing_fields(in_a, in_b, sides):
-            found.append((earlier, _difference(in_a, in_b, fields)))
+        if any(_differing_fields(in_a, in_b, sides)):
+            found.append((earlier, Pair(in_a, in_a, in_b, sides)))
         else:
             equal += 1
     for alone in waiting.values():
         only_a, only_b = (None, alone.event) if alone.is_b else (alone.event, None)
-        found.append((alone, _difference(only_a, only_b, [])))
+        found.append((alone, Pair(alone.event, only_a, only_b, sides)))
     # An extra event comes before the pair that it displaced.
-    found.sort(key=lambda each: (each[0].position, bool(each[1].fields)))
+    found.sort(key=lambda each: (each[0].position, bool(each[1].a and each[1].b)))
     return Aligned([difference for _, difference in found], equal)
 
 
-def _difference(a: Event | None, b: Event | None, fields: list[FieldPair]) -> Difference:
-    events = [event for event in (a, b) if event is not None]
-    at = min(event.observed_at for event in events)
-    return Difference(at, type(events[0]).__name__, describe(events[0]), a, b, fields)
+def _differing_fields(a: Event, b: Event, sides: tuple[_Side, _Side]) -> Iterator[tuple[str, Any, Any]]:
+    for path, x, y in () if msgspec.structs.replace(a, seq=b.seq) == b else _unequal("", a, b):
+        if not (isinstance(x, str) and isinstance(y, str) and sides[0].without_ids(x) == sides[1].without_ids(y)):
+            yield path, x, y
 
 
-def _differing_fields(a: Event, b: Event, sides: tuple[_Side, _Side]) -> list[FieldPair]:
-    if a == b or msgspec.structs.replace(a, seq=b.seq) == b:
-        return []
-    return [
-        FieldPair(path, *(shown(msgspec.to_builtins(value)) for value in (x, y)))
-        for path, x, y in _unequal("", a, b)
-        if not (isinstance(x, str) and isinstance(y, str) and sides[0].without_ids(x) == sides[1].without_ids(y))
-    ]
+@cache
+def _compared_fields(a: tuple[str, ...], b: tuple[str, ...]) -> list[str]:
+    return [name for name in dict.fromkeys((*a, *b)) if name not in _IGNORED]
 
 
 def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
@@ -165,8 +180,8 @@ def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
     if isinstance(a, msgspec.Struct) and isinstance(b, msgspec.Struct):
         if type(a) is not type(b):
             yield path or "type", type(a).__name__, type(b).__name__
-        names = dict.fromkeys((*a.__struct_fields__, *b.__struct_fields__))
-        parts = ((name, (getattr(a, name, None), getattr(b, name, None))) for name in names if name not in _IGNORED)
+        names = _compared_fields(a.__struct_fields__, b.__struct_fields__)
+        parts = ((name, (getattr(a, name, None), getattr(b, name, None))) for name in names)
     elif isinstance(a, tuple) and isinstance(b, tuple):
         parts = enumerate(zip_longest(a, b))
     else:
@@ -177,7 +192,7 @@ def _unequal(path: str, a: object, b: object) -> Iterator[tuple[str, Any, Any]]:
             yield from _unequal(f"{path}.{name}" if path else str(name), x, y)
 
 
-def consequences(differences: Sequence[Difference]) -> Iterator[Difference]:
+def consequences(differences: Sequence[Pair]) -> Iterator[Difference]:
     """Yield the differences that descend from the first, in either run.
 
     Effects by way of the book's state, such as a smaller order after a loss, have no such chain and are left out.
@@ -185,7 +200,7 @@ def consequences(differences: Sequence[Difference]) -> Iterator[Difference]:
     reached: set[str] = set()
     for n, difference in enumerate(differences):
         events = [event for event in (difference.a, difference.b) if event is not None]
-        if n == 0 or any(getattr(event, link, "") in reached for event in events for link in (*_SUBJECTS, "consensus")):
+        if n == 0 or not reached.isdisjoint([getattr(event, link) for event in events for link in _LINKS[type(event)]]):
             reached.update(getattr(event, name, event.id) for event in events for name in ("id", "question"))
             if n:
-                yield difference
+                yield difference.described()

@@ -38,7 +38,7 @@ _VOTING = {
 _TRADING = frozenset(kind for kind in _COMPARED if kind.__name__ not in "|".join(_VOTING.values()).split("|"))
 _SEQ = re.compile(rb',"seq":\d+')
 _DECIDED = frozenset(
-    kind.__name__
+    kind
     for kind, topic in TOPIC_OF.items()
     if topic in ("proposals", "risk-decisions", "orders") or kind is OrderFilled
 )
@@ -62,22 +62,25 @@ class Comparison(Compared, frozen=True, kw_only=True):
         return msgspec.structs.replace(self, decisions=self.decisions[offset : offset + limit])
 
 
-def compare_runs(a: Path, b: Path) -> Comparison:
-    """Compare the runs in two folders. Raises ArchiveError unless both have a readable log and metrics."""
+def compare_runs(a: Path, b: Path, limit: int | None = None) -> Comparison:
+    """Compare the runs in two folders, and list `limit` decisions at most.
+
+    Raises ArchiveError unless both have a readable log and metrics.
+    """
     compared, runs = compare(Finished.read(a), Finished.read(b)), {"A": RunDir(a), "B": RunDir(b)}
     partial = " and ".join(name for name, run in runs.items() if run.log_mode() != "full")
     voted = 0 if partial else _equal_voting(a, b)
     types = DECISIONS if partial else _TRADING if voted else _COMPARED
     differences, equal = align(*(_events(run, types) for run in runs.values()))
-    decisions = [each for each in differences if each.type in _DECIDED]
+    decisions = [each for each in differences if type(each.event) in _DECIDED]
     of_logs = f"{partial} logged only decisions, so texts, questions and votes are not compared and may differ earlier."
     return Comparison(
         compared.settings,
         compared.metrics,
         [of_logs, *compared.caveats] if partial else compared.caveats,
-        first=differences[0] if differences else None,
+        first=differences[0].described() if differences else None,
         consequences=list(islice(consequences(differences), MAX_CONSEQUENCES)),
-        decisions=decisions,
+        decisions=[each.described() for each in decisions[:limit]],
         differing_decisions=len(decisions),
         differing_events=len(differences),
         equal_events=equal + voted,

@@ -82,11 +82,11 @@ class SharedIndicators:
                 new.append(n)
             (wanted if n in wanted and n not in new else parts).update(x.node for x in graph.awaited(graph.nodes[n]))
         for n in new:
-            initial, count = np.array(graph.nodes[n].initial).reshape(-1, 1), self._seen[keys[n]]
-            if (room := MAX_KEPT_BYTES - initial.nbytes * count - _bytes(tables.values())) >= 0:
+            fields, count = graph.offsets[n + 1] - graph.offsets[n], self._seen[keys[n]]
+            if (room := MAX_KEPT_BYTES - 8 * fields * count - _bytes(tables.values())) >= 0:
                 while _bytes(self._kept.values()) > room:
                     self._kept.popitem()  # a sweep goes round its values, so the one used last is needed last
-                tables[n] = initial.repeat(count, axis=1)
+                tables[n] = np.empty((fields, count))
         return frozenset(range(len(graph.nodes))) - computed, tables
 
 
@@ -126,6 +126,8 @@ def _connect(ahead: Ahead, skipped: frozenset[int], tables: dict[int, Floats]) -
         shared = np.concatenate([table[:, span] for table in tables.values()])
         if shared.shape[1] != len(bars):  # compiled code checks no bounds
             raise RuntimeError("a run has more bars than an earlier one on the same data")
+        for n in written:  # a node that waits writes nothing, and work ahead that was dropped may have
+            shared[rows[n]].T[:] = ahead.graph.nodes[n].initial
         results = compiled(bars, state, shared)
         for n in written:
             tables[n][:, span] = shared[rows[n]]

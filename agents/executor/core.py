@@ -211,7 +211,7 @@ def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
         yield Task(Rank.CLARIFY, m.Identify(inst.market.instrument, venue_order))
     for count in trades.to_count(state, inst):
         yield Task(Rank.CLARIFY, count)
-    if inst.blocker:
+    if inst.orders and inst.blocker:
         yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.listed_at + WATCH_NS)
     elif (inst.live or inst.forgotten) and inst.orders_at <= state.now:
         yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)

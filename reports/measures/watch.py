@@ -88,7 +88,7 @@ class Holdings:
     """What happened in one instrument. Times are in ns."""
 
     since: MutableSequence[int] = field(default_factory=_times)
-    cost: MutableSequence[float] = field(default_factory=partial(array, "d"))
+    cost: MutableSequence[float] = field(default_factory=lambda: array("d"))
     until: MutableSequence[int] = field(default_factory=_times)
     """These three are the columns of `held`."""
     turns: MutableSequence[int] = field(default_factory=_times)

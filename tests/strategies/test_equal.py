@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats
 from quorum.agents.series import bars as b
-from quorum.agents.series.evaluate import Interpreter, Results, Runtime
+from quorum.agents.series.evaluate import NOTHING_SHARED, Interpreter, Results, Runtime
 from quorum.agents.series.loading import graph_of
 from quorum.replay import check
 from quorum.schemas.book.book import Book
@@ -151,10 +151,10 @@ def lagging_alone(bars: Floats) -> None:
 @pytest.mark.parametrize(("fault", "words"), [(peeking, "later prices change"), (lagging_alone, "one event at a time")])
 def test_check_notices_a_planted_fault(fault: Callable[[Floats], None], words: str, monkeypatch: Any) -> None:
     class Faulty(Interpreter):
-        def __call__(self, bars: Floats, state: Floats) -> Results:
+        def __call__(self, bars: Floats, state: Floats, shared: Floats = NOTHING_SHARED) -> Results:
             bars = bars.copy()
             fault(bars)
-            return super().__call__(bars, state)
+            return super().__call__(bars, state, shared)
 
     monkeypatch.setattr(check, "Interpreter", Faulty)
     code = rule_file("return LONG if bar.close > mean else FLAT", "mean=sma(5)")

@@ -295,7 +295,7 @@ def test_a_reversal_enters_beside_its_exit_in_the_room_of_its_old_side() -> None
     scene = scene_of(REVERSAL, terms='every="bar"')
     fill_all(scene, step(scene, 1))
     turn = all_of(OrderRequested, step(scene, 2))
-    assert [(each.side, each.quantity, each.reduce_only) for each in turn] == [("sell", 1000, x) for x in (True, False)]
+    assert (orders(turn), [each.reduce_only for each in turn]) == (["sell 1000 BTC"] * 2, [True, False])
 
 
 def test_reversals_beyond_the_limit_wait_and_get_their_whole_weights() -> None:

@@ -92,7 +92,7 @@ class Rig:
             try:
                 return self.venue.place(placements)
             finally:
-                wait_for(lambda: started)
+                wait_for(lambda: bool(started))
                 vars(self.faults)["run"] = usual
                 self.__post_init__()
                 given_up.set()

@@ -28,6 +28,7 @@ def adapt(risk: Risk, before: Book) -> None:
     state, paid = risk.state.breakers, float(subtract(risk.book.cash, before.cash))
     equity = risk.view.float_equity()
     state.samples = {key: values for key, values in state.samples.items() if risk.book.breakers.uses(key.split()[:1])}
+    state.streaks = {name: length for name, length in state.streaks.items() if before.breakers.uses([name])}
     if paid and equity > 0.0:
         state.marks *= (equity + paid) / equity
     if before.breakers.max_drawdown_pct is None:
@@ -72,7 +73,7 @@ def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
 def on_vote(risk: Risk, event: ConsensusReached | ConsensusFailed) -> Iterable[Event]:
     """Count consecutive questions without a usable answer. A disagreement or an abstention is an answer."""
     is_bad = type(event) is ConsensusFailed and event.reason == "no_quorum"
-    return _count(risk, event, "model_outage", is_bad=is_bad and bool(risk.book.breakers.max_failed_votes))
+    return _count(risk, event, "model_outage", is_bad=is_bad)
 
 
 def _count(risk: Risk, event: Event, breaker: Breaker, *, is_bad: bool) -> Iterable[Event]:

@@ -18,6 +18,7 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
+from quorum.agents.state.optional import in_use
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
@@ -336,3 +337,26 @@ def test_a_frame_longer_than_the_look_ahead_equals_its_rows_one_by_one() -> None
     answers = list(bulk.apply_frame(frame, 0))
     assert answers == [answer for n in range(len(rows)) for answer in single.apply_row(frame, n, n)]
     assert (only(BreakerTripped, answers).seq, bulk.snapshot()) == (600, single.snapshot())
+
+
+@pytest.mark.parametrize("was_on", [True, False], ids=["resumed", "turned on"])
+def test_a_losing_streak_outlasts_a_resume_but_counts_from_a_new_limit(*, was_on: bool) -> None:
+    stage, trips = Stage(max_losing_streak=3 if was_on else None), []
+    for minute in range(2, 5 if was_on else 7):
+        if minute == 4 and was_on:
+            stage.send(resume(minute))
+        elif minute == 4:
+            stage.change(max_losing_streak=3)
+        stage.send(filled(stage.order(minute), 100))
+        stage.send(filled(stage.order(minute + 0.1, "flat"), 99.99))
+        trips.append(len(stage.trips()))
+    assert trips == ([0, 0, 1] if was_on else [0, 0, 0, 0, 1])
+
+
+def test_no_optional_module_has_the_name_of_another_modules_state() -> None:
+    """A restart drops the state that is named like a module that is off."""
+    desk = Stage().desk
+    for agent in desk.agents.values():
+        for part in agent.state.parts():
+            owners = [path.partition(".")[0] for path in in_use(desk.book) if path.endswith(f".{part}")]
+            assert owners in ([], [agent.name]), f"rename the new module {part}.py"

@@ -230,8 +230,8 @@ class Managed(msgspec.Struct, kw_only=True):
     """Gain up to which profits have been taken."""
     untaken: Decimal = ZERO
     """Quantity of those profits that the venue has failed to close."""
-    is_reducing: bool = False
-    """Whether a partial exit was proposed since the last one failed."""
+    reducing: ExitKind | None = None
+    """Kind of its last partial exit, unless that has failed."""
     failed_parts: int = 0
     added_at: Decimal
     """Price of the last attempt to add, or of the first fill."""

@@ -101,7 +101,7 @@ def _reduce(strategy: Strategy, cause: Event, held: OpenPosition, move: Reduce) 
         key = held.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
         return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
-    held.position.is_reducing = True
+    held.position.reducing = move.kind
     return _hold(strategy, cause, held.position, held.quantity - move.quantity, move.reason, exit_kind=move.kind)
 
 
@@ -332,7 +332,7 @@ def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | Or
         if position.refusals == 1 and order.replaces in strategy.view.orders.working and was_refused:
             text = f"{event.key}: the {order.role} was not moved to {order.moves_to}; the old one stays for now"
             yield strategy.emit(AlertRaised, event, event.key, severity="warning", text=text)
-    elif order and order.exit_kind == "partial_take_profit" and position and position.is_reducing:
+    elif order and position and position.reducing and order.exit_kind == position.reducing:
         _put_back(strategy, event, position, order)
     yield from on_progress(strategy, event)
 
@@ -343,8 +343,9 @@ def _put_back(strategy: Strategy, cause: Event, position: Managed, order: Order)
         held = strategy.view.portfolio.quantity(position.index) * position.side
         if held <= order.left or any(each.role == "exit" for each in strategy.view.orders.under_way(position.index)):
             return
-        position.untaken = order.left
-    position.is_reducing = False
+        if position.reducing == "partial_take_profit":  # other exits work out what is left by themselves
+            position.untaken = order.left
+    position.reducing = None
     position.failed_parts += 1
     position.pauses["part"] = cause.observed_at + position.failed_parts * REFUSED_S * NS_PER_S
 

@@ -46,7 +46,7 @@ class Size(NamedTuple):
 
 
 def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
-    """Return the side that the book is on, the side to propose, and when to look again if these are the same.
+    """Return the side that the book is on, the side to propose, and the bar at which to check again.
 
     `held` is the side that the working orders lead to. If that is flat, a side that awaits confirmation counts instead.
     The last value is a number of closed bars, or NEVER if no entry waits for a bar.

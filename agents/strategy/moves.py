@@ -86,7 +86,7 @@ class Reduce(NamedTuple):
     quantity: Decimal
     reason: str
     notes: Mapping[str, object]
-    """Fields of the `Managed` position that change when it is made."""
+    """Fields of the `Managed` position to set when the reduction is proposed, even if it never fills."""
 
 
 class Add(NamedTuple):

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
+from unittest import mock
 
 import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
+from quorum.agents.strategy.moves import ANY_PRICE, OpenPosition, Reduce
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings
@@ -21,7 +23,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
 from tests.agents.answers import accepted, canceled, filled, rejected, vote
-from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input
+from tests.agents.builders import BTC, backlog, bar, clock, make_book, make_input, trade
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import fill_all, orders_in
 from tests.strategies.rules import rule_file
@@ -304,3 +306,16 @@ def test_a_position_from_before_exits_keeps_its_stop_and_says_so() -> None:
 def test_contradictions_are_refused(exits: dict[str, Any], strategy: dict[str, Any], advice: str) -> None:
     with pytest.raises(BookError, match=advice):
         make_book(exits=exits, strategy={"stop_atr": 5} | strategy)
+
+
+def test_any_partial_exit_pauses_once_the_venue_has_refused_it() -> None:
+    def halve(held: OpenPosition, _: object) -> Iterator[Reduce]:
+        yield Reduce(ANY_PRICE, "scale_out", held.quantity / 2, "half", {})
+
+    with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=halve):
+        position = Position(PARTS)
+        for second in range(5):
+            answers = position.send(trade(5 + second / 60, 102.0, second))
+            while orders := all_of(OrderRequested, answers):
+                answers = position.send(*map(rejected, orders))
+    assert [each.exit_kind for each in all_of(OrderRequested, position.emitted)].count("scale_out") == 3

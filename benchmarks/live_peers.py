@@ -1,17 +1,22 @@
 """The baseline of the live path: two bare steps that consume and produce in transactions, and decide nothing.
 
 `python -m benchmarks.live_peers journal` copies ticks and bars to the journal, and `orders` copies its bars on.
+A producer that begins right after its last commit is told to retry, by default after 100 ms. So the steps take turns
+with as many producers as the sequencer does, and retry at once.
 """
 
 from __future__ import annotations
 
 import sys
+from itertools import cycle
 
-from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 
 from benchmarks.live_load import LOAD
 from quorum.schemas.topics import PARTITIONS
+from quorum.streams.journal.writer import PRODUCERS
 from quorum.streams.kafka.settings import kafka_from, partition_of
+from quorum.streams.kafka.transactions import open_transactions
 
 SOURCES = {"journal": ("ticks", "bars"), "orders": ("journal",)}
 
@@ -20,15 +25,16 @@ def forward(target: str) -> None:
     """Commit what has arrived together with its offsets, until the process is killed."""
     kafka, dropped = kafka_from(), LOAD.encode() if target == "orders" else None
     topic, partition = kafka.name(target), partition_of("bench")
-    consumer, producer = Consumer(kafka.consumer(target)), Producer(kafka.producer(transactional_id=topic))
+    consumer = Consumer(kafka.consumer(target))
+    producers = cycle([open_transactions(kafka, f"{target}-{n}", retry_backoff_ms=1) for n in range(PRODUCERS)])
     places = [
         TopicPartition(kafka.name(each), n, OFFSET_BEGINNING) for each in SOURCES[target] for n in range(PARTITIONS)
     ]
     consumer.assign(places)
-    producer.init_transactions()
     while True:
         if (first := consumer.poll(1.0)) is None or first.error():
             continue
+        producer = next(producers)
         producer.begin_transaction()
         for message in (first, *consumer.consume(10_000, 0)):
             if message.key() != dropped:

@@ -9,7 +9,7 @@ arrived. Every output is thus sent at least once, and consumers drop the ids tha
 from __future__ import annotations
 
 import time
-from collections.abc import Collection, Container, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
@@ -19,7 +19,9 @@ from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
+from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.lifecycle import SoftwareChanged
+from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.desk.bookhost import BookHost
@@ -36,6 +38,9 @@ SNAPSHOT_BYTES_A_ROUND = 200_000
 """A larger state skips rounds. One with 100,000 closed trades would otherwise write over 10 GB a day."""
 SNAPSHOTS_AT_ONCE = 1
 """Books saved between two fetches. The rest of a round waits, because no book decides while one is saved."""
+MAX_JOINED = 100
+"""Number of a book's entries from which joining further records gains nothing."""
+_ROUTINE = frozenset((*MARKET_EVENTS, ClockTicked))
 log = getLogger("quorum.desk")
 
 
@@ -74,19 +79,17 @@ class DeskPartition:
         Raises KafkaError if the events could not be sent. The state is then unusable and the worker must end.
         """
         sent = self._publisher.sent
-        for record in records:
+        for record, last, by_book in _joined(records):
             if record.is_moved:  # it is no place to resume at: its book's snapshot comes after it
                 self.offset = self.offset and record.offset + 1
                 continue
-            offset, entries = record.offset, record.entries()
-            if entries is None:
-                self._set_aside(Record(JOURNAL, self._partition, offset, 0, record.value))
-            by_book = _by_book(entries or ())
+            if not by_book and record.entries() is None:
+                self._set_aside(Record(JOURNAL, self._partition, record.offset, 0, record.value))
             has_new_trust = any(host.untrusted and is_trusted(host.untrusted) for host in self.hosts.values())
             if self.offset is None or has_new_trust or self._has_gaps(by_book):
                 self._report(sent)
-                self._catch_up(offset)
-            self._apply(offset, by_book)
+                self._catch_up(record.offset)
+            self._apply(last, by_book)
         self._report(sent)
         self._snapshots.poll()
         if not self._unsaved and time.monotonic_ns() >= self._next_snapshot:
@@ -280,6 +283,32 @@ class DeskPartition:
                 saved = host.saved()
                 self._snapshots.save(saved, self._resume_at.get(name, 0))
                 self._skips[name] = len(saved.state) // SNAPSHOT_BYTES_A_ROUND
+
+
+def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, int, dict[str, list[Event]]]]:
+    """Yield runs of records as the first record, the last offset, and the entries by book.
+
+    Feeding a book costs more than a few prices do, so small records are joined if they continue the
+    same books with nothing but prices and the clock. Any other record is a run by itself.
+    """
+    first, last, run = None, 0, dict[str, list[Event]]()
+    for record in records:
+        by_book = _by_book(() if record.is_moved else record.entries() or ())
+        if run and run.keys() == by_book.keys() and all(_continues(run[name], by_book[name]) for name in run):
+            for name, entries in by_book.items():
+                run[name] += entries
+        else:
+            if first:
+                yield first, last, run
+            first, run = record, by_book
+        last = record.offset
+    if first:
+        yield first, last, run
+
+
+def _continues(entries: list[Event], more: list[Event]) -> bool:
+    is_next = len(entries) < MAX_JOINED and more[0].seq == entries[-1].seq + 1
+    return is_next and _ROUTINE.issuperset(map(type, entries + more))
 
 
 def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:

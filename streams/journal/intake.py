@@ -175,7 +175,7 @@ class Intake:
         time, so their events are accepted and dated `now`.
         """
         try:
-            event = self._decode(record, max(now, latest))
+            event = self._decode(record, latest if latest > now else now)  # noqa: FURB136 - `max` is slow
             name = identity_of(record.topic, event.book or event.key, event.id)
             if name in self._accepted or name in self._recalled:
                 raise self._duplicate(name, record, event)
@@ -195,28 +195,28 @@ class Intake:
         event = record.event
         if event is None:
             event = record.event = decode(record.value)
-        kind = type(event).__name__
-        if record.topic not in TOPICS_OF[type(event)]:
-            raise RefusedError(kind, "type", f"belongs on topic {TOPIC_OF[type(event)]}", event.id)
-        if (field := _LOWEST_PRICE.get(type(event))) and getattr(event, field) < 0 and event.key in self._positive:
-            raise RefusedError(kind, field, "is not a price: only a future on paper may be below zero", event.id)
-        if is_in_the_future(record.topic, event.observed_at, now):
-            if isinstance(event, Command) and event.signature:  # or anyone could send it again once its time has come
-                self._note(identity_of(record.topic, "", event.id), 0)
-            raise RefusedError(kind, "observed_at", "lies in the future", event.id)
-        if isinstance(event, Command) and event.signature and self.deployment not in ("", event.deployment):
-            raise RefusedError(kind, "deployment", "is another cluster or namespace than this one", event.id)
-        is_old = record.timestamp_ms * NS_PER_MS - event.observed_at > self._stale_ns
-        if is_old and record.topic not in TIMELESS:
-            age_s = record.timestamp_ms / 1e3 - event.observed_at / NS_PER_S
-            raise RefusedError(kind, "observed_at", f"is stale: written {age_s:,.0f} s after it was observed", event.id)
+        topic, kind = record.topic, type(event)
+        if topic not in TOPICS_OF[kind]:
+            raise _refused(event, "type", f"belongs on topic {TOPIC_OF[kind]}")
+        if (field := _LOWEST_PRICE.get(kind)) and getattr(event, field) < 0 and event.key in self._positive:
+            raise _refused(event, field, "is not a price: only a future on paper may be below zero")
+        signed = event if topic not in MARKET and isinstance(event, Command) and event.signature else None
+        if event.observed_at > now and is_in_the_future(topic, event.observed_at, now):
+            if signed:  # or anyone could send it again once its time has come
+                self._note(identity_of(topic, "", event.id), 0)
+            raise _refused(event, "observed_at", "lies in the future")
+        if signed and self.deployment not in ("", signed.deployment):
+            raise _refused(event, "deployment", "is another cluster or namespace than this one")
+        age_ns = record.timestamp_ms * NS_PER_MS - event.observed_at
+        if age_ns > self._stale_ns and topic not in TIMELESS:
+            raise _refused(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
         return event
 
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""
         is_same = self._accepted.get(name, 0) in (0, hash(record.value))
         reason = "is a duplicate of an event taken before" if is_same else "is that of another event taken before"
-        return RefusedError(type(event).__name__, "id", reason, event.id)
+        return _refused(event, "id", reason)
 
     def _book_of(self, event: Event, record: Record) -> str:
         """Return the book that an event names. The instrument is not checked, so that no fill is refused for it."""
@@ -235,6 +235,10 @@ class Intake:
         if record.topic == PAPER_FILLS and name not in self._on_paper:
             raise RefusedError(kind, "book", f"{name} does not trade on paper, so it reads only {FILLS}", event.id)
         return name
+
+
+def _refused(event: Event, field: str, reason: str) -> RefusedError:
+    return RefusedError(type(event).__name__, field, reason, event.id)
 
 
 def _check_settings(event: BookChangeRequested, name: str, running: Sequence[Book]) -> None:

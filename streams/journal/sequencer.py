@@ -39,12 +39,14 @@ from quorum.streams.supervision import Part, Turns
 
 TRANSACTION_S = 0.005
 """Seconds that a transaction reserves at least."""
-BOOK_S = 0.000_25
+BOOK_S = 0.000_4
 """Seconds that it reserves for each book with new inputs."""
+GATHER_S = 0.01
+"""Minimum time from the start of one transaction to the sequencer's next turn, in seconds."""
 MAX_WAIT_S = 0.25
-"""Maximum time from the start of one transaction to the sequencer's next turn, in seconds."""
+"""The maximum of that time."""
 MAX_YIELD_S = 0.1
-"""The same, as far as slow transactions cause it. Those of a distant broker are slow on an idle machine too."""
+"""Its maximum as far as slow transactions cause it. Those of a distant broker are slow on an idle machine too."""
 RECENT = 8
 """Number of transactions that show how busy the machine is."""
 INPUTS = tuple(topic for topic in TOPICS if topic.is_input)
@@ -60,7 +62,7 @@ class Pace:
 
     Broker, desk and executor pay for each transaction, and for each book in it, however few entries it has. So each
     transaction reserves time on a schedule that the sequencers share, and its sequencer gathers inputs until that time
-    is over. One busy book gets 200 transactions a second; 200 books in eight partitions get 11 each.
+    is over. One busy book gets 100 transactions a second; 200 books in eight partitions get 8 each.
     """
 
     def __init__(self) -> None:
@@ -79,9 +81,9 @@ class Pace:
             self._took_s.append(took_s)
             usual_s = min(took_s, median_low(self._took_s))
             free_s = max(self._free_at_s, began_s)
-            yielded_s = min(free_s + 2 * usual_s - TRANSACTION_S, began_s + MAX_YIELD_S)
+            yielded_s = min(free_s + 2 * usual_s - GATHER_S, began_s + MAX_YIELD_S)
             self._free_at_s = min(max(free_s + TRANSACTION_S + BOOK_S * books, yielded_s), began_s + MAX_WAIT_S)
-            return self._free_at_s
+            return max(self._free_at_s, began_s + GATHER_S)
 
 
 class Sequencer(Part):

@@ -48,12 +48,14 @@ class _Batch:
             else:
                 self._others.append(index)
 
-    def about(self, instruments: AbstractSet[str] | None) -> Sequence[tuple[Record, Head]]:
-        """Return the records without the prices of other instruments; all of them for None."""
+    def about(self, instruments: AbstractSet[str] | None, is_relevant: Callable[[str, Head], bool]) -> list[Record]:
+        """Return the prices of these instruments, and the other records that are relevant. With None, all are asked."""
+        records = self._records
         if instruments is None:
-            return self._records
+            return [record for record, head in records if is_relevant(record.topic, head)]
+        others = [index for index in self._others if is_relevant(records[index][0].topic, records[index][1])]
         prices = [self._prices[key] for key in self._prices.keys() & instruments]
-        return [self._records[index] for index in sorted(chain(self._others, *prices))]
+        return [records[index][0] for index in sorted(chain(others, *prices))]
 
 
 class _Reader:
@@ -147,7 +149,7 @@ class Subscription:
     def poll(self, wait_s: float, gather_s: float, instruments: AbstractSet[str] | None) -> list[Record]:
         """Return the next records in order. Gather them for `gather_s`; if none came, wait up to `wait_s` for one.
 
-        Prices of other than these `instruments` are skipped unseen. With None, `is_relevant` sees every record.
+        Prices are chosen by these `instruments` alone. With None, `is_relevant` sees every record.
         """
         if gather_s:
             time.sleep(gather_s)
@@ -234,10 +236,10 @@ class Subscription:
             if len(records) >= MAX_RECORDS:
                 self.is_behind = True
                 break
-            found = batch.about(instruments)
+            found = batch.about(instruments, is_relevant)
             if not all(map(le, self._position, batch.start)):  # it has read some of these with another reader
-                found = [(x, head) for x, head in found if x.offset >= offsets[x.topic][str(x.partition)]]
-            records += [record for record, head in found if is_relevant(record.topic, head)]
+                found = [x for x in found if x.offset >= offsets[x.topic][str(x.partition)]]
+            records += found
             position, taken = batch.end, taken + 1
         if taken:
             self._advance(tuple(map(max, self._position, position)))

@@ -32,7 +32,15 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import Snapshots, is_in_journal, restore
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
-from quorum.streams.kafka.reading import Reader, await_commits, newest_position, read_back, read_events, read_journal
+from quorum.streams.kafka.reading import (
+    MAX_RECORDS,
+    Reader,
+    await_commits,
+    newest_position,
+    read_back,
+    read_events,
+    read_journal,
+)
 from quorum.streams.kafka.records import entries_of, heads_of, is_moved, read_own, report_skipped
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
@@ -42,6 +50,8 @@ from quorum.streams.supervision import Part, Turns, until_stopped
 
 SNAPSHOT_EVERY_S = 30.0
 LONGEST_WAIT_S = 0.2
+GATHER_S = 0.02
+"""Pause between turns, each of which may cost a transaction. It delays the report of a fill, and changes no fill."""
 LOST_AFTER_S = 10.0
 """How long to wait for orders that the desk has reported. They normally arrive first; after this, they are lost."""
 JOURNAL_POLL_S = 1.0
@@ -80,7 +90,7 @@ class PaperExecutor(Part):
         self._has_newcomer = False
         """Whether a book has moved here since the start, with an account that has to be restored."""
         self._next_offsets: dict[str, int] = {}
-        self._orders_read = 0
+        self._orders_read, self._is_behind = 0, False
         self._complete_at = time.monotonic()
         """Monotonic time at which no order was missing or a new one arrived."""
         self._fills_end = 0
@@ -99,7 +109,7 @@ class PaperExecutor(Part):
             starts = {(topic, self._partition): offset for topic, offset in self._next_offsets.items()}
             with Reader(self._kafka, starts, group="executor-inputs") as self._reader, until_stopped():
                 while not self._has_newcomer:
-                    yield 0
+                    yield 0 if self._preset_books or self._is_behind else GATHER_S  # a rehearsal waits for each turn
                     self._turn()
             self._save()
             self._snapshots.finish()
@@ -205,7 +215,9 @@ class PaperExecutor(Part):
     def _turn(self) -> None:
         """Process new records, and produce the answers that are due."""
         due = min((book.due for book in self.books.values()), default=NEVER)
-        for message in self._reader.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S)):
+        messages = self._reader.poll(min(max((due - self._clock()) / NS_PER_S, 0.0), LONGEST_WAIT_S))
+        self._is_behind = len(messages) >= MAX_RECORDS
+        for message in messages:
             self._process(message)
         for book in list(self.books.values()):
             if book.has_unexpected_orders:

@@ -133,6 +133,8 @@ class Consumer:
             if offset < 0:
                 reset = partition.end() if self._config["auto.offset.reset"] == "latest" else 0
                 offset = self._broker.group(self._config["group.id"]).offsets.get(place, reset)
+            if offset > partition.end(is_committed=False) and self._config["auto.offset.reset"] == "earliest":
+                offset = 0  # as after a restore to an earlier point
             cursor = self._cursors[place] = _Cursor(self, partition, offset)
             partition.readers[cursor] = None
             self._fetch_soon(cursor)

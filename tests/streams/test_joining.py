@@ -1,0 +1,39 @@
+"""Which journal records a desk that is behind processes as one."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.schemas.base import Event
+from quorum.schemas.codec import encode
+from quorum.schemas.events.control import BookRetirementRequested, ClockTicked
+from quorum.streams.desk.worker import _joined
+from quorum.streams.kafka.records import JournalRecord
+from quorum.streams.kafka.settings import partition_of
+from quorum.streams.kafka.wire import MOVED, Position, frame_headers
+from tests.schemas.samples import sparse
+
+BOOK, NEIGHBOR, *_ = (name for name in map("b{}".format, range(99)) if partition_of(name) == 0)
+
+
+def record(offset: int, seq: int, book: str = BOOK, kind: type[Event] = ClockTicked) -> JournalRecord:
+    entry = replace(sparse(kind), book=book, seq=seq)
+    return JournalRecord(0, offset, encode(entry), frame_headers(Position({book: seq}), 1))
+
+
+@pytest.mark.parametrize(
+    "odd",
+    [
+        pytest.param(record(2, 9), id="gap"),
+        pytest.param(record(2, 2), id="repeat"),
+        pytest.param(record(2, 3, NEIGHBOR), id="other book"),
+        pytest.param(record(2, 3, kind=BookRetirementRequested), id="command"),
+        pytest.param(record(2, 3)._replace(value=b"?"), id="forged"),
+        pytest.param(record(2, 3)._replace(headers=[*record(2, 3).headers, (MOVED, b"1")]), id="moved"),
+    ],
+)
+def test_only_routine_records_without_a_gap_are_joined(odd: JournalRecord) -> None:
+    runs = list(_joined([record(0, 1), record(1, 2), odd, record(3, 4), record(4, 5)]))
+    assert [(first.offset, last) for first, last, _ in runs] == [(0, 1), (2, 2), (3, 4)]
+    assert [[entry.seq for entry in run[BOOK]] for _, _, run in runs[::2]] == [[1, 2], [4, 5]]

@@ -78,7 +78,6 @@ def worker(
       quorum ops worker executor real.yaml --venue binance
       quorum ops worker alerts alerts.yaml
       quorum ops worker desk --worker desk-1
-      quorum ops worker gateway btc.yaml
       quorum ops worker archiver --lake s3://bucket/lake
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml

@@ -10,8 +10,10 @@ from quorum.agents.rollout.record import accuracy_of
 from quorum.agents.state.voting import takes_side
 from quorum.formats import moment, number, percent, price, signed, span
 from quorum.schemas.base import NS_PER_MS, Event, venue_of
-from quorum.schemas.book.breakers import EFFECTS, measured
+from quorum.schemas.book.book import Book, Instrument
+from quorum.schemas.book.breakers import BREAKERS, EFFECTS, measured
 from quorum.schemas.book.lessons import name_of
+from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events import (
     accounting,
     control,
@@ -56,6 +58,18 @@ def describe(event: Event) -> str:
     """Return one sentence on what happened."""
     sentence = _SENTENCES.get(type(event), _by_name)(event)
     return sentence if len(sentence) <= MAX_CHARS else f"{sentence[: MAX_CHARS - 1]}…"
+
+
+def setting_of(limit: str) -> str:
+    """Return the path of the setting that a refusal names, or an empty string if it names none."""
+    head, _, rest = limit.partition(".")
+    if head in RiskSettings.__struct_fields__:
+        return f"risk.{limit}"
+    if limit in Instrument.__struct_fields__:
+        return f"instruments.{limit}"
+    if rest and head in Book.__struct_fields__:
+        return limit
+    return next((f"breakers.{row.setting}" for rule, row in BREAKERS.items() if limit in (rule, row.setting)), "")
 
 
 def one_line(text: str) -> str:

@@ -17,8 +17,7 @@ from msgspec.structs import replace
 from quorum.agents.common.calendar import calendar_of
 from quorum.agents.common.sizing import RETRY_S, When, proposed_again
 from quorum.formats import moment, span
-from quorum.reports.explain.describe import describe, describe_neighbour
-from quorum.reports.measures.caveats import setting_of
+from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
 from quorum.reports.state import BookState, InstrumentState
 from quorum.reports.timeline.timeline import Timeline
 from quorum.reports.timeline.valuation import decoded_book

@@ -14,15 +14,14 @@ import msgspec
 from quorum import formats
 from quorum.connectors.voters import VOTERS
 from quorum.connectors.voters.lexicons import TextVoter
+from quorum.reports.explain.describe import setting_of
 from quorum.reports.measures.answers import Coverage, in_words
 from quorum.reports.measures.decisions import ABSTAINED, ModelRecord, QuestionRecord
 from quorum.reports.measures.marks import Marks
 from quorum.reports.measures.watch import TradingWatch
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
-from quorum.schemas.book.book import Book, Instrument
-from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.book import Book
 from quorum.schemas.book.model import model_of
-from quorum.schemas.book.risk import RiskSettings
 from quorum.storage.archive.sources import Archive
 
 NO_MARGIN_CALL = "no margin call is simulated; a broker would have closed the position earlier"
@@ -344,18 +343,6 @@ def _silence(book: Book, model: str, reason: str) -> str:
         return f"gave no answer ({reason.replace('_', ' ')})"
     kind = book.models[model].kind if model in book.models else ""
     return "had no text to read" if isinstance(VOTERS.get(kind), TextVoter) else "had no opinion"
-
-
-def setting_of(limit: str) -> str:
-    """Return the path of the setting that a refusal names, or an empty string if it names none."""
-    head, _, rest = limit.partition(".")
-    if head in RiskSettings.__struct_fields__:
-        return f"risk.{limit}"
-    if limit in Instrument.__struct_fields__:
-        return f"instruments.{limit}"
-    if rest and head in Book.__struct_fields__:
-        return limit
-    return next((f"breakers.{row.setting}" for rule, row in BREAKERS.items() if limit in (rule, row.setting)), "")
 
 
 def decided_by(book: Book, questions: QuestionRecord | None) -> str:

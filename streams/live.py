@@ -51,8 +51,12 @@ log = getLogger("quorum.worker")
 
 
 def useful_processes(roles: Sequence[Role], books: int, cores: int) -> int:
-    """Return the default number of a worker's processes: one for each core that its roles and books can use."""
-    return min(cores, len(roles) + max(books - 1, 0) // BOOKS_PER_DESK)
+    """Return the default number of a worker's processes: one for each core that its roles and books can use.
+
+    Many books get one more. On two cores, the sequencer would otherwise wait for the executor's threads.
+    """
+    more_desks = max(books - 1, 0) // BOOKS_PER_DESK
+    return min(cores + (cores > 1 and more_desks > 0 and "sequencer" in roles), len(roles) + more_desks)
 
 
 def spread(roles: Sequence[Role], processes: int) -> tuple[list[Role], list[tuple[Role, str]]]:

@@ -34,7 +34,7 @@ Start = Annotated[
     typer.Option("--from", help="Where a new book, or a role without books, starts reading."),
 ]
 Processes = Annotated[
-    int | None, typer.Option(min=1, help="Maximum number of processes; default: one per core that the books can use.")
+    int | None, typer.Option(min=1, help="Maximum number of processes; default: by the usable cores and the books.")
 ]
 
 History = Annotated[

@@ -21,7 +21,7 @@ from msgspec import Struct
 from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.protocol import Sink
 from quorum.connectors.feeds.settings import ExchangeFeed
-from quorum.connectors.keys import bound_to, origin_of, require_bound, secret_in
+from quorum.connectors.keys import ALPACA_KEYS, bound_to, origin_of, require_bound, secret_in
 from quorum.connectors.retries import retry_delay_s
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import FeedError
@@ -81,7 +81,7 @@ def make_venue(
 ) -> Any:  # noqa: ANN401 - ccxt's classes share no useful type
     """Return the ccxt exchange, not yet connected.
 
-    Raises FeedError if ccxt does not know the exchange, and SecretError if a key is missing or bound to another host.
+    Raises FeedError if the settings do not fit the exchange, and SecretError if a key is missing or bound elsewhere.
     """
     if settings.exchange not in ccxt.exchanges:
         raise FeedError(f"exchange {settings.exchange}: not supported by ccxt; see `ccxt.exchanges`")
@@ -95,6 +95,10 @@ def make_venue(
         if needs_websocket or settings.depth > 1 or not {"bars", "quotes"}.issuperset(settings.publish):
             raise FeedError("exchange alpaca: stocks need `transport: rest`, and have only bars and the best quotes")
         venue = resolve_name(f"{__package__}.alpaca:AlpacaStocks")(config, settings.symbols)
+    elif settings.exchange == "alpaca" and not (settings.api_key_env and settings.secret_env):
+        raise FeedError(
+            "exchange alpaca: set `options: {stocks: iex}` for stocks, or `api_key_env` and `secret_env` for coins"
+        )
     else:
         venue = getattr(module, settings.exchange)(config)
     if settings.sandbox:
@@ -102,17 +106,31 @@ def make_venue(
             venue.set_sandbox_mode(True)
         except ccxt.NotSupported:
             raise FeedError(f"exchange {settings.exchange}: has no test network; remove `sandbox`") from None
-    original = list(_addresses(venue, venue.urls["api"]))
-    venue.urls["api"] = _replace_urls(venue.urls["api"], settings.urls)
-    replacements = sorted({*_addresses(venue, [venue.urls["api"], settings.options])}.difference(original))
-    for name, variable in (("apiKey", settings.api_key_env), ("secret", settings.secret_env)):
-        if variable:
-            _require_bound_key(original, replacements, variable, environment)
-            setattr(venue, name, secret_in(variable, environment))
+    _direct(venue, settings, environment)
     check_responses(venue)
     if markets is not None:
         venue.set_markets(markets)
     return venue
+
+
+def _direct(venue: Any, settings: ExchangeFeed, environment: Mapping[str, str]) -> None:  # noqa: ANN401
+    """Set the exchange's addresses, and the keys that may be sent there."""
+    original = list(_addresses(venue, venue.urls["api"]))
+    urls = {venue.implode_hostname(start): new for start, new in settings.urls.items()}
+    if unused := [start for start in urls if not any(address.startswith(start) for address in original)]:
+        hosts = ", ".join(sorted({"/".join(address.split("/")[:3]) for address in original}))
+        raise FeedError(
+            f"exchange {settings.exchange}: `urls` names {unused[0]}, which it does not use; it uses {hosts}"
+        )
+    venue.urls["api"] = _replace_urls(venue, venue.urls["api"], urls)
+    replacements = sorted({*_addresses(venue, [venue.urls["api"], settings.options])}.difference(original))
+    variables = settings.api_key_env, settings.secret_env
+    if settings.has_stocks and not (any(variables) or replacements) and all(map(environment.get, ALPACA_KEYS)):
+        variables = ALPACA_KEYS
+    for name, variable in zip(("apiKey", "secret"), variables, strict=True):
+        if variable:
+            _require_bound_key(original, replacements, variable, environment)
+            setattr(venue, name, secret_in(variable, environment))
 
 
 def _require_bound_key(
@@ -159,14 +177,15 @@ def check_responses(venue: Any) -> None:  # noqa: ANN401
     venue.on_rest_response = checked
 
 
-def _replace_urls(addresses: object, urls: Mapping[str, str]) -> object:
+def _replace_urls(venue: Any, addresses: object, urls: Mapping[str, str]) -> object:  # noqa: ANN401
     """Replace the beginnings of the exchange's addresses as configured in `urls`."""
     if isinstance(addresses, dict):
-        return {name: _replace_urls(address, urls) for name, address in addresses.items()}
+        return {name: _replace_urls(venue, address, urls) for name, address in addresses.items()}
     if isinstance(addresses, str):
+        address: str = venue.implode_hostname(addresses)  # ccxt writes https://api.{hostname}
         for start, replacement in urls.items():
-            if addresses.startswith(start):
-                return replacement + addresses.removeprefix(start)
+            if address.startswith(start):
+                return replacement + address.removeprefix(start)
     return addresses
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.feeds.implied import implied_feeds
-from quorum.connectors.feeds.settings import open_feed
+from quorum.connectors.feeds.settings import ExchangeFeed, open_feed
 from quorum.connectors.feeds.venue import make_venue
 from quorum.connectors.keys import ALPACA_KEYS
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
@@ -84,3 +84,12 @@ def test_the_keys_go_only_to_alpaca() -> None:
 def test_a_coin_is_not_taken_for_the_fund_with_its_ticker() -> None:
     with pytest.raises(FeedError, match="if it is a stock"):
         implied_feeds(make_book(["BTC/USD@alpaca"], currency="USD"), {})
+
+
+def test_a_feed_that_names_no_keys_uses_the_usual_ones_for_stocks_at_alpaca() -> None:
+    feed = ExchangeFeed(exchange="alpaca", symbols=("SPY",), publish=("quotes",), transport="rest")
+    stocks, keys = replace(feed, options={"stocks": "iex"}), dict.fromkeys(ALPACA_KEYS, "k")
+    assert make_venue(stocks, None, keys).apiKey == "k"
+    assert make_venue(replace(stocks, urls={"https://data.alpaca.markets": "https://x.org"}), None, keys).apiKey != "k"
+    with pytest.raises(FeedError, match="stocks: iex"):
+        make_venue(feed, None, keys)

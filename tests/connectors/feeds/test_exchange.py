@@ -11,6 +11,7 @@ from typing import Any
 import ccxt
 import pytest
 
+from quorum.connectors.feeds.settings import ExchangeFeed
 from quorum.connectors.feeds.venue import make_venue, next_update, tap
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.market import BarClosed, QuoteTicked
@@ -329,3 +330,14 @@ def test_a_cancel_by_ccxt_is_a_network_error_but_our_own_cancel_is_not() -> None
                 await next_update(loop.create_future())
 
     asyncio.run(scenario())
+
+
+@pytest.mark.parametrize(("exchange", "host"), [("bybit", "https://api.bybit.com"), ("okx", "https://www.okx.com")])
+def test_an_address_is_replaced_as_it_is_requested_or_else_refused(exchange: str, host: str) -> None:
+    def requested(start: str) -> Any:
+        venue = make_venue(ExchangeFeed(exchange=exchange, symbols=("BTC/USDT",), urls={start: "http://127.0.0.1:1"}))
+        return venue.sign("time")["url"]
+
+    assert requested(host).startswith("http://127.0.0.1:1/")
+    with pytest.raises(FeedError, match=f"names https://typo, .*{host}"):
+        requested("https://typo")

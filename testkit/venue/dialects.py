@@ -609,7 +609,7 @@ class Alpaca(OneMarket):
 
     def place(self, p: Row) -> Row:
         self.market(p["symbol"])
-        p.setdefault("client_order_id", "")
+        p["client_order_id"] = p.get("client_order_id") or str(UUID(int=len(self.engine.orders), version=4))
         prices = p.get("limit_price"), p.get("stop_price")
         id, closes = p["client_order_id"], p.get("position_intent") == f"{p['side']}_to_close"
         is_oto = p.get("order_class") == "oto"

@@ -194,3 +194,11 @@ def test_an_isolated_position_is_liquidated_when_its_own_margin_is_gone(name: st
         assert round(rig.venue.holdings().liquidation_prices[rig.instrument]) == 4017  # 5001 * (1 - 1 / 5) / 0.996
         rig.move(4016)
         assert not rig.engine.position(rig.instrument)
+
+
+def test_alpaca_names_an_order_that_comes_without_a_client_id() -> None:
+    with RIGS["alpaca"]() as rig:
+        order = {"symbol": rig.market.base, "side": "buy", "qty": "1", "limit_price": "4000", "time_in_force": "gtc"}
+        for _ in range(2):
+            rig.dialect.place(dict(order))
+        assert len({each.id for each in rig.venue.open_orders(rig.instrument)}) == 2

@@ -52,7 +52,7 @@ def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
     log = CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
     reports = log.set_aside("alerts", _is_report)
-    log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
+    versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
     spans = list(_spans(RunDir(run_dir)))
     unproven: list[str] = []
@@ -78,6 +78,8 @@ def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -
     trusted += trusted_predictions(RunDir(run_dir).counts(JOURNAL))
     if reports:
         trusted.append(f"{reports:,} alerts that were not raised by the session's agents")
+    if versions:
+        trusted.append(f"derived events that only name the software's version, and are not rebuilt: {versions:,}")
     return Audited(
         journal_entries=seq,
         market_events=0,

@@ -408,6 +408,7 @@ def test_recorded_weeks_with_restarts_and_commands_replay_identically(
         assert (audited.journal_entries, audited.derived_events) == (done.journal_entries, done.derived_events - 1), (
             "all but the word of the software"
         )
+        assert audited.trusted[-1].endswith("are not rebuilt: 1")
         entries, derived = events_of(run, [JOURNAL]), events_of(run, DERIVED_TOPICS)
         assert digest_in_one_batch(book, entries) == done.log_sha256, "the same log, however its journal is cut"
         assert by_feed(entries) == by_feed(inputs[book.name]), "none lost, doubled, changed or moved"

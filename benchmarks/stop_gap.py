@@ -7,7 +7,8 @@ gone, and one ten minutes later. A push takes 50 ms too, and finds the executor 
 `--polling` the WebSockets are down, as they always are for the market entry, where a push would race the answer.
 
 `rate_limit` refuses every request for 3 s, which are included. A `hanging` request gets no answer on an open
-connection, and costs the real time until the adapter gives up.
+connection, and costs the real time until the adapter gives up. `lost exit` counts from the cancel of the stop for an
+exit whose request is lost, until the stop is back or the position is closed.
 
 An entry that carries its stop fills only in part, since a complete fill would leave no gap. Where the first fill ends
 the entry, as at Alpaca, the fill after ten minutes has a session of its own. At IB and MetaTrader there is none, since
@@ -21,17 +22,18 @@ import sys
 from collections.abc import Callable
 from contextlib import nullcontext
 from decimal import Decimal
+from math import inf
 from typing import Any, cast
 
 from quorum.schemas.base import NS_PER_S
-from quorum.streams.executor.driver import IDLE_S
+from quorum.streams.executor.driver import IDLE_S, Driver
 from quorum.testkit.venue.faults import Fault
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement
 from tests.executor.world import KilledError, World
 
-CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before", "hanging")
+CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before", "hanging", "lost exit")
 REQUEST_S, GIVE_UP_S = 0.05, 300
 
 
@@ -55,7 +57,7 @@ def strike(rig: Rig, case: str) -> None:
     """Plan the case's fault, if it has one."""
     if case == "hanging":
         rig.hang_next_stop(is_timed=True)
-    elif case in CASES[3:]:
+    elif case in CASES[3:-1]:
         rig.faults.inject(cast("Fault", case), "place")
 
 
@@ -65,9 +67,26 @@ def is_covered(rig: Rig) -> bool:
     return 0 < rig.engine.position(rig.instrument) <= sum(stops)
 
 
+def exit_gap_s(rig: Rig, world: World, work: Callable[[], bool]) -> float:
+    """Lose the request of an exit, and return the longest time for which the position then lacks its stop."""
+    engine, known, gaps = rig.engine, len(world.orders), [0.0]
+    world.journal()
+    world.want("flat")
+    for request in world.orders[known:]:
+        cast("Driver", world.driver).submit(request)
+    rig.faults.inject("lost_before", "place")
+    while engine.position(world.key) and until(rig, work, lambda: not is_covered(rig)):
+        since = engine.clock()
+        if not until(rig, work, lambda: is_covered(rig) or not engine.position(world.key)):
+            return inf
+        gaps.append((engine.clock() - since) / NS_PER_S)
+    return inf if engine.position(world.key) else max(gaps)
+
+
 def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> float | None:
     """Return the seconds from a fill to its stop, or None if none comes."""
-    with RIGS[name]() as rig, rig.listening() if listens and case != "market" else nullcontext() as has_pushes:
+    is_market = case in ("market", "lost exit")
+    with RIGS[name]() as rig, rig.listening() if listens and not is_market else nullcontext() as has_pushes:
         engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
         calls: list[str] = []
         world.run(1)
@@ -88,7 +107,7 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
                 return False
 
         vars(rig.faults)["run"] = slowly
-        limit = None if case == "market" else 4950.0
+        limit = None if is_market else 4950.0
         world.want("long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=limit)
         world.execute()
         world.dies_before, gaps = lambda _: case == "no log", list[float]()
@@ -109,6 +128,7 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
             if not until(rig, work, lambda: is_covered(rig)):
                 return None
             gaps.append((engine.orders[len(engine.orders)].at - engine.fills[-1].at) / NS_PER_S)
+        gaps = [exit_gap_s(rig, world, work)] if case == "lost exit" else gaps
         world.dies_before = lambda _: False
         world.restart()
         world.run(30, 10)

@@ -84,6 +84,10 @@ class VenueError(QuorumError):
     """An exchange cannot be reached or does not answer a request. The message names the exchange."""
 
 
+class UnprotectedError(QuorumError):
+    """An executor has ended, and may have left a position without its stop."""
+
+
 class UnreadableError(VenueError):
     """A venue has answered, and its adapter does not understand the answer. The message contains it."""
 

@@ -17,7 +17,7 @@ from typing import Self
 from quorum import jit
 from quorum.collector import tune_collector
 from quorum.crashes import note_crash
-from quorum.schemas.errors import QuorumError
+from quorum.schemas.errors import QuorumError, UnprotectedError
 from quorum.streams.monitoring.health import Health
 
 Turns = Generator[float, None, None]
@@ -149,6 +149,8 @@ def restart_on_failure(
     while not stopping.is_set():
         try:
             work()
+        except UnprotectedError:  # the result of a shutdown, which decides the exit code
+            raise
         except only as error:
             if reason := explain(name, error):
                 log.warning("restarting after a failure", extra={"part": name, "error": reason})

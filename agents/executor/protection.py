@@ -3,8 +3,8 @@
 The orders that may trade do not add up to more than the position. An order therefore counts until the venue has
 confirmed its end, and an exit waits until the stops have made room. Reduce-only would keep a larger sum from reversing
 the position, but not from closing what the account's owner has just opened. So it is relied on only for a stop that
-moves, is attached or may be lost, and when the venue keeps failing to cancel the stop or to take the exit. Where
-orders lock the balance or the position, that does the same for a stop that may be lost.
+moves or is attached, for an order that may be lost, and when the venue keeps failing to cancel the stop or to take the
+exit. Where orders lock the balance or the position, that does the same for an order that may be lost.
 
 So a limit exit rests at the venue only while the position has no stop. Otherwise it is held here, and sent as an
 immediate-or-cancel order whenever the price is at its limit.
@@ -38,6 +38,7 @@ from quorum.agents.executor.state import (
 from quorum.agents.executor.tasks import Draft, Rank, Task
 from quorum.schemas.base import derived_id
 from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, Side
+from quorum.schemas.venue import OrderReport
 
 MAX_SLICES = 3
 """Number of orders at the venue that make up one stop while its entry is filling; one more may follow at its end.
@@ -134,10 +135,15 @@ def settle(state: State, inst: InstrumentState) -> None:
             _settle_exit(state, inst, order)
 
 
+def blocked_by(order: OrderReport) -> str:
+    """Return the words that name an instrument's `blocker`."""
+    return f"your open order {order.venue_order} ({order.side} {plain(order.quantity)}) blocks new stops and exits"
+
+
 def _report_blocker(state: State, inst: InstrumentState) -> None:
     order = inst.blocker
     if order and order.venue_order != inst.reported_blocker:
-        text = f"your open order {order.venue_order} ({order.side} {plain(order.quantity)}) blocks new stops and exits"
+        text = blocked_by(order)
         advice = "Cancel it at the venue now: the position may have no stop. The executor then carries on by itself."
         report(state, Difference("stop", inst.market.instrument, text, advice, halts=False))
     inst.reported_blocker = order.venue_order if order else ""
@@ -384,8 +390,10 @@ def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> b
 
 
 def _may_overlap(inst: InstrumentState, order: Order) -> bool:
-    """Return whether an exit keeps getting lost, so that reduce-only must keep it apart from the stops."""
-    return inst.is_guarded and order.role == "exit" and order.unplaced >= MAX_LOST
+    """Return whether an exit or target may be lost or keeps getting lost, and the venue keeps it apart from stops."""
+    if inst.is_guarded and order.role == "exit":
+        return order.unplaced >= MAX_LOST or order is inst.lost_closer
+    return order is inst.lost_closer and inst.may_repeat_stop
 
 
 def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
@@ -416,6 +424,7 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
+    slices = [placed for placed in slices if not _may_overlap(inst, placed.order)]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
     if inst.may_repeat_stop:  # one that may be lost is not waited for; if it turns up, one goes
         leaving += [p for p in slices if p.may_be_lost and p not in leaving][:1]

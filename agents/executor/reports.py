@@ -160,7 +160,9 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
         inst.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
-        if placed.order.is_limit_exit and placed.is_immediate:  # the price has moved away, which is no failure
+        has_price_left = placed.order.is_limit_exit and placed.is_immediate
+        may_be_flat = placed.order.role == "stop" and inst.lost_closer
+        if has_price_left or may_be_flat:  # neither is a failure
             placed.order.retry_at = state.now + WATCH_NS
         elif is_young and state.now >= inst.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
             _fail(state, placed.order)
@@ -203,8 +205,8 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
     inst.doubt()  # the position may be smaller than it seems
     if inst.market.status == "suspended" or inst.blocker:  # nothing is given up for that
         order.retry_at = state.now + RECONCILE_NS
-    elif refusal.kind == "funds" and any(each.may_be_lost for each in inst.live.values()):
-        order.retry_at = state.now + WATCH_NS  # that one may have arrived, and locks the coins
+    elif inst.lost_closer or (refusal.kind == "funds" and any(each.may_be_lost for each in inst.live.values())):
+        order.retry_at = state.now + WATCH_NS  # that one may have arrived, and has closed or locked the position
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:

@@ -34,7 +34,7 @@ OVERLAP_NS = 5 * NS_PER_MIN
 MAX_FAILURES = 3
 """Number of failures in a row after which an order or a read is given up, or a stop closes its position."""
 MAX_LOST = 2
-"""Number of an exit's placements that may be lost in a row before the position gets its stop back."""
+"""Number of an exit's placements that may be lost in a row before the stop no longer makes room at once."""
 MAX_UNPLACED = 5
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
 _SENDER_AT, _NUMBER_AT, _SEAL_AT = 10, 18, 24
@@ -181,9 +181,14 @@ class Placed(Struct, eq=False):
     """Whether it has been sent again under the same id, or may have been before a restart."""
 
     @property
+    def is_unseen(self) -> bool:
+        """Whether it got no answer, and a lookup has not found it."""
+        return self.status == "sent" and self.found_at > self.changed_at
+
+    @property
     def may_be_lost(self) -> bool:
-        """Whether it is a stop that got no answer, and that a lookup has not found."""
-        return self.placement.order_type == "stop" and self.status == "sent" and self.found_at > self.changed_at
+        """Whether it is a stop that is unseen."""
+        return self.placement.order_type == "stop" and self.is_unseen
 
     @property
     def left(self) -> Decimal:
@@ -371,6 +376,12 @@ class InstrumentState(Struct):
         opposed = (order for order in self.foreign if (order.side == "buy") == (self.position > ZERO))
         is_locked = total(order.quantity - order.filled for order in self.foreign) > abs(self.other)
         return next(opposed, self.foreign[0] if is_locked else None)
+
+    @property
+    def lost_closer(self) -> Order | None:
+        """The exit or target that was sent to trade at once, and that the venue does not show."""
+        sent = (p for p in self.live.values() if p.order.role in ("exit", "target") and p.is_immediate)
+        return next((placed.order for placed in sent if placed.is_unseen or placed.status == "missing"), None)
 
     @property
     def is_listed(self) -> bool:

@@ -82,11 +82,12 @@ def _may_lack_stop(inst: InstrumentState) -> bool:
 def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     """Yield the steps that bring each stop to its quantity. Just before each, open orders and trades are read.
 
-    An entry is canceled if it keeps a stop out, or if its fills might get none and the outage lasts.
+    An entry is canceled if it keeps a stop out, or if its fills might get none in a long outage or a shutdown.
     """
     if inst.takes_unlogged_stops:
         yield from (Task(Rank.CANCEL, placed) for placed in entries.in_the_way(inst))
-    elif inst.is_listed and state.now >= state.cut_off_at + POLL_NS:
+    is_overdue = not inst.takes_unlogged_stops and state.now >= state.cut_off_at + POLL_NS
+    if inst.is_listed and (is_overdue or state.is_stopping):
         yield from (Task(Rank.CANCEL, placed) for placed in entries.exposed(inst))
     if _may_place(inst) and not inst.unsought():
         yield from _stops(state, inst)

@@ -11,7 +11,7 @@ from operator import attrgetter
 
 from quorum.collector import tune_collector
 from quorum.schemas.codec import prepare_decoding
-from quorum.schemas.errors import ReplacedError
+from quorum.schemas.errors import ReplacedError, UnprotectedError
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.embedded.host import Host
 from quorum.streams.embedded.log import EmbeddedLog
@@ -65,7 +65,10 @@ class Worker:
         stopping.set()
 
     def run(self, extra_parts: Mapping[str, Callable[[], Part]], stopping: threading.Event) -> None:
-        """Run the gateway and further parts until `stopping` is set. Call this while `deciding`."""
+        """Run the gateway and further parts until `stopping` is set. Call this while `deciding`.
+
+        Raises an executor's UnprotectedError once all parts have ended.
+        """
         registry, clock = self._registry, self._clock
         registry.load()
         parts: dict[str, Callable[[], Part]] = {
@@ -74,7 +77,17 @@ class Worker:
             "predictors": lambda: Predictors(self._log, registry, lambda _: True, clock),
             **extra_parts,
         }
+        dangers: list[str] = []
+
+        def work(name: str, make: Callable[[], Part], stop: threading.Event) -> None:
+            try:
+                supervise(why_failed, self._health, name, make, stop)
+            except UnprotectedError as error:
+                dangers.append(str(error))
+
         with Threads(END_S) as threads:
             for name, make in parts.items():
-                threads.start(name, partial(supervise, why_failed, self._health, name, make))
+                threads.start(name, partial(work, name, make))
             stopping.wait()
+        if dangers:
+            raise UnprotectedError("; ".join(dangers))

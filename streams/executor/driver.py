@@ -16,7 +16,7 @@ from typing import Protocol
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor import messages as m
 from quorum.agents.executor import unlogged
-from quorum.agents.executor.core import restore, step
+from quorum.agents.executor.core import restore, step, unsafe_to_leave
 from quorum.agents.executor.state import Difference, State
 from quorum.connectors.venues.protocol import Venue
 from quorum.schemas.base import NS_PER_S, Event
@@ -52,6 +52,8 @@ class Standby(Part):
         """Held while calling the venue or changing the driver's state, but never while waiting for the log."""
         self.unsent: Sequence[m.Command] = ()
         """What the driver will send once the log has answered."""
+        self.is_stopping = False
+        """Whether the process is about to end, so that entries whose fills would need a stop are canceled."""
         self._state: State | None = None
         self._copy: State | None = None
         self._starts_at = NEVER
@@ -75,6 +77,12 @@ class Standby(Part):
         """Whether it is looking after stops. A new process could not, until the log is back."""
         return self._copy is not None
 
+    def unsafe_to_leave(self) -> list[str]:
+        """Return the instruments that lack a stop or could come to, counting what was done without the log."""
+        with self.turn:
+            state = self._copy or self._state
+            return unsafe_to_leave(state) if state else []
+
     def turns(self) -> Turns:
         try:
             while True:
@@ -95,6 +103,7 @@ class Standby(Part):
                 self._copy = unlogged.cut_off(deepcopy(self._state), self.unsent, self._sent)
             if (copy := self._copy) is None:
                 return False
+            copy.is_stopping = self.is_stopping
             commands = step(copy, m.Tick(self._clock(), self._venue.pushed()))[2]
             for command in commands:
                 if is_change := isinstance(command, m.Change):

@@ -21,6 +21,7 @@ from quorum.agents.common.authority import MAX_AGE_NS, Authority
 from quorum.agents.executor.core import unsafe_to_leave
 from quorum.agents.executor.entries import exposed
 from quorum.agents.executor.messages import Halt, Kill, Pause
+from quorum.agents.executor.protection import blocked_by
 from quorum.agents.executor.state import RECONCILE_NS
 from quorum.connectors.venues.protocol import Venue
 from quorum.output import printable
@@ -28,7 +29,7 @@ from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.errors import BookError, VenueError
+from quorum.schemas.errors import BookError, UnprotectedError, VenueError
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -151,7 +152,6 @@ class Executing(Part):
         self._event_log, self._book, self._name, self._venue, self._health = event_log, book, name, venue, health
         self._registry = Registry(event_log)
         self._standby = Standby(venue, clock)
-        self._driver: Driver | None = None
         self._id = secrets.token_hex(8)
         """Tells this process's reports from those of others."""
         self._problem = "starting"
@@ -168,7 +168,7 @@ class Executing(Part):
         """Execute until `stopping` is set, which the book's retirement also does. Stops and exits stay at the venue.
 
         Raises ReplacedError if another executor takes over. Other errors come before the fencing, so that a wrong
-        command does not end a working executor.
+        command does not end a working executor. At the end, it raises UnprotectedError if a stop may be lacking.
         """
         with closing(self._registry) as registry, Threads() as threads:
             if not await_book(registry, self._book.name, stopping):
@@ -178,12 +178,27 @@ class Executing(Part):
             Threads().start("watchdog", Probe(self._count_silence, 1).run, stopping)
             threads.start("standby", partial(self._standby.supervised, self._health))
             threads.start("pushes", partial(self._venue.listen, self._standby.turn))
+            leaving = Threads()
+            leaving.start("wind-down", self._await_safety, stopping)
             work, only = partial(super().run, stopping), (*self._event_log.errors, VenueError)
             explain = self._event_log.why_failed
             restart_on_failure(explain, self._health, PART, work, stopping, only=only, on_failure=self._on_failure)
-            stopping.set()
-        if self._driver and (names := ", ".join(unsafe_to_leave(self._driver.state))):
-            log.warning("%s: a position or a resting entry may be WITHOUT A STOP; check it at the venue", names)
+            leaving.stop("wind-down")  # sets `stopping`
+            if danger := self._danger():
+                raise UnprotectedError(danger)
+
+    def _await_safety(self, stopping: threading.Event) -> None:
+        """Have the standby wind down too, and log the result in time: a call to the log may outlast the process."""
+        stopping.wait()
+        self._standby.is_stopping, deadline = True, time.monotonic_ns() + WIND_DOWN_NS
+        while (danger := self._danger()) and time.monotonic_ns() < deadline:
+            time.sleep(IDLE_S)
+        if danger:
+            log.warning(danger)
+
+    def _danger(self) -> str:
+        names = ", ".join(self._standby.unsafe_to_leave())
+        return names and f"{names}: a position or a resting entry may be WITHOUT A STOP; check it at the venue"
 
     @abstractmethod
     def _take_over(self) -> OwnLog:
@@ -205,7 +220,6 @@ class Executing(Part):
         fenced = self._take_over()
         self._report(fenced, self._problem)
         driver = Driver(book, self._book.accounts[self._name], self._venue, fenced, self._clock, self._standby)
-        self._driver = driver
         self._health.running(PART)
         with closing(fenced.new_orders()) as orders, closing(self._halts()) as halts:
             self._follow_settings(driver)
@@ -292,6 +306,9 @@ def _problem_of(driver: Driver) -> str:
         return driver.failure
     if not state.reconciled_at:
         return "comparing the book with the venue"
+    for key, inst in state.instruments.items():
+        if inst.orders and inst.blocker:
+            return f"{key}: {blocked_by(inst.blocker)}; cancel it at the venue, and the executor carries on"
     return _difference_of(driver)
 
 

@@ -17,6 +17,7 @@ from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejec
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.venue import Placement
+from quorum.streams.executor.executing import _problem_of
 from quorum.testkit.venue.account import Order
 from tests.agents.builders import BTC
 from tests.executor.invariants import check_agreement, check_ownership
@@ -250,8 +251,11 @@ def test_a_stop_that_an_order_keeps_out_raises_one_alert_and_follows_its_cancel(
         case.run(seconds)
         assert case.differences() == ["stop"]
     assert f"your open order 2 ({side} 1)" in case.written(AlertRaised)[-1].text
+    assert case.driver
+    assert f"your open order 2 ({side} 1)" in _problem_of(case.driver)
     case.engine.cancel(order)
     case.run(3)
+    assert not _problem_of(case.driver)
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
 
 

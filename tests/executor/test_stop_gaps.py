@@ -253,6 +253,43 @@ def test_a_successors_unlogged_stop_is_found_by_its_trade(name: str) -> None:
         check_agreement(world)
 
 
+@pytest.mark.parametrize("kind", ["spot", "spot with OCO", "perpetual", "margin"])
+@pytest.mark.parametrize("fault", ["lost_before", "lost_after", "delayed", "late_visibility"])
+@pytest.mark.parametrize("price", [100, 89])
+def test_the_stop_returns_beside_an_exit_in_doubt_unless_both_could_trade(kind: str, fault: Fault, price: int) -> None:
+    case = Case(kind).long()
+    case.faults.inject(fault, "place")
+    case.exit()
+    case.run(1)
+    if case.held():
+        assert covered(case) == (0 if kind == "margin" else 2)
+    case.move(price)
+    assert_logged(case)
+    assert (case.held(), case.stops()) == (D(0), [])
+
+
+@pytest.mark.parametrize("lots", [1, 2])
+def test_the_stop_returns_beside_a_lost_target_unless_it_could_close_another_entry(lots: int) -> None:
+    case = Case("perpetual").long()
+    if lots == 2:
+        case.order("second")
+    case.exit("target", role="target", order_type="take_profit", trigger_price=D(110), protects="entry")
+    case.faults.inject("lost_before", "place")
+    case.engine.set_price(BTC, D(111))
+    case.run(5)
+    assert (case.held(), covered(case)) == ((D(2), D(2)) if lots == 1 else (D(4), D(0)))
+    assert_logged(case)
+    assert (case.held(), case.stops()) == (D(2 * lots - 2), [])
+
+
+def test_no_stop_returns_beside_a_lost_exit_if_it_could_sell_the_owners_coins() -> None:
+    case = Case(coins=5, other_holdings={BTC: D(5)}).long()
+    case.faults.inject("lost_before", "place")
+    case.exit()
+    case.run(5)
+    assert (case.held(), case.stops()) == (D(7), [])
+
+
 def shut_down(case: Case) -> list[str]:
     def poll(wait_s: float) -> tuple[()]:
         case.advance(wait_s)
@@ -288,6 +325,24 @@ def test_a_shutdown_leaves_an_entry_that_has_no_stop_and_sends_no_other() -> Non
     case.faults.inject("lost_before", "cancel")
     assert not shut_down(case)
     assert [each.status for each in case.engine.orders.values()] == ["open", "canceled"]
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual"])
+@pytest.mark.parametrize("fault", [None, "lost_before", "fill_during_cancel"])
+def test_a_shutdown_needs_no_log(kind: str, fault: Fault | None) -> None:
+    case = Case(kind)
+    standby = cut_off(case)
+    fill(case, "0.5")
+    stand_by(case, standby)
+    assert standby.unsafe_to_leave() == [BTC]
+    if fault:
+        case.faults.inject(fault, "cancel")
+    standby.is_stopping = True
+    stand_by(case, standby, 8)
+    assert (standby.unsafe_to_leave(), covered(case)) == ([], case.held())
+    assert case.engine.orders[1].status != "open"
+    case.restart()
+    assert_logged(case)
 
 
 def test_a_shutdown_gives_up_on_a_venue_that_is_down() -> None:

@@ -13,7 +13,7 @@ from quorum.cli.cluster import money
 from quorum.formats import moment
 from quorum.output import printable
 from quorum.reports.state import WorkingOrder
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_HOUR, NS_PER_S
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
@@ -65,7 +65,8 @@ def table_of(overview: Overview, now: int, *, retired: bool = False) -> Renderab
 def _row(view: BookView, now: int) -> list[Text]:
     state, today, projection = view.state(now), view.profit_today(now), view.projection
     is_off = not -MAX_CLOCK_SKEW_NS <= now - view.entry_at <= OLD_NS
-    stops = {name: f"\n  stop {at}" for name, at in stops_of(projection.working_orders(view.ticks)).items()}
+    doubt = " (unconfirmed)" if any(view.venue_problems(now)) else ""
+    stops = {name: f"\n  stop {at}{doubt}" for name, at in stops_of(projection.working_orders(view.ticks)).items()}
     held = (
         f"{e.quantity:f} {printable(name)}{stops.get(name, '')}" for name, e in sorted(projection.positions.items())
     )
@@ -113,10 +114,18 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
         yield Text(f"{name} {effect}: {_breaker(breaker, trip.until)}", style=style)
     if waiting := len(view.waiting(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control pending {name}`)", style="yellow")
-    if alert := view.current_alert:
-        yield _alert(name, alert)
+    yield from _news(name, view, now)
     if overview.partial_of(view.book):
         yield Text(f"{name}: only the newest records were read; older positions, breakers and orders are not shown")
+
+
+def _news(name: str, view: BookView, now: int) -> Iterator[Text]:
+    """Yield the newest alert, and the newest rejection for an hour."""
+    if alert := view.current_alert:
+        yield _alert(name, alert)
+    if (rejected := view.rejected) and now - rejected.observed_at < NS_PER_HOUR:
+        text = printable(f"an order in {rejected.key} was rejected: {rejected.reason}")
+        yield Text(f"{name} {_time(rejected.observed_at)} {text}", style="yellow")
 
 
 def reason_of(view: BookView, now: int) -> str:

@@ -14,6 +14,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Eve
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
+from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 
@@ -99,6 +100,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Time of its newest order, in ns."""
     answered_at: int = 0
     """Time of the newest answer to any of its orders, in ns."""
+    rejected: OrderRejected | None = None
+    """The newest rejection by an executor or a venue."""
     latency_ns: int = 0
     """Delay of the simulated exchange, each way."""
 

@@ -24,21 +24,24 @@ from quorum.schemas.events.control import (
     WriteOffRequested,
 )
 from quorum.schemas.events.decisions import TradeRejected
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.lifecycle import BookChangeRefused
 from quorum.schemas.events.operations import AlertRaised
-from quorum.schemas.topics import BOOKS, FILL_TOPICS, ORDERS, PROGRESS, TOPIC_OF
+from quorum.schemas.topics import BOOKS, EXECUTORS, FILL_TOPICS, ORDERS, PROGRESS, TOPIC_OF
 from quorum.streams.eventlog import EventLog
 from quorum.streams.ops.bookview import BookView
 from quorum.streams.ops.operators import signed
 from quorum.streams.ops.outcome import Outcome
-from quorum.streams.ops.overview import NEWEST, PORTFOLIO
+from quorum.streams.ops.overview import NEWEST, PORTFOLIO, Watcher
 
 E = TypeVar("E", bound=Event)
 POLL_S = 0.2
+VENUE_S = 3.0
+"""Longest wait for an executor's answer to a trade."""
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 records, searched for the answer to a command."""
 ALERTS = TOPIC_OF[AlertRaised]
-FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, ORDERS, *FILL_TOPICS, ALERTS)}
+FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
 
 
 def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool = True) -> Outcome:
@@ -68,8 +71,25 @@ def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float)
                 )
                 outcome = msgspec.structs.replace(outcome, left=(f"{held:f} {event.instrument}",) if held else ())
             if (outcome.is_processed and not outcome.left) or time.monotonic() >= until:
-                return _answered(event_log, event, outcome) if outcome.is_processed else outcome
+                break
             watcher.follow(POLL_S)
+        outcome = _answered(event_log, event, outcome) if outcome.is_processed else outcome
+        obstacles = tuple(view.venue_problems(time.time_ns()))
+        if outcome.decided and view.reporting and not obstacles:
+            return _with_rejection(event_log, watcher, view, outcome, min(until, time.monotonic() + VENUE_S))
+        return msgspec.structs.replace(outcome, obstacles=obstacles if outcome.left else ())
+
+
+def _with_rejection(event_log: EventLog, watcher: Watcher, view: BookView, outcome: Outcome, until: float) -> Outcome:
+    """Wait for the answers to a trade's orders, and add a rejection. It refuses a trade that has no other order."""
+    requests = (each for each in emitted_at(event_log, ORDERS, view.book, outcome.seq) if type(each) is OrderRequested)
+    orders = {each.id for each in requests if each.role in ("entry", "exit")}
+    while not all(watcher.overview.is_answered(view, each) for each in orders) and time.monotonic() < until:
+        watcher.follow(POLL_S)
+    if view.rejected is None or view.rejected.order not in orders:
+        return outcome
+    text = f"{outcome.decided}, but the executor reports a rejection: {view.rejected.reason}"
+    return msgspec.structs.replace(outcome, decided=text, refused=text if len(orders) == 1 else "")
 
 
 def _answered(event_log: EventLog, event: Command, outcome: Outcome) -> Outcome:

@@ -36,6 +36,8 @@ class Outcome(msgspec.Struct, frozen=True):
     """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
     decided: str = ""
     """What risk has approved of a trade, or that it awaits confirmation."""
+    obstacles: tuple[str, ...] = ()
+    """What keeps the book's executors from closing what is `left`."""
 
     def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
         """Add risk's decisions on a request or a confirmation. A rejection beside an approval is of another trade."""
@@ -87,9 +89,10 @@ class Outcome(msgspec.Struct, frozen=True):
                     f"{entry}, but its desk {why}: nothing has changed yet{direct}; if it is urgent, act at the venue"
                 )
             case "closing":
+                found = "; ".join((", ".join(self.left), *self.obstacles))
                 return (
-                    f"{entry} and was processed, but still open {after}: {', '.join(self.left)}; watch "
-                    "`quorum status`; close what remains at the venue, or see `quorum control write-off --help`"
+                    f"{entry} and was processed, but still open {after}: {found}; watch `quorum status`; "
+                    "if that does not change, close what remains at the venue, or see `quorum control write-off --help`"
                 )
             case "done":
                 return f"{entry}, and {self._effect(event)}"

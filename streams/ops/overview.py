@@ -30,7 +30,7 @@ from quorum.schemas.events.decisions import (
     NewsFlagged,
     NewsVetted,
 )
-from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
+from quorum.schemas.events.execution import OrderAnswer, OrderRejected, OrderRequested, ends_order
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import (
     AlertRaised,
@@ -128,6 +128,11 @@ class Overview:
         """Return whether older records may contain positions, breakers or orders that are not shown."""
         return partition_of(book) in self.partial
 
+    def is_answered(self, view: BookView, order: str) -> bool:
+        """Return whether an order is known to be accepted or to have ended."""
+        working = view.projection.orders.get(order)
+        return working.is_accepted if working else (view.book, "order", order) in self._closed
+
     def _view(self, book: str) -> BookView:
         if book not in self.books:
             self.books[book] = BookView(book=book, unjournaled=self._unjournaled)
@@ -165,6 +170,8 @@ class Overview:
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
         view.answered_at = max(view.answered_at, event.observed_at)
+        if isinstance(event, OrderRejected):
+            view.rejected = event
         if ends_order(event):
             self._closed.add((view.book, "order", event.order))
         view.projection.apply(event)

@@ -17,7 +17,7 @@ from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested
-from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 from quorum.streams.kafka.settings import partition_of
@@ -210,3 +210,19 @@ def test_a_failure_is_no_longer_shown_once_the_book_has_got_past_it() -> None:
     overview.apply(processed(19))
     assert "not trusted" not in shown(overview)
     assert books(overview)[0]["alert"] is None
+
+
+def test_a_rejection_is_shown_for_an_hour() -> None:
+    overview = busy()
+    overview.apply(event(OrderRejected, 19, key=BTC, reason="no room"))
+    assert f"an order in {BTC} was rejected: no room" in shown(overview)
+    assert "no room" not in shown(overview, at(80))
+
+
+@pytest.mark.parametrize("problem", ["", "blocked"])
+def test_a_stop_is_unconfirmed_while_the_executor_has_a_problem(problem: str) -> None:
+    overview = busy()
+    overview.apply(event(BookChanged, 1, settings='{"accounts": {"x": {}}}'))
+    overview.apply(event(OrderRequested, 19, instrument=BTC, role="stop", order_type="stop"))
+    overview.apply(event(ExecutorReported, 20, venue="x", problem=problem))
+    assert ("(unconfirmed)" in shown(overview)) == bool(problem)

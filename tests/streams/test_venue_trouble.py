@@ -1,0 +1,78 @@
+"""What goes wrong at a venue reaches the operator: in a command's answer, and in the exit code."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Iterator
+from decimal import Decimal
+from math import inf
+from unittest.mock import MagicMock, Mock
+
+import pytest
+from msgspec.structs import replace
+
+from quorum.schemas.errors import UnprotectedError
+from quorum.schemas.events.control import KillSwitchPulled, TradeRequested
+from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import ExecutorReported
+from quorum.streams.embedded import worker
+from quorum.streams.embedded.executor import VenueExecutor
+from quorum.streams.executor import executing
+from quorum.streams.ops import commands
+from quorum.streams.ops.overview import Overview
+from tests.agents.builders import BTC, at, make_book
+from tests.executor.test_duties import Case
+from tests.executor.test_without_log import cut_off
+from tests.schemas.samples import full
+from tests.streams.test_overview import event, processed
+
+ORDER = event(OrderRequested, 5, role="entry")
+
+
+def log_with(monkeypatch: pytest.MonkeyPatch, problem: str, answer: type[OrderAnswer] = OrderAccepted) -> MagicMock:
+    """Return a log with one order, whose answer comes while it is followed."""
+    monkeypatch.setattr(commands, "time", Mock(time_ns=lambda: at(5), monotonic=lambda: 0))
+    overview, event_log = Overview(), MagicMock()
+    settings = event(BookChanged, 1, settings='{"accounts": {"x": {}}}')
+    for each in (settings, processed(5), ORDER, event(ExecutorReported, 5, venue="x", problem=problem)):
+        overview.apply(each)
+    watcher = Mock(overview=overview, follow=lambda _: overview.apply(event(answer, 6, order=ORDER.id)))
+    event_log.watcher().__enter__.return_value = watcher
+    event_log.newest.return_value = [[event(TradeApproved, 5, quantity=Decimal(1)), ORDER]]
+    return event_log
+
+
+@pytest.mark.parametrize(("answer", "status"), [(OrderAccepted, "done"), (OrderRejected, "refused")])
+def test_a_trade_waits_for_its_executor(
+    answer: type[OrderAnswer], status: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    trade = replace(full(TradeRequested), key="b")
+    assert commands.wait_for_effect(log_with(monkeypatch, "", answer), trade, 5, inf).status == status
+
+
+def test_a_kill_names_what_holds_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    kill = replace(full(KillSwitchPulled), key="b")
+    outcome = commands.wait_for_effect(log_with(monkeypatch, "your open order 7"), kill, 5, 0)
+    assert "executor at x: your open order 7" in outcome.sentence(kill, 0)
+
+
+def test_a_worker_fails_if_its_executor_leaves_an_entry_behind(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("Host", "FollowingPart", "Predictors"):
+        monkeypatch.setattr(worker, name, Mock())
+    monkeypatch.setattr(executing, "WIND_DOWN_NS", 0)
+    monkeypatch.setattr(executing, "Registry", MagicMock())
+    monkeypatch.setattr(executing, "disagreement", lambda *_: "")
+    case, stopping = Case(), threading.Event()
+
+    def without_log() -> Iterator[float]:
+        while True:
+            stopping.set()
+            yield 1
+
+    executor = VenueExecutor(Mock(errors=()), make_book(), "x", case.venue, Mock(), Mock())
+    vars(executor).update(_standby=cut_off(case), turns=without_log)
+    case.faults.inject("maintenance", seconds=600)
+    with pytest.raises(UnprotectedError, match=f"{BTC}: .* WITHOUT A STOP"):
+        worker.Worker(Mock(), Mock(), Mock(), Mock()).run({"executor": lambda: executor}, stopping)

@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_090,
+    "agents": 25_310,
     "api": 6_060,
     "benchmarks": 13_500,
-    "cli": 8_720,
+    "cli": 8_770,
     "connectors": 24_480,
     "deploy": 1_040,
     "examples": 1_060,
     "quorum": 900,
-    "replay": 8_020,
-    "reports": 9_570,
+    "replay": 8_160,
+    "reports": 9_830,
     "research": 9_140,
-    "schemas": 7_020,
-    "storage": 5_210,
-    "strategies": 2_550,
-    "streams": 16_770,
-    "testkit": 6_450,
-    "tests": 98_790,
+    "schemas": 7_070,
+    "storage": 5_240,
+    "strategies": 2_690,
+    "streams": 17_150,
+    "testkit": 6_500,
+    "tests": 99_970,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -9,7 +9,7 @@ from tests.architecture.tree import ROOT, packages
 BUDGETS = {
     "agents": 25_310,
     "api": 6_060,
-    "benchmarks": 13_500,
+    "benchmarks": 8_500,
     "cli": 8_770,
     "connectors": 24_480,
     "deploy": 1_040,

@@ -101,7 +101,7 @@ DAYS = (5, 7, 10, 13, 16, 19, 22, 25, 28, 30)
 
 PLAIN = {"corroborate_min": 0, "review_min": 0}
 NO_CHECK = {**PLAIN, "max_age_s": 10**8, "dedupe_hours": 1, "crash_move_pct": 0.0001}
-STRICT = {"similar_pct": 75, "corroborate_min": 60, "dedupe_hours": 720, "compare_facts": False}
+STRICT = {"similar_pct": 75, "corroborate_min": 60, "dedupe_hours": 720}
 LEVELS: dict[str, dict[str, Any]] = {
     "one model": {"models": 1, "text": NO_CHECK},
     "2 of 3": {"models": 3, "text": NO_CHECK},

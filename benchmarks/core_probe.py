@@ -29,7 +29,7 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.replay.synthetic import walk
 from quorum.schemas.base import NS_PER_MIN, Event
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import AnalystSettings, Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
@@ -61,7 +61,7 @@ EXAMPLE: dict[str, Any] = {
     "features": {"ema_fast": 60, "ema_slow": 240},
     "text": {"keys": ["BTC"]},
     "models": {name: {"kind": name} for name in VOTERS},
-    "analysts": {"models": VOTERS, "prompt_version": "v2"},
+    "analysts": {"models": VOTERS},
     "consensus": {"agree": 2, "min_confidence": 0.2, "disagreement_alert_min": 60},
     "strategy": {"mode": "consensus", "stop_atr": 10.0, "target_atr": 20.0},
     "risk": {"order_pct": 20.0, "max_exposure_pct": 50.0, "max_orders_per_day": 100},
@@ -78,6 +78,8 @@ EXAMPLE: dict[str, Any] = {
     "venue": {"maker_bps": 2.0, "taker_bps": 5.0},
 }
 """examples/btc.yaml as of commit 4113410e."""
+if "prompt_version" in AnalystSettings.__struct_fields__:  # a commit that had an older prompt too
+    EXAMPLE["analysts"]["prompt_version"] = "v2"
 RULE = "from quorum import rule\n@rule\ndef wanted(bar, last):\n    return last\n"
 RISK_FILE = "from quorum import breaker\n@breaker\ndef never(account):\n    return None\n"
 

@@ -97,12 +97,7 @@ def ask(endpoint: str, folder: Path, questions: int) -> Counts:
     """Record the model's answers to the first questions on the example's archive, and count them."""
     model = {"kind": "openai", "model_id": "small", "endpoint": endpoint, "temperature": 0}
     free = {"usd_per_million_prompt_tokens": 0, "usd_per_million_reply_tokens": 0}
-    analysts: dict[str, object] = {
-        "every_min": EVERY_MIN,
-        "on_news": False,
-        "deadline_s": PATIENCE_S,
-        "prompt_version": "v2",
-    }
+    analysts: dict[str, object] = {"every_min": EVERY_MIN, "on_news": False, "deadline_s": PATIENCE_S}
     book = parse_book(
         {
             "name": "local",

@@ -43,8 +43,7 @@ class Market(Agent[MarketState]):
         self.source_skeletons = frozenset(skeleton(source) for source in text.sources)
         self.compares = bool(text.similar_pct or text.second_source_wait_min or text.meaning_pct)
         """Whether texts are compared by more than their words."""
-        self.reads_gists = bool(text.meaning_pct) or (self.compares and text.compare_facts)
-        if self.reads_gists:
+        if self.compares:
             table()  # a damaged table stops the book at its start, not at the first text
 
     def adapt(self, before: Book) -> None:

@@ -102,9 +102,9 @@ def _record(market: Market, event: Event, source: str, tokens: list[str], headli
         source=source,
         observed_at=event.observed_at,
         sentiment=polarity(tokens),
-        claims=claims(tokens) if market.book.text.second_source_wait_min or market.reads_gists else (),
+        claims=claims(tokens) if market.compares else (),
         sketch=sketch(tokens) if market.compares else b"",
-        gist=gist_of(headline) if market.reads_gists else None,
+        gist=gist_of(headline) if market.compares else None,
     )
 
 
@@ -200,7 +200,8 @@ def _missing_move(market: Market, event: Event, tokens: list[str]) -> float | No
 
 def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
-    if not (market.book.text.second_source_wait_min and entry.claims) or entry.source.casefold() not in market.sources:
+    gist, is_listed = entry.gist, entry.source.casefold() in market.sources
+    if not (market.book.text.second_source_wait_min and entry.claims and gist and is_listed):
         return []
     oldest = entry.observed_at - market.book.text.second_source_wait_min * NS_PER_MIN
     near = [
@@ -213,10 +214,10 @@ def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[Com
         and each.source.casefold() in market.sources
         and any(kind in entry.claims for kind in each.claims)
     ]
-    if gist := entry.gist:  # both texts will be vetted, so neither may add anything
-        near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]
-        if market.book.text.meaning_pct:
-            return [each for each in near if each.gist and covers(each.gist, gist, market.book.text.meaning_pct)]
+    # Both texts will be vetted, so neither may add anything.
+    near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]
+    if market.book.text.meaning_pct:
+        return [each for each in near if each.gist and covers(each.gist, gist, market.book.text.meaning_pct)]
     alike = similar(entry.sketch, [each.sketch for each in near], CLAIM_SIMILAR_PCT)
     return [each for each, is_alike in zip(near, alike, strict=True) if is_alike]
 

@@ -216,4 +216,4 @@ def terms_of(book: Book, name: str) -> tuple[object, ...]:
     model, analysts = book.models[name], book.analysts
     replaced = next(each.replaces for each in book.rollout.candidates if each.model == name)
     steering = model.kind, version_of(book, name), model.endpoint, model.temperature
-    return *steering, replaced, analysts.prompt_version, analysts.prompt, analysts.mask, book.rollout.horizon_min
+    return *steering, replaced, analysts.prompt, analysts.mask, book.rollout.horizon_min

@@ -36,7 +36,7 @@ class ComparedText(msgspec.Struct, kw_only=True):
     sketch: bytes = b""
     """Feature vector, see `agents.text.similarity`; empty if the book compares only words."""
     gist: Gist | None = None
-    """None if the book compared neither facts nor meaning when the text came."""
+    """None if the book compared only words when the text came."""
     reason: str = ""
     expires_at: int = 0
 

@@ -28,7 +28,7 @@ from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.control import AnalysisRequested, BacklogFound, ClockTicked
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted, QuestionScreened
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.schemas.events.verdicts import ANALYSIS, PORTFOLIO, PromptPart, QuestionAsked
+from quorum.schemas.events.verdicts import ANALYSIS, PORTFOLIO, PROMPT_VERSION, PromptPart, QuestionAsked
 from quorum.schemas.fields import MAX_PARTS, MAX_PROMPT_BYTES
 from quorum.schemas.zones import DAY_S
 
@@ -211,7 +211,7 @@ def _draft(
         instrument=instrument,
         models=(),
         prompt=prompt,
-        prompt_version=settings.prompt.id if settings.prompt else settings.prompt_version,
+        prompt_version=settings.prompt.id if settings.prompt else PROMPT_VERSION,
         prompt_sha256=digest_of(prompt),
         deadline_at=now + (settings.screen_deadline_s * NS_PER_S if voting.screen else voting.deadline),
         trigger=trigger,

@@ -31,6 +31,7 @@ from quorum.schemas.events.control import AnalysisRequested
 from quorum.schemas.events.decisions import ConsensusReached
 from quorum.schemas.events.documents import PassagesRequested
 from quorum.schemas.events.verdicts import (
+    PROMPT_VERSION,
     PricePart,
     QuestionAsked,
     TextPart,
@@ -239,7 +240,7 @@ def _question(
         instrument=instrument,
         model="",
         prompt=(prices, *parts) if prices else tuple(parts),
-        prompt_version=book.analysts.prompt_version,
+        prompt_version=PROMPT_VERSION,
         prompt_sha256="",
         deadline_at=now,
         trigger="news",

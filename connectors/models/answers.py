@@ -83,7 +83,7 @@ ANSWER_SCHEMA: dict[str, Any] = {
 """JSON Schema of the tool's input. Each bound is repeated in a description.
 
 The reasoning comes first, so that a model that writes fields in order thinks before it votes. Optional fields may be
-left out, and optional numbers may be null. A change of wording needs a new `analysts.prompt_version`.
+left out, and optional numbers may be null. A change of wording needs a new `PROMPT_VERSION`.
 """
 SHORT_SCHEMA: dict[str, Any] = {
     **ANSWER_SCHEMA,

@@ -17,7 +17,7 @@ from quorum.connectors.voters import Voter, offline_voters
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.schemas.events.verdicts import PORTFOLIO, InstructionPart, PricePart, VerdictRequested
+from quorum.schemas.events.verdicts import PORTFOLIO, PROMPT_VERSION, InstructionPart, PricePart, VerdictRequested
 
 RETRIES = 1
 INSTRUCTION = "This is a test of the connection. Abstain with confidence 0 and say in three words that you are there."
@@ -52,7 +52,7 @@ def question_of(book: Book, within_s: float) -> VerdictRequested:
         instrument=PORTFOLIO if book.votes_on_weights else instrument,
         model="test",
         prompt=prompt,
-        prompt_version=book.analysts.prompt_version,
+        prompt_version=PROMPT_VERSION,
         prompt_sha256=sha256(b"\n".join(map(encode, prompt))).hexdigest(),
         deadline_at=now + round(within_s * NS_PER_S),
         trigger="cadence",

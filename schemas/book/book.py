@@ -116,9 +116,6 @@ class TextSettings(Section, frozen=True, kw_only=True):
     """Similarity in meaning, in percent, from which two headlines tell the same story. They must also have the same
     stance, names and numbers, and then count as a duplicate or as a second source. 60 is a good value; 0 compares only
     spelling."""
-    compare_facts: bool = True
-    """Count similar headlines as copies or confirmations only if stance, names and numbers agree. Always on with
-    `meaning_pct`."""
 
     @property
     def second_source_wait_min(self) -> int:
@@ -156,8 +153,6 @@ class AnalystSettings(Section, frozen=True, kw_only=True):
     """Minimum time between questions that texts trigger, in seconds."""
     deadline_s: Seconds = 30
     """Time that voters have to answer, in seconds. Later verdicts do not count."""
-    prompt_version: Literal["v2"] = "v2"
-    """Version of the built-in prompt and of the answer format, which every question records. There is only one."""
     prompt: Prompt | None = None
     """Prompt that replaces the built-in one: a file relative to the book, `market`, `headlines` or `numbers`."""
     screen: str = ""

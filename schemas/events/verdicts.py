@@ -36,6 +36,8 @@ from quorum.schemas.fields import (
 
 NOTHING = Decimal(0)
 NEUTRAL = 0.0
+PROMPT_VERSION = "v2"
+"""Version of the built-in prompt and of the answer format."""
 PORTFOLIO = "portfolio"
 """The `instrument` of a question about all of them. Each one's parts begin with its `PricePart`."""
 ANALYSIS = "analysis-"

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from hashlib import sha256
-from typing import Any
 from unittest.mock import Mock
 
 import msgspec
@@ -11,9 +10,11 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from quorum.agents.text.disguise import folded
 from quorum.agents.text.gist import MAX_CHARS, differ, gist_of
+from quorum.agents.text.lexicon import words
 from quorum.agents.text.meaning import embed
-from quorum.agents.text.similarity import similar
+from quorum.agents.text.similarity import similar, sketch
 from quorum.agents.text.table import DIMENSIONS, table
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import NewsVetted
@@ -91,16 +92,13 @@ def test_drops_a_recent_paraphrase_that_adds_nothing(pct: int, minutes: int, tex
         assert fate(each, tweet(minutes, text, author="agency")) == expected
 
 
-@pytest.mark.parametrize(
-    ("settings", "expected"), [({"compare_facts": False}, "duplicate"), ({}, "vetted"), ({"meaning_pct": 60}, "vetted")]
-)
+@pytest.mark.parametrize("pct", [0, 60])
 @pytest.mark.parametrize(("first", "second"), OTHER_NEWS)
-def test_keeps_news_that_letters_take_for_a_copy(
-    first: str, second: str, settings: dict[str, Any], expected: str
-) -> None:
-    scene = scene_of(**settings, similar_pct=60, corroborate_min=0)
+def test_keeps_news_that_letters_take_for_a_copy(first: str, second: str, pct: int) -> None:
+    assert any(similar(sketch(words(folded(second))), [sketch(words(folded(first)))], 60))
+    scene = scene_of(meaning_pct=pct, similar_pct=60, corroborate_min=0)
     assert fate(scene, tweet(1, first)) == "vetted"
-    assert fate(scene, tweet(2, second, author="agency")) == expected
+    assert fate(scene, tweet(2, second, author="agency")) == "vetted"
 
 
 @pytest.mark.parametrize("pair", [*OTHER_NEWS, ("Kraken hacked", "Kraken and Gemini hacked")])
@@ -133,7 +131,7 @@ def test_keeps_an_article_with_a_known_title_and_a_new_claim() -> None:
 
 @pytest.mark.parametrize(("before", "after"), [(0, 60), (60, 0)])
 def test_copies_are_found_across_a_change_of_the_setting(before: int, after: int) -> None:
-    scene, changed = (scene_of(meaning_pct=pct, compare_facts=False, corroborate_min=0) for pct in (before, after))
+    scene, changed = (scene_of(meaning_pct=pct, corroborate_min=0) for pct in (before, after))
     scene.send(tweet(1, ETF))
     changed.desk.restore(scene.snapshot())
     assert fate(changed, tweet(2, f"Wow: {ETF}")) == "duplicate"

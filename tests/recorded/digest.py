@@ -19,10 +19,8 @@ from tests.simulation.hostile import START
 
 RECORD = Path(__file__).with_name("digests")
 UNTRACED_SETTINGS = (
-    "analysts.prompt_version",
     "risk.confidence_threshold",
     "risk.log_checks",
-    "text.compare_facts",
     "text.corroborate_min",
     "text.similar_pct",
 )

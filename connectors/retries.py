@@ -1,7 +1,4 @@
-"""The retry policy: exponential backoff with jitter, and never sooner than the other side has asked.
-
-These functions only compute waits. Their callers sleep, so tests and simulations can supply clock and randomness.
-"""
+"""Reads how long a server asks us to wait before a retry."""
 
 from __future__ import annotations
 
@@ -13,17 +10,7 @@ from email.utils import parsedate_to_datetime
 from quorum.schemas.base import NS_PER_S
 
 _LONGEST_WAIT_S = 86_400.0
-_MAX_DOUBLINGS = 32
 _NUMBER = re.compile(r"[0-9]+(\.[0-9]+)?")
-
-
-def backoff_s(failures: int, first_s: float, longest_s: float, *, asked_s: float = 0.0, draw: float = 1.0) -> float:
-    """Return the wait after this many failures in a row: `first_s`, doubled each time up to `longest_s`.
-
-    A random `draw` from 0 to 1 shortens it by up to half. It is never less than `asked_s`.
-    """
-    wait_s = min(first_s * (1 << min(failures - 1, _MAX_DOUBLINGS)), longest_s)
-    return max(wait_s * (1 + draw) / 2, asked_s)
 
 
 def retry_delay_s(headers: Mapping[str, str], now_ns: int, *, or_reset: bool = False) -> float:

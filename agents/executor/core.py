@@ -37,14 +37,15 @@ from quorum.agents.executor.state import (
     sealed,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
+from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S, Event, derived_id
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderRejected
 from quorum.schemas.venue import Market, Quote, Refusal
 
-PAUSES_S = (0.25, 0.5, 1, 2, 4)
-"""Time without any call after 1, 2, 3, … failures in a row. The call that failed waits twice as long, so that one
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.25, 4.0
+"""Time without any call after one failure, and after many. The call that failed waits twice as long, so that one
 broken endpoint does not starve the others. Longer pauses would leave a position without its stop after an outage."""
 
 
@@ -344,8 +345,9 @@ def _pace(state: State, command: m.Command, result: object) -> None:
             has_waited = isinstance(command, m.Place) and isinstance(result, m.Failure)  # a timeout is pause enough
             since = state.asked_at if has_waited else now
             for backoff, factor in waits:
-                wait_s = max(factor * PAUSES_S[min(backoff.failures, len(PAUSES_S) - 1)], asked_s)
-                backoff.failures, backoff.until = backoff.failures + 1, since + int(wait_s * NS_PER_S)
+                backoff.failures += 1
+                wait_s = backoff_s(backoff.failures, factor * FIRST_PAUSE_S, factor * LONGEST_PAUSE_S, asked_s=asked_s)
+                backoff.until = since + int(wait_s * NS_PER_S)
             return
     state.pause.failures = 0
     state.backoffs.pop(endpoint, None)

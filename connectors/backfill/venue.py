@@ -20,7 +20,7 @@ from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
 
 from quorum.connectors.feeds.venue import TRAITS, Traits, asked_wait_s, check_responses, rates_between, why_no_rates
 from quorum.connectors.importers.report import printable
-from quorum.connectors.retries import backoff_s
+from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import VenueError
 

@@ -19,7 +19,7 @@ from quorum.connectors.feeds.settings import XFeed
 from quorum.connectors.feeds.texts import TextPublisher, any_of, iso, iso_ns, text_event
 from quorum.connectors.importers.raw import try_decode
 from quorum.connectors.keys import key_for
-from quorum.connectors.retries import backoff_s
+from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.texts import TweetPosted

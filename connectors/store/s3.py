@@ -24,9 +24,9 @@ from msgspec.structs import replace
 from tenacity import RetryError, Retrying, retry_if_exception_type, stop_after_attempt
 
 from quorum.connectors.boto import new_session
-from quorum.connectors.retries import backoff_s
 from quorum.connectors.store.policy import NO_ENCRYPTION, NO_TIERING, POLICY_KEY, Policy, encoded_policy, load_policy
 from quorum.connectors.store.protocol import S3_PREFIX, Level, Listed, Names, checked
+from quorum.schemas.backoff import backoff_s
 from quorum.schemas.errors import StoreError
 
 ATTEMPTS = 6

@@ -10,9 +10,10 @@ from typing import Any
 
 from quorum.connectors.exchanges import ccxt
 from quorum.connectors.venues.ccxt_client import Client
+from quorum.schemas.backoff import backoff_s
 
-PAUSES_S = (1, 5, 30, 300)
-"""Time before a new connection after 1, 2, 3, … failures in a row."""
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 1.0, 300.0
+"""Time before a new connection. It grows fast, because each attempt may take a turn from the executor's calls."""
 STEADY_S = 60
 """A connection that has lasted this long ends a row of failures."""
 _SHARED = ("apiKey", "secret", "password", "walletAddress", "options")
@@ -42,7 +43,7 @@ async def follow(
         if error and not stopping.is_set():
             _logger.warning("the WebSocket has failed, so fills are only polled for now: %s", client.describe(error))
             failures = 1 if now_s() - started_s > STEADY_S else failures + 1
-            stopping.wait(PAUSES_S[:failures][-1])
+            stopping.wait(backoff_s(failures, FIRST_PAUSE_S, LONGEST_PAUSE_S, doublings=3))
 
 
 def streaming(client: Client, turn: Semaphore, listings: list[dict[str, Any]]) -> Any:  # noqa: ANN401 - ccxt's class

@@ -12,7 +12,7 @@ from quorum.connectors.alerts.channels import Channel
 from quorum.connectors.alerts.message import message_of
 from quorum.connectors.alerts.routes import Routes
 from quorum.connectors.alerts.transports import DeliveryError
-from quorum.connectors.retries import backoff_s
+from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.events.notices import NoticeQueued
 from quorum.streams.alerts.outbox import Outbox

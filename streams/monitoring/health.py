@@ -9,7 +9,7 @@ from typing import Literal
 
 import msgspec
 
-from quorum.connectors.retries import backoff_s
+from quorum.schemas.backoff import backoff_s
 from quorum.streams.monitoring import metrics
 
 HEALTHY_S = 60.0

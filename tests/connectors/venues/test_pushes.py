@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
     "name", ["binance", "binanceusdm", "bybit", "bybit-spot", "hyperliquid", "kraken", "okx", "okx-spot"]
 )
 def test_a_pushed_fill_gets_its_stop_also_after_a_lost_connection(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ccxt_pushes, "PAUSES_S", (0.01,))
+    monkeypatch.setattr(ccxt_pushes, "LONGEST_PAUSE_S", 0.01)
     with RIGS[name]() as rig, rig.listening():
         assert rig.pushes
         world, subscribers = World(rig.engine, rig.venue, rig.wait), rig.pushes.subscribers

@@ -14,7 +14,7 @@ from typing import ClassVar, Literal, Protocol
 
 from quorum.connectors.files.plain import file_sha256
 from quorum.schemas.base import Event
-from quorum.schemas.codec import encode, encode_lines
+from quorum.schemas.codec import encode_lines
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
 from quorum.schemas.topics import TOPIC_OF, TOPICS
 
@@ -57,28 +57,6 @@ class Log(Protocol):
 
     def derived(self, event: Event) -> None:
         """Log a derived event."""
-
-
-class MemoryLog:
-    """A log in memory: canonical lines by topic. For tests, and for programs that need no files."""
-
-    def __init__(self) -> None:
-        """Create an empty log."""
-        self.lines: dict[str, list[bytes]] = {}
-
-    def journal(self, event: Event) -> None:
-        """Log an input."""
-        self.lines.setdefault(JOURNAL, []).append(encode(event))
-
-    def derived(self, event: Event) -> None:
-        """Log a derived event."""
-        self.lines.setdefault(TOPIC_OF[type(event)], []).append(encode(event))
-
-    def sha256(self) -> str:
-        """Return the digest that a `FileLog` with the same lines would have."""
-        blocks = dict.fromkeys(FileLog.topics, b"")
-        blocks |= {topic: b"".join(line + b"\n" for line in lines) for topic, lines in self.lines.items()}
-        return digest_of({topic: sha256(block).hexdigest() for topic, block in blocks.items()})
 
 
 class FileLog:

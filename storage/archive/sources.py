@@ -206,10 +206,6 @@ class Archive:
         """Return the commands to this book in the total order."""
         return self._events(("control",), frozenset((self._book.name,)))
 
-    def verdicts(self) -> Iterator[Event]:
-        """Return the recorded verdicts of all books in the total order."""
-        return self._events(("verdicts",), None)
-
     @cached_property
     def span(self) -> tuple[int, int]:
         """First and last `observed_at` of the market rows, used to measure progress."""

@@ -44,7 +44,7 @@ from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRej
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL, MemoryLog
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from quorum.storage.span import parse_span
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.kafka.admin import create_topics
@@ -54,6 +54,7 @@ from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.export import export
 from tests.integration.session import Session, archived_events
 from tests.patience import PATIENCE_S
+from tests.replay.memorylog import MemoryLog
 
 pytestmark = pytest.mark.nightly
 

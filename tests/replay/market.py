@@ -29,7 +29,8 @@ from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
-from quorum.storage.log import Log, MemoryLog
+from quorum.storage.log import Log
+from tests.replay.memorylog import MemoryLog
 
 START = 1_704_067_200 * NS_PER_S  # 2024-01-01
 IDS = ("BTC/USD@test", "ETH/USD@test")

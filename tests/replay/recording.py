@@ -21,9 +21,10 @@ from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.reports.measures.answers import Coverage
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
-from quorum.storage.log import FileLog, MemoryLog
+from quorum.storage.log import FileLog
 from quorum.storage.rundir import BOOK
 from tests.replay.market import Market
+from tests.replay.memorylog import MemoryLog
 
 WHOLE = 65_536
 

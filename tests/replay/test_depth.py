@@ -24,11 +24,11 @@ from quorum.schemas.checks import check
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.market import QuoteTicked, depth_of
-from quorum.storage.log import MemoryLog
 from tests.api.assistant import connected, in_process
 from tests.api.serving import serving
 from tests.cli.commands import quorum
 from tests.cli.markets import summary_of, write_book
+from tests.replay.memorylog import MemoryLog
 from tests.replay.venue import (
     COIN,
     TENTH,

@@ -25,8 +25,9 @@ from quorum.schemas.events.verdicts import (
     VerdictFailed,
     VerdictGiven,
 )
-from quorum.storage.log import DERIVED_TOPICS, JOURNAL, MemoryLog
+from quorum.storage.log import DERIVED_TOPICS, JOURNAL
 from tests.replay.market import Market, book_of, engine_of, replayed
+from tests.replay.memorylog import MemoryLog
 
 ROOT = Path(__file__).parents[2]
 MODES = ("consensus", "override", "advisory")

@@ -13,8 +13,8 @@ from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.market import BarClosed
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.log import MemoryLog
 from tests.replay.market import Market, book_of, engine_of
+from tests.replay.memorylog import MemoryLog
 
 
 def on_bar(voting: Voting, bar: BarClosed) -> Iterator[Event]:

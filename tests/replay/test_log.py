@@ -15,8 +15,9 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage import log as log_module
-from quorum.storage.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, MemoryLog, NoLog, open_log
+from quorum.storage.log import DECISION_TOPICS, JOURNAL, DecisionLog, FileLog, Log, NoLog, open_log
 from quorum.storage.rundir import RunDir
+from tests.replay.memorylog import MemoryLog
 
 GOLDEN = Path(__file__).parents[1] / "golden" / "session" / "log"
 EVENTS = sorted(

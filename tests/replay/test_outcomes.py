@@ -11,10 +11,10 @@ from quorum.reports.measures.scorecard import Outcomes
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import FeatureSettings
 from quorum.schemas.events.accounting import OutcomeMeasured, PredictionsScored
-from quorum.storage.log import MemoryLog
 from quorum.storage.rundir import RunDir
 from tests.replay.excursions import naive_excursion
 from tests.replay.market import IDS, START, engine_of
+from tests.replay.memorylog import MemoryLog
 from tests.replay.recording import record, replayed
 from tests.replay.test_questions import asking, quiet
 

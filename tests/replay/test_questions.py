@@ -36,9 +36,10 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.decisions import Mode
 from quorum.schemas.events.verdicts import VerdictRequested
-from quorum.storage.log import MemoryLog, NoLog, log_sha256_of
+from quorum.storage.log import NoLog, log_sha256_of
 from tests.replay.archives import archive as write_archive
 from tests.replay.market import Market, book_of
+from tests.replay.memorylog import MemoryLog
 from tests.replay.recording import edit, of_kind, record, replayed, with_gaps
 from tests.tiers import sized
 

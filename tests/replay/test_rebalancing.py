@@ -14,9 +14,9 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.series.evaluate import Runtime
 from quorum.replay.backtest import Backtest, Data
 from quorum.schemas.base import NS_PER_DAY
-from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.agents.builders import T0, bar
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
 

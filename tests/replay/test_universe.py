@@ -26,12 +26,12 @@ from quorum.schemas.events.control import clock_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.storage.archive.sources import archived_inputs, open_archive
 from quorum.storage.book.files import build_book, load_book, trust_books
-from quorum.storage.log import MemoryLog
 from quorum.strategies.compile import Compiled
 from quorum.strategies.load import load
 from tests.agents.builders import T0, at, bar, trade
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, summary_of, write_book
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book, rule_file
 

@@ -19,10 +19,10 @@ from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.errors import DivergedError, StoppedError
-from quorum.storage.log import MemoryLog
 from quorum.strategies.compile import Compiled
 from quorum.strategies.load import load
 from tests.replay.market import Market, book_of, engine_of
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.rules import EVERYTHING, rule_file
 
 PLAIN, COMPILED = Runtime(load), Runtime(load, Compiled)

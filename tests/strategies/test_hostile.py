@@ -14,9 +14,9 @@ from quorum.agents.series.evaluate import Runtime
 from quorum.replay import check
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError
-from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.replay.market import IDS, Market, engine_of
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.rules import STATE, rule_book, rule_file
 
 IN_THE_RULE = {

@@ -24,12 +24,12 @@ from quorum.replay.engine import Engine
 from quorum.replay.exchange.simulated import SimulatedExchange
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book
-from quorum.storage.log import MemoryLog
 from quorum.strategies.compile import Compiled
 from quorum.strategies.library import library
 from quorum.strategies.load import load
 from tests.agents.indicators.charts import chart
 from tests.replay.market import IDS, Market
+from tests.replay.memorylog import MemoryLog
 
 DOCS = (Path(__file__).parents[2] / "docs/indicators.md").read_text("utf-8")
 DEFINED = {name: each for name in ta.__all__ if isinstance(each := getattr(ta, name), Definition)}

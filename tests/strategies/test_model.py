@@ -23,11 +23,11 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import BookError, DivergedError, StoppedError
 from quorum.schemas.events.execution import OrderFilled
 from quorum.storage.book.files import load_book
-from quorum.storage.log import MemoryLog
 from quorum.strategies.model import predictor_of
 from quorum.strategies.model.define import model_in
 from quorum.strategies.runtime import REPLAY
 from tests.cli.commands import quorum, refusal
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.models import BTC, ETH, first_rows, write_model
 
 END = "2024-01-01T08:00"

@@ -23,11 +23,11 @@ from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, TradeRejected
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.agents.builders import BTC, at, bar, kill, pause, resume
 from tests.agents.scene import all_of, only
 from tests.replay.market import engine_of
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.rules import rule_book, rule_file
 
 FREE = {"slippage_bps": 0, "taker_bps": 0, "maker_bps": 0, "max_volume_pct": None, "stop_overrun_pct": 0}

@@ -20,7 +20,6 @@ from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.decisions import BreakerTripped, ConfirmationRequested, TradeApproved
 from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.book.files import load_book
-from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from quorum.streams.alerts.events import kind_of
 from tests.agents.answers import proposal
@@ -29,6 +28,7 @@ from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import orders_in, rejection_of, set_position
 from tests.replay import archives
 from tests.replay.market import Market, book_of, engine_of
+from tests.replay.memorylog import MemoryLog
 
 RUNTIME = Runtime(load)
 PAGE = (Path(__file__).parents[2] / "docs" / "strategies.md").read_text(encoding="utf-8")

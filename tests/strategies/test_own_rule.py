@@ -24,13 +24,13 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.operations import AlertRaised
-from quorum.storage.log import MemoryLog
 from quorum.strategies.load import load
 from tests.agents.answers import filled, vote
 from tests.agents.builders import BTC, ETH, bar, clock, confirm, kill, pause, resume, tweet
 from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import fill_all, orders_in, targets
 from tests.replay.market import engine_of
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.rules import rule_book, rule_file
 
 BY_PRICE = "return LONG if bar.close > 100 else SHORT if bar.close < 100 else FLAT"

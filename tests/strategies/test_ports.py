@@ -17,12 +17,12 @@ from quorum.agents.series.evaluate import Runtime
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.codec import decode
 from quorum.schemas.events.execution import OrderFilled
-from quorum.storage.log import MemoryLog
 from quorum.strategies.library import library
 from quorum.strategies.load import load
 from tests.agents.builders import BTC, bar
 from tests.agents.scene import all_of
 from tests.replay.market import engine_of
+from tests.replay.memorylog import MemoryLog
 from tests.strategies.rules import rule_book
 from tests.strategies.test_orders_of_rules import FREE
 

@@ -25,7 +25,6 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.storage.archive.history import histories
 from quorum.storage.archive.sources import open_archive
 from quorum.storage.book.files import build_book, read_settings
-from quorum.storage.log import MemoryLog
 from quorum.strategies.library import library
 from quorum.strategies.load import load
 from quorum.strategies.model import predictor
@@ -34,6 +33,7 @@ from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.embedded.rig import running
 from tests.replay.market import IDS, Market
+from tests.replay.memorylog import MemoryLog
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 HEAD = "from quorum import rule\nfrom quorum.indicators import across, series, sma\n"

@@ -21,11 +21,11 @@ from quorum.schemas.book.book import AnalystSettings, Book
 from quorum.schemas.book.breakers import BreakerSettings
 from quorum.schemas.book.code import Code
 from quorum.schemas.events.actions import ActionTaken
-from quorum.storage.log import MemoryLog
 from quorum.strategies import compile as compiler
 from quorum.strategies import shared
 from quorum.strategies.shared import SharedIndicators
 from tests.replay.market import IDS, START, Market, book_of
+from tests.replay.memorylog import MemoryLog
 from tests.replay.test_shortcut import BOOK, market
 from tests.strategies.rules import STATE, rule_file
 from tests.strategies.test_equal import compiling

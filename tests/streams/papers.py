@@ -19,9 +19,10 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.codec import decode_own
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested
 from quorum.schemas.events.operations import JournalProcessed
-from quorum.storage.log import JOURNAL, MemoryLog
+from quorum.storage.log import JOURNAL
 from quorum.streams.paper.account import Order
 from tests.replay.market import Market, book_of
+from tests.replay.memorylog import MemoryLog
 from tests.replay.test_exchange_properties import IDS, Case
 from tests.replay.venue import Command, drive, frame_of, sent
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from decimal import Decimal
+from functools import lru_cache
 from typing import Literal
 
 import numpy as np
@@ -79,6 +80,17 @@ def moment(ns: int) -> str:
 def day(ns: int) -> str:
     """Format a date in UTC."""
     return str(np.datetime_as_string(np.datetime64(ns, "ns"), unit="D"))
+
+
+@lru_cache
+def iso(ns: int) -> str:
+    """Format a time as ISO 8601 in UTC, with milliseconds, or with nanoseconds if it needs them."""
+    return f"{np.datetime64(ns, 'ns')!s}Z".replace("000000Z", "Z")
+
+
+def parse_iso(text: str) -> int:
+    """Return the time, in ns, of a text in ISO 8601 and UTC."""
+    return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))
 
 
 def measured(value: float | None, unit: Unit) -> str:

@@ -7,8 +7,8 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from quorum.formats import parse_iso
 from quorum.reports.measures.outcome import HOW_RANKED, Outcome, ranked, sweep_caveats
-from quorum.reports.measures.trades import parse_iso
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.compare import compare as compare_runs
 from quorum.reports.pages.sweep import outcome_columns

@@ -21,7 +21,7 @@ from quorum.api.predictions.scores import COLUMNS
 from quorum.api.security.credentials import Credential
 from quorum.api.sources import Source, Sources
 from quorum.connectors.voters import Opinion, offline_voters
-from quorum.reports.measures.trades import iso
+from quorum.formats import iso
 from quorum.reports.state import BookState, Status
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event

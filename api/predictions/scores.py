@@ -18,9 +18,9 @@ from quorum.agents.common.regime import REGIMES
 from quorum.agents.common.scorecards import TIMEFRAMES
 from quorum.agents.voting.consensus import ACTIONS
 from quorum.api.sharing import Derived
+from quorum.formats import iso
 from quorum.reports.measures.calibration import Calibration, calibration_of
 from quorum.reports.measures.scorecard import OUTCOME, HitRate, Table, hit_rate, outcome_row, table_of
-from quorum.reports.measures.trades import iso
 from quorum.reports.pages.tables import inert
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured, Timeframe

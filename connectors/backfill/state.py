@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import msgspec
-import numpy as np
 
 from quorum.connectors.archive.folders import source_digest
 from quorum.connectors.importers.report import utc
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import merged
+from quorum.formats import parse_iso
 from quorum.schemas.errors import ArchiveError
 
 FOLDER = "_backfill"
@@ -66,7 +66,7 @@ class CompletedSpans:
         data = store.get(self._key)
         try:
             state = msgspec.json.decode(data, type=State) if data else None
-            self.spans: list[Span] = merged([(_ns(lo), _ns(hi)) for lo, hi in state.whole]) if state else []
+            self.spans: list[Span] = merged([(parse_iso(lo), parse_iso(hi)) for lo, hi in state.whole]) if state else []
         except (msgspec.MsgspecError, ValueError) as error:
             where = f"{store.where}/{self._key}"
             raise ArchiveError(
@@ -79,7 +79,3 @@ class CompletedSpans:
         about = {name: getattr(self._request, name) for name in State.__struct_fields__ if name != "whole"}
         state = State(**about, whole=[(utc(lo), utc(hi)) for lo, hi in self.spans])
         self._store.put(self._key, msgspec.json.format(msgspec.json.encode(state), indent=2) + b"\n")
-
-
-def _ns(text: str) -> int:
-    return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))

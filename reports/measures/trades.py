@@ -10,7 +10,7 @@ from array import array
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
-from functools import lru_cache, reduce
+from functools import reduce
 from heapq import merge, nlargest
 from operator import attrgetter
 from typing import Literal, NamedTuple
@@ -248,17 +248,6 @@ class Activity(NamedTuple):
     fills: int = 0
     stop_cost: float = 0.0
     stop_slippage: float = 0.0
-
-
-@lru_cache
-def iso(ns: int) -> str:
-    """Format a time as ISO 8601 in UTC, with milliseconds, or with nanoseconds if it needs them."""
-    return f"{np.datetime64(ns, 'ns')!s}Z".replace("000000Z", "Z")
-
-
-def parse_iso(text: str) -> int:
-    """Return the time, in ns, that `iso` has formatted."""
-    return int(np.datetime64(text.removesuffix("Z"), "ns").astype(np.int64))
 
 
 def _covered_ns(since: Ints, until: Ints) -> int:

@@ -20,9 +20,8 @@ from quorum.agents.common.sizing import When, proposed_again
 from quorum.agents.market.actions import NOT_APPLIED
 from quorum.agents.strategy.ladders import STOP_WAITS
 from quorum.agents.strategy.rule import NOT_SHORTABLE
-from quorum.formats import moment
+from quorum.formats import iso, moment
 from quorum.reports.handlers import handlers_of
-from quorum.reports.measures.trades import iso
 from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, Event
 from quorum.schemas.book.book import Book

@@ -11,10 +11,10 @@ import msgspec
 
 from quorum.agents.common.changes import differences
 from quorum.agents.common.money import CONTEXT
+from quorum.formats import parse_iso
 from quorum.reports.explain.evidence import shorten
 from quorum.reports.measures.answers import Coverage
 from quorum.reports.measures.metrics import METRICS
-from quorum.reports.measures.trades import parse_iso
 from quorum.reports.pages.results import Ended, Results, Summary, Values, read_results
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code

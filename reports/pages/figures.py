@@ -9,10 +9,9 @@ import msgspec
 import numpy as np
 
 from quorum.agents.common.frame import Floats, Ints
-from quorum.formats import measured, moment, number, percent
+from quorum.formats import measured, moment, number, parse_iso, percent
 from quorum.reports.measures.curves import monthly_returns
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, Metric
-from quorum.reports.measures.trades import parse_iso
 from quorum.reports.pages.results import Summary
 
 Trace = dict[str, Any]

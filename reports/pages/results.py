@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from quorum.agents.common.frame import Floats
+from quorum.formats import iso, parse_iso
 from quorum.reports.measures import caveats
 from quorum.reports.measures.curves import Curve, buy_and_hold, deepest_drawdown, total_return
 from quorum.reports.measures.decisions import Decisions, ModelRecord, QuestionRecord, RiskRecord, TextRecord
@@ -15,7 +16,7 @@ from quorum.reports.measures.marks import Marks, Priced, curve_of
 from quorum.reports.measures.metrics import ACTIVITY_METRICS, CURVE_METRICS, measure
 from quorum.reports.measures.scorecard import Outcomes
 from quorum.reports.measures.tally import Tally
-from quorum.reports.measures.trades import Bookings, Fill, Trading, iso, parse_iso
+from quorum.reports.measures.trades import Bookings, Fill, Trading
 from quorum.reports.measures.unmodeled import unmodeled
 from quorum.reports.measures.watch import Actions, Derivatives, Stop, TradingWatch
 from quorum.schemas.base import NS_PER_DAY

@@ -14,12 +14,11 @@ import numpy as np
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats
-from quorum.formats import day, number, percent
+from quorum.formats import day, number, parse_iso, percent
 from quorum.replay.cassette.find import asked_outside
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.curves import returns_per_year
 from quorum.reports.measures.outcome import Outcome, Setting, sweep_caveats
-from quorum.reports.measures.trades import parse_iso
 from quorum.research.luck import verdict
 from quorum.research.luck.choice import Choice, Chosen, hindsight_caveats
 from quorum.research.luck.verdict import Verdict

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from quorum.agents.common.position import OpenTrade
 from quorum.agents.desk import Desk
-from quorum.reports.measures.trades import iso
+from quorum.formats import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
 from quorum.schemas.base import NS_PER_MIN

@@ -11,6 +11,7 @@ import msgspec
 from quorum.reports.projection import Mark, Projection
 from quorum.reports.state import State
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.book.settings import MarkMinutes
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsFlagged
@@ -45,6 +46,7 @@ class _Venue(msgspec.Struct):
 
 class _Settings(msgspec.Struct):
     cash: Decimal | None = None
+    mark_every_min: MarkMinutes = 60
     venue: _Venue = msgspec.field(default_factory=_Venue)
     instruments: list[_Instrument] = []
     accounts: dict[str, _Account] = {}
@@ -104,6 +106,7 @@ class BookView(msgspec.Struct, kw_only=True):
     """The newest rejection by an executor or a venue."""
     latency_ns: int = 0
     """Delay of the simulated exchange, each way."""
+    mark_every_ns: int = NS_PER_MIN
 
     def take_settings(self, event: BookChanged) -> None:
         """Note what the view needs of new settings, even if a newer version wrote them."""
@@ -116,6 +119,7 @@ class BookView(msgspec.Struct, kw_only=True):
             self.reporting = tuple(venue for venue, account in settings.accounts.items() if account.kind != "own")
             self.ticks = {each.id: each.tick_size for each in settings.instruments}
             self.latency_ns = settings.venue.latency_ms * NS_PER_MS
+            self.mark_every_ns = settings.mark_every_min * NS_PER_MIN
             if event.seq == 1 and settings.cash is not None and self.projection.mark is None:
                 self.projection.mark = Mark(event.observed_at, settings.cash, Decimal(0), event.seq)
         if event.seq == 1:
@@ -191,7 +195,9 @@ class BookView(msgspec.Struct, kw_only=True):
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return today's profit as of the last mark; None if there is none today, or the day's start is unknown."""
-        projection = self.projection
+        projection, midnight = self.projection, now - now % NS_PER_DAY
+        if midnight % self.mark_every_ns and self.begun_at < midnight:  # no mark was due then
+            return None
         is_today = projection.day == now // NS_PER_DAY
         return projection.profit_today(projection.mark.profit) if projection.mark and is_today else None
 

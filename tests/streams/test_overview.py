@@ -322,6 +322,13 @@ def test_todays_profit_counts_from_midnight(events: list[Event], now: float, exp
         assert seen.books["b"].profit_today(at(now)) == expected
 
 
+@pytest.mark.parametrize(("every_min", "expected"), [(60, -28), (10_007, None)])
+def test_todays_profit_is_unknown_if_no_mark_was_due_at_midnight(every_min: int, expected: int | None) -> None:
+    begun = event(BookChanged, 1, settings=f'{{"mark_every_min": {every_min}}}')
+    assert overview([begun, DAYS[0]]).books["b"].profit_today(at(61)) == 10
+    assert overview([begun, DAYS[0], *DAYS[2:]]).books["b"].profit_today(at(1561)) == expected
+
+
 def test_todays_profit_counts_from_the_start_of_a_new_book() -> None:
     assert overview([DAYS[0]]).books["b"].profit_today(at(61)) == 10
 

@@ -129,3 +129,4 @@ nav:
           - decisions/0020-retries-and-object-storage.md
           - decisions/0021-an-embedded-log.md
           - decisions/0022-a-what-if-starts-at-the-beginning.md
+          - decisions/0023-one-of-each.md

@@ -4,6 +4,7 @@ import csv
 from decimal import Decimal, localcontext
 from itertools import pairwise
 from pathlib import Path
+from random import Random
 
 import pytest
 from hypothesis import given
@@ -14,6 +15,7 @@ from quorum.agents.desk import Desk
 from quorum.formats import iso
 from quorum.reports.pages.outputs import finish
 from quorum.reports.pages.results import Results, read_results
+from quorum.research.imported.nautilus import read_nautilus
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
@@ -163,6 +165,21 @@ def test_round_trips_add_up_to_the_books_totals(
     assert sum(trip.fills for trip in trips) == len(orders) + sum(  # a reversing fill belongs to two
         bool(set(a.exits.orders) & set(b.entries.orders)) for a, b in pairwise(trips)
     )
+
+
+def test_another_engines_fills_form_the_same_round_trips(tmp_path: Path) -> None:
+    session, random, path = Session(tmp_path), Random(1), tmp_path / "fills.csv"
+    lines, held = ["instrument_id,ts_event,order_side,last_qty,last_px,commission,currency"], 0
+    for _ in range(60):
+        change, price = random.choice([n - held for n in range(-2, 3) if n != held]), random.randint(50, 150)
+        held, side = held + change, "buy" if change > 0 else "sell"
+        session.trade(side, str(abs(change)), str(price), "0.7")
+        lines.append(f"BTC.X,{iso(session.at)},{side.upper()},{abs(change)},{price},0.7 USD,USD")
+    path.write_text("\n".join(lines), "utf-8")
+    ours, theirs = session.read().trading.closed, [x for x in read_nautilus(path, lambda _: 1).trades if x.closed_at]
+    assert len(ours) > 20
+    assert [(x.side, x.opened_at, x.closed_at) for x in theirs] == [(x.side, x.opened_at, x.closed_at) for x in ours]
+    assert [x.net for x in theirs] == pytest.approx([float(x.net) for x in ours])
 
 
 PRICES = st.builds(

@@ -28,17 +28,17 @@ from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers import board, losses, rolling
 from quorum.agents.rollout.agent import Rollout, panel_of
-from quorum.agents.scan.layout import UNBOUNDED, Arrays, NoteBuffer, Notes, Watch
+from quorum.agents.scan.layout import UNBOUNDED, Arrays, MarkBuffer, MarkTicks, Watch
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.scan.reach import Reach
-from quorum.agents.scan.rows import MAX_NOTES, apply_one_row, scan
+from quorum.agents.scan.rows import MAX_MARK_TICKS, apply_one_row, scan
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.state.agent import Agent, Handler
 from quorum.agents.state.optional import in_use
 from quorum.agents.state.view import View
 from quorum.agents.strategy import exits, gap, rule, weights
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.runner import RuleRunner
 from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -103,8 +103,8 @@ class Desk:
         self.dispatch_due = NEVER
         """Like `due`, without the ticks that only mark equity or start a day. A scan handles those."""
         count = len(book.instruments)
-        self._room = NoteBuffer(np.zeros((MAX_NOTES, 2), np.int64), np.zeros((MAX_NOTES, count)))
-        self.notes = self._no_notes = self._noted(0)
+        self._buffer = MarkBuffer(np.zeros((MAX_MARK_TICKS, 2), np.int64), np.zeros((MAX_MARK_TICKS, count)))
+        self.mark_ticks = self._no_ticks = self._buffered_ticks(0)
         """Clock ticks that the last scan handled between rows."""
         self.is_touched = False
         """Whether the row at which the last scan stopped may affect the venue's working orders."""
@@ -144,7 +144,7 @@ class Desk:
         view.changed.update(view.index_of.values())
         gap.set_wake(self.strategy, None)
         view.changed.clear()
-        self._look_ahead()
+        self._update_due()
 
     def _modules_off(self) -> list[str]:
         """Return the names of the states whose modules are off."""
@@ -192,7 +192,7 @@ class Desk:
                 answered.clear()
             if type(entry) in _SHARED:
                 self._remember_cause(entry)
-        self._look_ahead()
+        self._update_due()
         return emitted
 
     def _dispatch(self, answers: Sequence[Event], emitted: list[Event], depth: int = 0) -> None:
@@ -221,10 +221,10 @@ class Desk:
             for answered in self._answered:
                 answered[entry.id] = entry.seq << 32
 
-    def _look_ahead(self) -> None:
+    def _update_due(self) -> None:
         due, breakers = min(map(_DUE, self._timed)), self.risk.state.breakers
-        if (ahead := self.strategy.ahead) and ahead.due < due:
-            due = ahead.due + self.view.has_ticked(ahead.due)  # a replay's first tick comes before its first bars
+        if (runner := self.strategy.runner) and runner.due < due:
+            due = runner.due + self.view.has_ticked(runner.due)  # a replay's first tick comes before its first bars
         first, mark_at = due if due < breakers.due else breakers.due, self.portfolio.state.due  # noqa: FURB136 - `min` is slow
         self.dispatch_due = first if breakers.day_at == NEVER else due
         self.due = first if first < mark_at else mark_at  # noqa: FURB136
@@ -239,14 +239,14 @@ class Desk:
         """
         return self._scan(frame, lo, hi, until, watch or self._no_venue, NEVER, NEVER)
 
-    def scan_and_note(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch) -> int:
+    def scan_with_marks(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch) -> int:
         """Like `scan`, for a host that writes the clock's journal entries itself.
 
         It handles the clock ticks that only mark equity, or start a day with that mark, so `until` must not be later
         than just after `dispatch_due`.
 
-        `notes` lists the ticks that were handled, and the host must call `mark` before the next call. After MAX_NOTES
-        ticks, a scan may stop before a row that needs no answer.
+        `mark_ticks` lists those that were handled, and the host must call `mark` before the next call. After
+        MAX_MARK_TICKS of them, a scan may stop before a row that needs no answer.
         """
         return self._scan(frame, lo, hi, until, watch, self.portfolio.state.due, self.risk.state.breakers.day_at)
 
@@ -255,8 +255,8 @@ class Desk:
             watch = self._every_row
         timers = mark_at, self.portfolio.every, day_at
         strategy, managed = self.strategy, self.strategy.state.exits
-        ahead = None if strategy.state.rule.has_failed else strategy.ahead
-        answered = min(ahead.next_row(frame, lo), ahead.last_in_time(lo)) if ahead else hi
+        runner = None if strategy.state.rule.has_failed else strategy.runner
+        answered = min(runner.next_row(frame, lo), runner.last_in_time(lo)) if runner else hi
         if managed.positions:
             answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
         if self._has_windows:
@@ -264,37 +264,37 @@ class Desk:
             answered = rolling.next_row(self.risk, frame, lo, min(end, answered))
         cash, span = self.portfolio.state.cash_float, (lo, hi, until, answered)
         stop, noted, self.is_touched = self._scan_rows.call(
-            frame.columns, self._arrays, cash, watch, span, timers, self._room
+            frame.columns, self._arrays, cash, watch, span, timers, self._buffer
         )
         self.market.note_rows(frame, lo, stop)
         if self.voting.measured:
             self.voting.queue(frame, lo, stop)
-        if ahead:
-            self._advance(ahead, stop)
+        if runner:
+            self._advance(runner, stop)
         if self._has_windows:
             rolling.pass_rows(self.risk, frame, lo, stop)
-        self.notes = self._noted(noted) if noted else self._no_notes
-        if noted and self.notes.times[-1] >= day_at:
-            board.begin_day(self.risk, self.notes.times[-1])
+        self.mark_ticks = self._buffered_ticks(noted) if noted else self._no_ticks
+        if noted and self.mark_ticks.times[-1] >= day_at:
+            board.begin_day(self.risk, self.mark_ticks.times[-1])
         return stop
 
-    def _advance(self, ahead: Ahead, row: int) -> None:
-        due = ahead.due
-        ahead.advance(row)
-        if ahead.due != due:
-            self._look_ahead()
+    def _advance(self, runner: RuleRunner, row: int) -> None:
+        due = runner.due
+        runner.advance(row)
+        if runner.due != due:
+            self._update_due()
 
-    def _noted(self, count: int) -> Notes:
-        """Return the first `count` notes."""
-        rows, times = self._room.ticks[:count].T.tolist()
-        return Notes(rows, times, self._room.prices[:count].copy())
+    def _buffered_ticks(self, count: int) -> MarkTicks:
+        """Return the first `count` ticks of the last scan."""
+        rows, times = self._buffer.ticks[:count].T.tolist()
+        return MarkTicks(rows, times, self._buffer.prices[:count].copy())
 
     def mark(self, seqs: list[int]) -> MarkedSpan:
         """Apply the ticks that the last scan noted, at least one. `seqs` are their positions in the journal."""
-        _, times, prices = self.notes
+        _, times, prices = self.mark_ticks
         span = MarkedSpan(self.portfolio.mark(times[-1]), times, seqs, prices)
         self._seen.add_skipped(span)
-        self._look_ahead()
+        self._update_due()
         return span
 
     def apply_frame(self, frame: Frame, seq: int) -> Iterator[Event]:
@@ -319,9 +319,9 @@ class Desk:
             self.voting.queue(frame, row, row + 1)
         bits, equity = self._apply_row.call(frame.columns, self._arrays, self.portfolio.state.cash_float, row)
         by_rule = False
-        if strategy.ahead and not strategy.state.rule.has_failed:
-            by_rule = strategy.ahead.next_row(frame, row) == row
-            self._advance(strategy.ahead, row + 1)
+        if strategy.runner and not strategy.state.rule.has_failed:
+            by_rule = strategy.runner.next_row(frame, row) == row
+            self._advance(strategy.runner, row + 1)
         trips = self._has_windows and rolling.advance(self.risk, frame, row, row + 1)
         if not (bits or by_rule or trips or self._has_market_handlers or self._reaches(frame, row)):
             return []

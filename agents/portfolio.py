@@ -140,7 +140,7 @@ class Portfolio(Agent[PortfolioState]):
         position, multiplier = state.positions[i], self.book.instruments[i].multiplier
         quantity = position.quantity
         state.cash_float, state.exposures[i] = float(state.cash), float(quantity) * float(multiplier)
-        (state.held.add if quantity else state.held.discard)(i)
+        (state.invested.add if quantity else state.invested.discard)(i)
         self.view.revalue(i, "position")
         average = AVERAGE.divide(position.cost, multiply(quantity, multiplier)) if quantity else ZERO
         changed = PositionChanged(
@@ -180,12 +180,14 @@ class Portfolio(Agent[PortfolioState]):
         """Schedule the mark after the one at `now`, and return the accounts to be marked."""
         self.state.due = self._boundary(now)
         state, instruments = self.state, self.book.instruments
-        held, foreign = sorted(state.held), self.view.rates.foreign
-        units = [multiply(state.positions[k].quantity, instruments[k].multiplier) for k in held]
-        cost = total([state.positions[k].cost for k in held if k not in foreign])
+        invested, foreign = sorted(state.invested), self.view.rates.foreign
+        units = [multiply(state.positions[k].quantity, instruments[k].multiplier) for k in invested]
+        cost = total([state.positions[k].cost for k in invested if k not in foreign])
         totals = plain(state.cash), plain(state.realised), plain(state.fees)
         rates = self.view.rates if state.balances else None
-        return Accounts(self.book.name, self.author, *totals, held, units, cost, rates, tuple(state.balances.items()))
+        return Accounts(
+            self.book.name, self.author, *totals, invested, units, cost, rates, tuple(state.balances.items())
+        )
 
     def on_trade_closed(self, event: TradeClosed) -> tuple[Event, ...]:
         """Count a win or a loss."""

@@ -13,7 +13,7 @@ from typing import Any, get_args
 
 import msgspec
 
-from quorum.agents.common.changes import Held, change_refusal, misnamed, retirement_refusal, settings_sha256
+from quorum.agents.common.changes import Outstanding, change_refusal, misnamed, retirement_refusal, settings_sha256
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
@@ -101,7 +101,7 @@ class RunningBook:
             return *alerts, self._refused(request, alerts[0].text)
         reason = RETIRED if self.is_retired else misnamed(self.name, book)
         if before is not None and not reason:
-            reason = change_refusal(before.book, book, held_by(before), withdrawable(before.view))
+            reason = change_refusal(before.book, book, outstanding_in(before), withdrawable(before.view))
         if reason:
             return (self._refused(request, reason),)
         changed = self._answer(BookChanged, request, settings=request.settings, file=request.file)
@@ -121,7 +121,8 @@ class RunningBook:
     def _retire(self, request: BookRetirementRequested) -> Iterable[Event]:
         if self.desk is not None and (alerts := self.desk.risk.refuse(request)):
             return *alerts, self._refused(request, alerts[0].text)
-        reason = RETIRED if self.is_retired else retirement_refusal(self.name, held_by(self.desk) if self.desk else {})
+        outstanding = outstanding_in(self.desk) if self.desk else {}
+        reason = RETIRED if self.is_retired else retirement_refusal(self.name, outstanding)
         if reason:
             return (self._refused(request, reason),)
         self.is_retired = True
@@ -160,21 +161,21 @@ def continued(before: Desk, book: Book, runtime: Runtime) -> Desk:
 
 def bars_needed_by(desk: Desk, now: int) -> int:
     """Return how many bars must close after `now` before a desk's rule can decide; 0 if it has failed."""
-    ahead = desk.strategy.ahead
-    if ahead is None:
+    runner = desk.strategy.runner
+    if runner is None:
         return 0 if model_of(desk.book) else desk.market.bars_needed()  # a desk knows no model's features
     if desk.strategy.state.rule.has_failed:
         return 0
     members = list(map(desk.view.is_member, desk.view.index_of.values()))
-    return int(bars_until_warm(ahead.graph, *ahead.rewind(), now // NS_PER_S)[members].max(initial=0))
+    return int(bars_until_warm(runner.graph, *runner.rewind(), now // NS_PER_S)[members].max(initial=0))
 
 
-def held_by(desk: Desk) -> dict[str, Held]:
+def outstanding_in(desk: Desk) -> dict[str, Outstanding]:
     """Return a desk's positions and numbers of working orders, by instrument."""
     state = desk.orders.state
     orders = Counter(order.index for order in state.working.values())
     orders.update(schedule.index for schedule in state.schedules.values() if schedule.child not in state.working)
     return {
-        instrument: Held(desk.portfolio.state.quantity(k), orders[k])
+        instrument: Outstanding(desk.portfolio.state.quantity(k), orders[k])
         for k, instrument in enumerate(desk.view.instruments)
     }

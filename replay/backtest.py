@@ -120,7 +120,7 @@ class Backtest(Engine):
 
     def _with_series(self, frames: Iterable[Frame]) -> Iterator[Frame]:
         """Yield the frames. Raises ArchiveError unless they come with the series that the book reads."""
-        reader = self.desk.strategy.ahead or getattr(self._predictor, "features", None)
+        reader = self.desk.strategy.runner or getattr(self._predictor, "features", None)
         names = (*self.desk.voting.chart.series, *dict(reader.graph.series if reader else ()))
         unquoted = [name for name in names if name in QUOTED]
         for n, frame in enumerate(frames):

@@ -22,7 +22,7 @@ from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
 from quorum.agents.scan.marks import MarkedSpan
-from quorum.agents.scan.rows import MAX_NOTES
+from quorum.agents.scan.rows import MAX_MARK_TICKS
 from quorum.formats import moment
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event
@@ -161,7 +161,7 @@ class Engine:
         """
         desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
-        scan = desk.scan_and_note if self._has_clock else desk.scan
+        scan = desk.scan_with_marks if self._has_clock else desk.scan
         if frame.series:  # after a restore, a clock tick may need them before the first row
             desk.scan(frame, 0, 0)
         while lo < n and (not self.stop or lo == met):
@@ -169,12 +169,12 @@ class Engine:
             until = due if rank < self._market_rank or due == NEVER else due + 1
             if times.item(lo) < until:
                 stop = scan(frame, lo, n, until, exchange.watch)
-                noted = desk.notes.rows
-                self._count(frame, self._apply_notes(frame, lo) if noted else lo, stop)
+                noted = desk.mark_ticks.rows
+                self._count(frame, self._apply_marks(frame, lo) if noted else lo, stop)
                 if stop > lo:
                     exchange.absorb(frame, lo, stop)
                 lo = stop
-                if lo < n and times.item(lo) < until and len(noted) < MAX_NOTES:
+                if lo < n and times.item(lo) < until and len(noted) < MAX_MARK_TICKS:
                     if lo != met and self._match_row(frame, lo):
                         met = lo
                     else:
@@ -186,17 +186,17 @@ class Engine:
             else:
                 self._process_next(due, rank)
 
-    def _apply_notes(self, frame: Frame, lo: int) -> int:
+    def _apply_marks(self, frame: Frame, lo: int) -> int:
         """Count the rows from `lo` and the clock events noted between them, up to the last clock event.
 
         Return the next row.
         """
-        notes = self.desk.notes
-        marks = self.desk.mark([before + row for before, row in enumerate(notes.rows, self.seq - lo + 1)])
-        self._count(frame, lo, notes.rows[-1])
-        self.seq, self.now = self.seq + len(notes.rows), notes.times[-1]
+        ticks = self.desk.mark_ticks
+        marks = self.desk.mark([before + row for before, row in enumerate(ticks.rows, self.seq - lo + 1)])
+        self._count(frame, lo, ticks.rows[-1])
+        self.seq, self.now = self.seq + len(ticks.rows), ticks.times[-1]
         self.on_marks(marks)
-        return notes.rows[-1]
+        return ticks.rows[-1]
 
     def _log_marks(self, marks: MarkedSpan) -> None:
         journal, derived = self.log.journal, self.log.derived

@@ -87,8 +87,8 @@ class Past:
                 desk.voting.chart.learn(k, bars[-wanted:])
         needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
         is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
-        if ahead := desk.strategy.ahead:
-            graph, evaluate = ahead.graph, Compiled(without_rule(ahead.graph))
+        if runner := desk.strategy.runner:
+            graph, evaluate = runner.graph, Compiled(without_rule(runner.graph))
             actions = self._whole.corporate_actions() if self._whole else ()
             try:
                 values, forming = advance(graph, evaluate, self.frames(graph), actions)
@@ -96,7 +96,7 @@ class Past:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
             if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past
                 evaluate(graph.overdue_bars(self._end, {}, forming), values)
-            ahead.restart(values, forming)
+            runner.restart(values, forming)
             is_enough &= is_warm(graph, values, self._members)
         if isinstance(predictor, BatchPredictor):
             for frame in self.frames(predictor.features.graph):

@@ -21,10 +21,10 @@ from quorum.agents.common.indicators import ema_side, next_ema
 from quorum.agents.common.kernels import in_place
 from quorum.agents.common.money import all_exact, divide, exact, multiply
 from quorum.agents.common.records import BARS, EMA_FAST, EMA_SLOW
-from quorum.agents.common.sizing import patience_s
+from quorum.agents.common.sizing import fill_timeout_s
 from quorum.agents.desk import Desk
 from quorum.agents.risk.breakers.invariants import MOST_MOVE
-from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.runner import RuleRunner
 from quorum.replay.exchange.costs import FEE_STEP, Costs, on_tick
 from quorum.replay.exchange.matching import LONGEST_OPENING_NS, OPENING_SHARE
 from quorum.reports.measures.outcome import Outcome
@@ -185,7 +185,7 @@ class Shortcut:
         is_in_range = tick < lowest and max(highest / tick, *terms) < MAX_UNITS
         if self._bar_ns != book.features.bar_s * NS_PER_S or not is_in_range or not self._ask_rule(desk):
             return None
-        patience = min(patience_s(book.risk, book.features.bar_s) * NS_PER_S + self._bar_ns, LATEST_NS)
+        patience = min(fill_timeout_s(book.risk, book.features.bar_s) * NS_PER_S + self._bar_ns, LATEST_NS)
         turns = self._turns[: decide(self._sides, -instrument.shortable, self._times, patience, self._turns)]
         rows, before, wanted, reached = turns.T
         following = np.minimum(rows + 1, len(self._times) - 1)
@@ -214,30 +214,30 @@ class Shortcut:
 
     def _ask_rule(self, desk: Desk) -> bool:
         """Note the side that the rule wants after each bar. Return False if it asks for more, or sees its trades."""
-        book, ahead = desk.book, desk.strategy.ahead
+        book, runner = desk.book, desk.strategy.runner
         if book.strategy.rule == "ema_cross":
             start = tuple(desk.market.state.rows[0, [BARS, EMA_FAST, EMA_SLOW]].tolist())
             cross(self._closes, start, (float(book.features.ema_fast), float(book.features.ema_slow)), self._sides)
             return True
-        if not ahead or ahead.graph.position is not None or ahead.graph.in_step or ahead.graph.series:
+        if not runner or runner.graph.position is not None or runner.graph.in_step or runner.graph.series:
             return False
         try:
             with self._indicators.used_by(desk):
-                self._follow(ahead, (1, 0, -book.instruments[0].shortable))
+                self._follow(runner, (1, 0, -book.instruments[0].shortable))
         except _NotPlainError:
             return False
         return True
 
-    def _follow(self, ahead: Ahead, allowed: tuple[int, ...]) -> None:
+    def _follow(self, runner: RuleRunner, allowed: tuple[int, ...]) -> None:
         rows, sides, first = [0], [KEEP], 0
         for frame in self._frames:
             lo = 0
             while lo < len(frame):
-                row = ahead.next_row(frame, lo)
-                ahead.advance(max(row, lo + 1))
-                if ahead.failure():
+                row = runner.next_row(frame, lo)
+                runner.advance(max(row, lo + 1))
+                if runner.failure():
                     raise _NotPlainError
-                for answer in ahead.answers():
+                for answer in runner.answers():
                     if answer.ladder is not None or answer.last not in allowed:
                         raise _NotPlainError
                     rows.append(first + row)

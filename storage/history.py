@@ -42,7 +42,7 @@ class History:
         from quorum.strategies.model.features import FeatureRows  # noqa: PLC0415 - loads the compiler
 
         desk = Desk(book, live(book.code))
-        self._book, self._chart, model, rule = book, desk.voting.chart, model_of(book), desk.strategy.ahead
+        self._book, self._chart, model, rule = book, desk.voting.chart, model_of(book), desk.strategy.runner
         self.graph = graph = (
             rule.graph if rule else FeatureRows(book, model, may_compile=False).graph if model else None
         )

@@ -86,8 +86,8 @@ def check_live_code(book: Book) -> None:
         from quorum.strategies.model.features import FeatureRows
 
         graph = FeatureRows(book, code, may_compile=False).graph
-    elif ahead := Desk(book, Runtime(_load)).strategy.ahead:
-        graph = ahead.graph
+    elif runner := Desk(book, Runtime(_load)).strategy.runner:
+        graph = runner.graph
     else:
         return
     if (size := graph.initial().size + graph.nothing_forming().size) > MAX_LIVE_STATE:

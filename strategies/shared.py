@@ -19,7 +19,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.series import bars as b
 from quorum.agents.series.evaluate import Results, Reuse
 from quorum.agents.series.graph import Graph
-from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.runner import RuleRunner
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
@@ -48,25 +48,27 @@ class SharedIndicators:
 
         A rule that compares instruments shares nothing, because the clock has a part in closing its bars.
         """
-        book, ahead = desk.book, desk.strategy.ahead
-        if not ahead or ahead.graph.in_step or book.has_portfolio or self._is_off:
+        book, runner = desk.book, desk.strategy.runner
+        if not runner or runner.graph.in_step or book.has_portfolio or self._is_off:
             yield
             return
-        graph, (values, forming) = ahead.graph, ahead.rewind()
+        graph, (values, forming) = runner.graph, runner.rewind()
         origin = msgspec.json.encode((book.strategy.rule, book.instruments, book.calendars, graph.timeframes))
         keys = _keys(graph, values, blake2b(origin + forming.tobytes()).digest())
         skipped, tables = self._plan(graph, keys)
         if tables:
-            _connect(ahead, skipped, tables)
+            _connect(runner, skipped, tables)
         try:
             yield
-            ahead.rewind()
+            runner.rewind()
             self._kept |= {keys[n]: table for n, table in tables.items()}
         finally:
             tables.clear()  # the desk lasts until the next garbage collection
         if len(self._seen) > MAX_SEEN:
             self._seen.clear()
-        self._seen |= {key: ahead.bars_done for n, key in keys.items() if graph.nodes[n].kind in ("indicator", "field")}
+        self._seen |= {
+            key: runner.bars_done for n, key in keys.items() if graph.nodes[n].kind in ("indicator", "field")
+        }
 
     def _plan(self, graph: Graph, keys: dict[int, bytes]) -> tuple[frozenset[int], dict[int, Floats]]:
         """Return the nodes to skip, and the tables to read and to write. The run takes them out of those kept."""
@@ -116,21 +118,21 @@ def _keys(graph: Graph, values: Floats, origin: bytes) -> dict[int, bytes]:
     return keys
 
 
-def _connect(ahead: Ahead, skipped: frozenset[int], tables: dict[int, Floats]) -> None:
+def _connect(runner: RuleRunner, skipped: frozenset[int], tables: dict[int, Floats]) -> None:
     """Make a rule read the tables of the nodes that it skips, and write the others."""
     rows = dict(zip(tables, starmap(slice, pairwise(accumulate(map(len, tables.values()), initial=0))), strict=True))
-    compiled, written = Compiled(ahead.graph, Reuse(skipped, rows)), tables.keys() - skipped
+    compiled, written = Compiled(runner.graph, Reuse(skipped, rows)), tables.keys() - skipped
 
     def evaluate(bars: Floats, state: Floats) -> Results:
-        span = slice(ahead.bars_done, ahead.bars_done + len(bars))
+        span = slice(runner.bars_done, runner.bars_done + len(bars))
         shared = np.concatenate([table[:, span] for table in tables.values()])
         if shared.shape[1] != len(bars):  # compiled code checks no bounds
             raise RuntimeError("a run has more bars than an earlier one on the same data")
         for n in written:  # a node that waits writes nothing, and work ahead that was dropped may have
-            shared[rows[n]].T[:] = ahead.graph.nodes[n].initial
+            shared[rows[n]].T[:] = runner.graph.nodes[n].initial
         results = compiled(bars, state, shared)
         for n in written:
             tables[n][:, span] = shared[rows[n]]
         return results
 
-    ahead.evaluate = evaluate
+    runner.evaluate = evaluate

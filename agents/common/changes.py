@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.code import with_code_as
 
 
-class Held(NamedTuple):
+class Outstanding(NamedTuple):
     """A book's position and orders in one instrument."""
 
     quantity: Decimal = ZERO
@@ -43,7 +43,7 @@ def settings_sha256(book: Book) -> str:
     return sha256(settings_of(book).encode()).hexdigest()
 
 
-def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: Decimal) -> str:
+def change_refusal(before: Book, after: Book, outstanding: Mapping[str, Outstanding], free: Decimal) -> str:
     """Return why a book with these holdings cannot switch to other settings, or an empty string.
 
     `free` is the cash that can be withdrawn.
@@ -59,15 +59,16 @@ def change_refusal(before: Book, after: Book, held: Mapping[str, Held], free: De
         )
     now = {instrument.id: instrument for instrument in after.instruments}
     for then in before.instruments:
-        what = held.get(then.id, Held())
-        if what != Held():
+        what = outstanding.get(then.id, Outstanding())
+        if what != Outstanding():
             reason = _instrument_refusal(then, now.get(then.id), what)
             if not reason and _lead(before, then.id) != _lead(after, then.id):
                 reason = f"another listing's signal would take over {what}; close the position before changing routing"
             if reason:
                 return f"{then.id}: {reason}"
+    is_flat = all(what == Outstanding() for what in outstanding.values())
     shorter, longer = sorted(([each.id for each in book.instruments] for book in (before, after)), key=len)
-    if _reads_places(after) and shorter != longer[: len(shorter)] and any(what != Held() for what in held.values()):
+    if _reads_places(after) and shorter != longer[: len(shorter)] and not is_flat:
         return (
             "instruments: the rule tells them apart by their place in the list, so another order could reverse open"
             " positions; add or remove only at the end, or close all positions first"
@@ -136,26 +137,29 @@ def _reads_places(book: Book) -> bool:
     return not isinstance(rule, str) and rule.reads_places
 
 
-def _instrument_refusal(before: Instrument, after: Instrument | None, held: Held) -> str:
+def _instrument_refusal(before: Instrument, after: Instrument | None, outstanding: Outstanding) -> str:
     """Return why this change to an instrument with a position or orders is refused, or an empty string."""
     close_first = "set `closing: true` on it, wait until it is closed, and then"
     if after is None:
-        return f"cannot leave the book with {held}; {close_first} take it out"
+        return f"cannot leave the book with {outstanding}; {close_first} take it out"
     if before.multiplier != after.multiplier:
-        return f"the multiplier cannot change with {held}; {close_first} change it"
+        return f"the multiplier cannot change with {outstanding}; {close_first} change it"
     for name in ("currency", "kind", "leverage", "margin_mode", "maintenance_margin_pct", "expiry"):
         if getattr(before, name) != getattr(after, name):
-            return f"`{name}` cannot change with {held}; {close_first} change it"
-    sizes = [magnitude(held.quantity), *([before.lot_size] if held.orders else [])]  # working orders fill in old lots
+            return f"`{name}` cannot change with {outstanding}; {close_first} change it"
+    sizes = [
+        magnitude(outstanding.quantity),
+        *([before.lot_size] if outstanding.orders else []),
+    ]  # working orders fill in old lots
     if before.lot_size != after.lot_size and any(remainder(size, after.lot_size) for size in sizes):
-        return f"the lot size cannot become {plain(after.lot_size)} with {held}; {close_first} change it"
+        return f"the lot size cannot become {plain(after.lot_size)} with {outstanding}; {close_first} change it"
     return ""
 
 
-def retirement_refusal(name: str, held: Mapping[str, Held]) -> str:
+def retirement_refusal(name: str, outstanding: Mapping[str, Outstanding]) -> str:
     """Return why a book cannot be retired now, or an empty string if it holds nothing."""
-    for instrument, what in held.items():
-        if what != Held():
+    for instrument, what in outstanding.items():
+        if what != Outstanding():
             return f"{instrument}: the book has {what}; `quorum control kill {name}` closes everything"
     return ""
 

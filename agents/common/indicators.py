@@ -14,7 +14,7 @@ from quorum.agents.common.bars import Forming, add_full_bar, build_bar, price_of
 from quorum.agents.common.frame import BAR, Floats, Ints
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.periods import date_of
-from quorum.agents.common.records import Closed, Row, Settings, row_of, settings_of, store_row
+from quorum.agents.common.records import Features, Indicators, Settings, row_of, settings_of, store_row
 from quorum.schemas.base import NS_PER_S
 
 ANCHOR_BARS = 30
@@ -66,10 +66,10 @@ def true_range(high: float, low: float, close_before: float) -> float:
 
 
 @inlined
-def close_bar(c: Closed, high: float, low: float, close: float, settings: Settings) -> Closed:
+def close_bar(c: Indicators, high: float, low: float, close: float, settings: Settings) -> Indicators:
     """Update the indicators with one closed bar. The first has no true range; until the second, its range stands in."""
     if c.bars == 0.0:
-        return Closed(
+        return Indicators(
             1.0, close, c.move, close, close, c.gain, c.loss, high - low, c.variance, close, close, close, 0.0
         )
     change = close - c.close
@@ -78,7 +78,7 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
     decay = settings.decay if c.bars > 1.0 else 0.0
     is_new_window = int(c.bars) % ANCHOR_BARS == 0
     usual = c.usual_variance + (move * move - c.usual_variance) / min(REGIME_BARS, c.bars)
-    return Closed(
+    return Indicators(
         c.bars + 1.0,
         close,
         move,
@@ -99,30 +99,30 @@ def close_bar(c: Closed, high: float, low: float, close: float, settings: Settin
 def learn(rows: Floats, k: int, bars: Floats, settings: Floats) -> None:
     """Rebuild an instrument's indicators from closed bars (high, low, close). The last price does not change."""
     row, given = row_of(rows, k), settings_of(settings)
-    closed = Closed(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
+    closed = Indicators(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0)
     for i in range(len(bars)):
         closed = close_bar(closed, bars[i, 0], bars[i, 1], bars[i, 2], given)
-    store_row(rows, k, Row(row.price, 0.0, closed, row.forming))
+    store_row(rows, k, Features(row.price, 0.0, closed, row.forming))
 
 
 @inlined
 def step(
-    row: Row, kind: int, number: int, occurred_at: int, values: Floats, i: int, settings: Settings, sessions: Ints
-) -> Row:
+    row: Features, kind: int, number: int, occurred_at: int, values: Floats, i: int, settings: Settings, sessions: Ints
+) -> Features:
     """Apply the market event whose values are in row `i`. It sets the price, unless it is a repeated or late bar."""
     g, closed, bar_s = row.forming, row.closed, int(settings.bar_s)
     if kind == BAR and values[i, 5] == bar_s * NS_PER_S:  # the usual bar, kept apart for speed
         latest, is_new = add_full_bar(g, date_of(sessions, number // NS_PER_S, bar_s), values, i, bar_s)
         if is_new:
             done = Forming(0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, latest.done_until, latest.feed)  # fewer live registers
-            return Row(latest.close, 1.0, close_bar(closed, latest.high, latest.low, latest.close, settings), done)
-        return Row(row.price, 0.0, closed, latest)
+            return Features(latest.close, 1.0, close_bar(closed, latest.high, latest.low, latest.close, settings), done)
+        return Features(row.price, 0.0, closed, latest)
     latest, closes_earlier, closes_latest = build_bar(g, kind, number, occurred_at, values, i, bar_s, sessions)
     if closes_earlier:
         closed = close_bar(closed, g.high, g.low, g.close, settings)
     if closes_latest:
         closed = close_bar(closed, latest.high, latest.low, latest.close, settings)
-    return Row(price_of(kind, values, i), 1.0 if closes_earlier or closes_latest else 0.0, closed, latest)
+    return Features(price_of(kind, values, i), 1.0 if closes_earlier or closes_latest else 0.0, closed, latest)
 
 
 @inlined
@@ -134,13 +134,13 @@ def ema_side(bars: float, ema_fast: float, ema_slow: float, bars_needed: int) ->
 
 
 @inlined
-def volatility(c: Closed) -> float:
+def volatility(c: Indicators) -> float:
     """Return the standard deviation of returns per bar."""
     return sqrt(c.variance)
 
 
 @inlined
-def drawdown(c: Closed) -> float:
+def drawdown(c: Indicators) -> float:
     """Return the distance of the last close from the highest one, as a fraction; zero or negative."""
     return c.close / c.peak - 1.0 if c.peak > 0.0 else 0.0
 

@@ -59,8 +59,8 @@ class Holding(NamedTuple):
 
 def available(cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
     """Return the margin that is free for a new position. Only the unrealized PnL of cross positions counts."""
-    for held in holdings:
-        cash = add(cash, subtract(held.value if held.is_cross else held.cost, held.margin))
+    for holding in holdings:
+        cash = add(cash, subtract(holding.value if holding.is_cross else holding.cost, holding.margin))
     return cash
 
 
@@ -70,33 +70,35 @@ def largest_entry(instrument: Instrument, margin: Decimal, fee_bps: float) -> De
     return divide(multiply(margin, instrument.leverage), add(ONE, fee))
 
 
-def cushion(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
+def cushion(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal:
     """Return by how much the margin behind one of the `holdings` exceeds its maintenance margin."""
-    if not held.is_cross:
-        return subtract(add(held.margin, subtract(held.value, held.cost)), held.maintenance)
+    if not holding.is_cross:
+        return subtract(add(holding.margin, subtract(holding.value, holding.cost)), holding.maintenance)
     for each in holdings:
         cash = add(cash, subtract(each.value, each.maintenance) if each.is_cross else subtract(each.cost, each.margin))
     return cash
 
 
-def price_after(held: Holding, used: Decimal) -> Decimal:
+def price_after(holding: Holding, used: Decimal) -> Decimal:
     """Return the price at which a position has used up so much of its cushion. It may be negative."""
-    unit = held._replace(price=ONE, rate=held.rate or ONE)
+    unit = holding._replace(price=ONE, rate=holding.rate or ONE)
     above, below = subtract(unit.value, unit.maintenance), add(unit.value, unit.maintenance)
-    first, second = (below, above) if held.price < ZERO else (above, below)  # maintenance grows again beyond zero
-    price = subtract(held.price, divide(used, first))
-    return price if (price < ZERO) == (held.price < ZERO) else divide(multiply(price, first), second)
+    first, second = (below, above) if holding.price < ZERO else (above, below)  # maintenance grows again beyond zero
+    price = subtract(holding.price, divide(used, first))
+    return price if (price < ZERO) == (holding.price < ZERO) else divide(multiply(price, first), second)
 
 
-def liquidation_price(held: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal | None:
+def liquidation_price(holding: Holding, cash: Decimal, holdings: Sequence[Holding]) -> Decimal | None:
     """Return the price at which one of the `holdings` is liquidated if no other price moves; None if there is none.
 
     It is rounded to a tick on the side that is reached first.
     """
-    if held.instrument.kind == "spot":
+    if holding.instrument.kind == "spot":
         return None
-    price, is_long = price_after(held, cushion(held, cash, holdings)), held.quantity > ZERO
-    if price <= ZERO and held.instrument.kind == "future":
-        level = level_on_tick(magnitude(price), held.instrument.tick_size, -1 if is_long else 1)
+    price, is_long = price_after(holding, cushion(holding, cash, holdings)), holding.quantity > ZERO
+    if price <= ZERO and holding.instrument.kind == "future":
+        level = level_on_tick(magnitude(price), holding.instrument.tick_size, -1 if is_long else 1)
         return level and level.copy_negate()
-    return None if is_long and price <= ZERO else level_on_tick(price, held.instrument.tick_size, 1 if is_long else -1)
+    return (
+        None if is_long and price <= ZERO else level_on_tick(price, holding.instrument.tick_size, 1 if is_long else -1)
+    )

@@ -46,7 +46,7 @@ COLUMNS = FORMING + len(Forming._fields)
 ) = range(5)
 
 
-class Closed(NamedTuple):
+class Indicators(NamedTuple):
     """Indicators over an instrument's closed bars."""
 
     bars: float
@@ -64,13 +64,13 @@ class Closed(NamedTuple):
     usual_variance: float
 
 
-class Row(NamedTuple):
-    """An instrument's state after an event. The fields are the columns of `MarketState.rows`, in order."""
+class Features(NamedTuple):
+    """An instrument's price, indicators and forming bar after an event: the columns of `MarketState.rows`, in order."""
 
     price: float
     closes: float
     """1 if this event closed a bar."""
-    closed: Closed
+    closed: Indicators
     forming: Forming
 
 
@@ -100,15 +100,15 @@ def settings_of(settings: Floats) -> Settings:
 
 
 @inlined
-def row_of(rows: Floats, k: int) -> Row:
+def row_of(rows: Floats, k: int) -> Features:
     """Read an instrument's row."""
     r = rows[k]
-    closed = Closed(r[2], r[3], r[4], r[5], r[6], r[7], r[8], r[9], r[10], r[11], r[12], r[13], r[14])
-    return Row(r[0], r[1], closed, forming_of(r[FORMING:]))
+    closed = Indicators(r[2], r[3], r[4], r[5], r[6], r[7], r[8], r[9], r[10], r[11], r[12], r[13], r[14])
+    return Features(r[0], r[1], closed, forming_of(r[FORMING:]))
 
 
 @inlined
-def store_row(rows: Floats, k: int, row: Row) -> None:
+def store_row(rows: Floats, k: int, row: Features) -> None:
     """Write an instrument's row."""
     r, c = rows[k], row.closed
     r[0], r[1] = row.price, row.closes

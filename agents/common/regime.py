@@ -11,7 +11,7 @@ from typing import get_args
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ANCHOR_BARS
 from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.common.records import Closed, row_of
+from quorum.agents.common.records import Indicators, row_of
 from quorum.schemas.fields import Regime
 
 REGIMES: tuple[Regime, ...] = get_args(Regime)
@@ -21,7 +21,7 @@ TURBULENT_RATIO = 1.5
 
 
 @inlined
-def classify(c: Closed) -> int:
+def classify(c: Indicators) -> int:
     """Return the regime as an index into REGIMES. The first 30 bars are calm.
 
     A market that is not turbulent is trending if it has moved further in the last 30 to 59 bars than one standard

@@ -137,7 +137,7 @@ def loosest(limits: RiskSettings, name: str) -> float:
     return inf if value is None else limits.may_rise_to.get(name, value)
 
 
-def patience_s(limits: RiskSettings, bar_s: int) -> int:
+def fill_timeout_s(limits: RiskSettings, bar_s: int) -> int:
     """Return how long a market entry may take to fill, from the time of its price."""
     return max(limits.max_price_age_s, BARS_TO_FILL * bar_s)
 

@@ -320,8 +320,8 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         for cover in (each for each in stops if inst.market.has_stops and not each.order.is_triggered):
             yield from rest(state, inst, cover, active)
     yield from _rest_limits(state, inst, active, closer, quantity)
-    if (held := _held_limits(state, inst)) or active:
-        every = POLL_NS if not held and all(rests(inst, cover) for cover in active) else WATCH_NS
+    if (limits := _held_limits(state, inst)) or active:
+        every = POLL_NS if not limits and all(rests(inst, cover) for cover in active) else WATCH_NS
         yield Task(Rank.POLL, ReadQuote(inst.market.instrument), inst.quoted_at + every)
 
 

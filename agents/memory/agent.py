@@ -163,7 +163,7 @@ def similar_trades(entry: Entry) -> Reading | None:
 def losing_pattern(entry: Entry) -> Reading | None:
     """Fail if a lesson in force matches the entry. Adds and manual trades are not judged."""
     view, side = entry.view, entry.side
-    if entry.terms.request or entry.held or entry.is_trial:
+    if entry.terms.request or entry.open_notional or entry.is_trial:
         return None
     situation = situation_now(view, view.listings[entry.index][0], side, entry.now)
     present = conditions_of("long" if side > 0 else "short", situation)

@@ -70,7 +70,7 @@ def on_position_changed(memory: Memory, event: PositionChanged) -> Iterable[Even
     if trip.side != side:
         opens = order is not None and order.role == "entry" and trip.side != 0
         entry = state.entries[k] = state.approved.pop(order.approval, None) if order and opens else None
-    elif order and order.adds and all(each.approval != order.approval for each in memory.view.orders.under_way(k)):
+    elif order and order.adds and all(each.approval != order.approval for each in memory.view.orders.in_flight(k)):
         state.approved.pop(order.approval, None)
     if entry:
         entry.opened_at = entry.opened_at or event.observed_at

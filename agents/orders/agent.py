@@ -61,7 +61,7 @@ class Orders(Agent[OrdersState]):
             order.post_only = not terms.trigger_price and self.book.execution.style in ("post_only", "chase")
             order.price = None if part_of else terms.trigger_price or terms.limit_price
             order.has_trigger = terms.trigger_price is not None
-        for other in self.state.under_way(order.index) if order.adds else ():
+        for other in self.state.in_flight(order.index) if order.adds else ():
             if other.role == "entry" and other.side == order.side:  # they may fill in any order
                 other.part_of = max(other.part_of, order.part_of)
         if terms.stop_price is not None or terms.stop_distance is not None:

@@ -74,7 +74,7 @@ def on_trade_approved(orders: Orders, event: TradeApproved) -> list[Event]:
     index, quantity, had_schedules = orders.index_of[event.instrument], event.quantity, bool(orders.state.schedules)
     side = OTHER[event.side]
     answers = [] if event.limit_price else orders.cancel_entries(event, "another side is called for", index, side)
-    if had_schedules and not (quantity := min(quantity, orders.view.at_stake(index, -SIGN[event.side]))):
+    if had_schedules and not (quantity := min(quantity, orders.view.left_to_close(index, -SIGN[event.side]))):
         return answers
     order = Order(
         index=index,
@@ -157,11 +157,11 @@ def cancel_leavers(orders: Orders, event: ClockTicked) -> list[Event]:
     return [answer for k in left for answer in orders.cancel_entries(event, NO_MEMBER, k)]
 
 
-def cancel_misfits(orders: Orders, event: ClockTicked) -> list[Event]:
+def cancel_oversized(orders: Orders, event: ClockTicked) -> list[Event]:
     """Cancel the entries that `risk.recheck` has just refused, because they no longer fit."""
     risk = orders.view.risk
     waiting = (each.instrument for each in risk.set_by("refusal"))
-    names = [name for name in waiting if (wait := risk.misfit(name)) and wait.since == event.observed_at]
+    names = [name for name in waiting if (wait := risk.failed_recheck(name)) and wait.since == event.observed_at]
     listings = (k for name in names for k in orders.listings[orders.index_of[name]])
     return [answer for k in listings for answer in orders.cancel_entries(event, NO_LONGER_FITS, k)]
 
@@ -172,7 +172,7 @@ def cancel_unhedged(orders: Orders, event: PositionChanged) -> list[Event]:
     if limit is None or ((order := orders.state.known(event.order)) and order.role == "entry"):
         return []
     most, sides = percent_of(view.equity(), limit), [order.side] if order else list(SIGN)
-    beyond = [side for side in sides if view.total(View.leaning, SIGN[side]) > most]
+    beyond = [side for side in sides if view.total(View.net_notional, SIGN[side]) > most]
     return [answer for side in beyond for answer in orders.cancel_entries(event, "max_net_exposure_pct", None, side)]
 
 
@@ -387,7 +387,7 @@ def close_surplus(orders: Orders, event: PositionChanged) -> Iterable[Event]:
     if child is None or not child.part_of:
         return ()
     surplus, side = subtract(multiply(event.quantity, SIGN[child.side]), child.part_of), OTHER[child.side]
-    for order in orders.state.under_way(child.index):
+    for order in orders.state.in_flight(child.index):
         if order.role == "exit" and order.side == side and not order.price:
             surplus = subtract(surplus, order.left)
     if surplus <= ZERO:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
-from quorum.agents.common.sizing import before_close, patience_s
+from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.orders.agent import Orders
 from quorum.agents.orders.children import Cancel, Child, End, next_move
 from quorum.agents.state.orders import Schedule
@@ -87,7 +87,7 @@ def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child, priced
     """Request a child. A limit expires with the last step, so it does not outlast a desk that has crashed."""
     settings, limits = orders.book.execution, orders.view.risk.limits
     view, k = orders.view, schedule.index
-    at_market = view.clocks[k].after(priced_at, patience_s(limits, orders.book.features.bar_s) * NS_PER_S)
+    at_market = view.clocks[k].after(priced_at, fill_timeout_s(limits, orders.book.features.bar_s) * NS_PER_S)
     expires_at = min(orders.start_of(schedule, settings.steps) if child.limit else at_market, LATEST_NS)
     terms = replace(
         schedule.terms,

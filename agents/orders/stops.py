@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorum.agents.common.money import ZERO, multiply, subtract
 from quorum.agents.common.order import OTHER, PROTECTIVE, Levels, Order
 from quorum.agents.orders.agent import Orders
-from quorum.agents.state.strategy import Managed
+from quorum.agents.state.strategy import ManagedPosition
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import REMOVED, OrderFilled, OrderRole, PositionAdjusted
 
@@ -68,7 +68,7 @@ def _remove(orders: Orders, cause: Event, entry_id: str, entry: Order, role: Ord
     return [orders.cancel(cause, key, each, REMOVED) for key, each in orders.protection_of(entry_id, role).items()]
 
 
-def _release_emptied(orders: Orders, cause: Event, position: Managed) -> list[Event]:
+def _release_emptied(orders: Orders, cause: Event, position: ManagedPosition) -> list[Event]:
     """Cancel the stops and targets of entries that hold nothing any more. A reduction takes from the oldest first."""
     uncovered, answers = multiply(orders.view.portfolio.quantity(position.index), position.side), list[Event]()
     for entry_id in reversed(position.entries if uncovered > ZERO else ()):

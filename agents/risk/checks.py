@@ -98,7 +98,7 @@ class Checks:
         unit = view.unit(index, highest)
         entry = Entry(view, is_trial, terms, now, index, instrument, side, price, unit, equity)
         if quantity := view.open_on(index, side):
-            entry.adds_to, entry.held = quantity, multiply(quantity, unit)
+            entry.adds_to, entry.open_notional = quantity, multiply(quantity, unit)
         failed: list[Checked] = []
         for reason, setting, measure in self._rejecting:
             found = measure(entry)
@@ -137,13 +137,14 @@ class Checks:
             denial = _too_small(instrument, quantity, notional, sizing.clamps)
             return replace(denial, checks=tuple(_without_room(entry, bounds))) if self._logs else denial
         room = plain(min(map(_MOST, filter(_IS_NOTIONAL, every))))
-        sizing.quantity, sizing.max_notional = quantity, plain(add(room, entry.held)) if entry.held else room
+        sizing.quantity = quantity
+        sizing.max_notional = plain(add(room, entry.open_notional)) if entry.open_notional else room
         sizing.collar_price = collar_price(entry) if self._has_collar else None
         if limit := sizing.limit_price or sizing.collar_price:  # a venue values an order at its limit
             worth = multiply(quantity, multiply(limit, instrument.multiplier))
             if worth < instrument.min_notional:
                 return Denial("too small", "min_notional", str(instrument.min_notional), str(to_cent(worth)))
-        sizing.closes_at = _last_chance(entry)
+        sizing.closes_at = _entry_cutoff(entry)
         if self._logs:
             worth = multiply(quantity, multiply(entry.price, instrument.multiplier))
             sizing.checks = (
@@ -157,7 +158,7 @@ class Checks:
     def still_fits(self, now: int, index: int, side: int) -> bool:
         """Return whether the checks that reduce would leave the entries in flight their size, at their own prices."""
         view, instrument = self._view, self._view.book.instruments[index]
-        orders = view.orders.under_way(index)
+        orders = view.orders.in_flight(index)
         entries = [each for each in orders if each.role == "entry" and SIGN[each.side] == side and not each.canceling]
         if not entries:
             return True
@@ -177,7 +178,7 @@ class Checks:
         equity = max(view.equity(), ZERO)
         entry = Entry(view, False, terms, now, index, instrument, side, price, unit, equity)  # noqa: FBT003
         if entries[1:] or multiply(view.portfolio.quantity(index), side) > ZERO:  # an add counts what is in flight
-            entry.adds_to, entry.held, quantity = quantity, multiply(quantity, unit), ZERO
+            entry.adds_to, entry.open_notional, quantity = quantity, multiply(quantity, unit), ZERO
         room = min(map(_MOST, self._bounds(entry)))
         return room >= ZERO and floor_to_step(divide(room, unit), instrument.lot_size) >= quantity
 
@@ -201,11 +202,11 @@ def _awaited(entry: Entry, bounds: list[Bound]) -> Bound | None:
     wait = view.risk.constraint("refusal", view.instruments[own[0]])
     if wait and wait.reason == WAITING_FOR_EXITS and view.market.rows.item(own[0], BARS) >= wait.until_bar:
         return None
-    held = view.portfolio.held.difference(own)
+    others = view.portfolio.invested.difference(own)
     exits = [
         order
         for order in view.orders.working.values()
-        if order.role == "exit" and order.index in held and not order.price
+        if order.role == "exit" and order.index in others and not order.price
     ]
     lowest = min(map(_MOST, bounds))
     tightest = [bound for bound in bounds if bound.most == lowest]
@@ -303,7 +304,7 @@ def end_of_day(entry: Entry) -> Reading | None:
     return FAILED if entry.view.flat_span(entry.index, entry.now)[0] <= entry.now else None
 
 
-def _last_chance(entry: Entry) -> int:
+def _entry_cutoff(entry: Entry) -> int:
     """Return when one of the two checks above begins to fail; 0 if neither ever does."""
     allowed, (flat_from, _) = entry.view.entry_hours[entry.index], entry.view.flat_span(entry.index, entry.now)
     ends_at = min(flat_from, allowed.closes_at(entry.now)) if allowed else flat_from
@@ -334,7 +335,7 @@ def old_position(entry: Entry) -> Reading | None:
     terms = entry.terms
     if not terms.adds:
         return FAILED if entry.adds_to else None
-    rests, orders = terms.limit_price or terms.trigger_price, entry.view.orders.under_way(entry.index)
+    rests, orders = terms.limit_price or terms.trigger_price, entry.view.orders.in_flight(entry.index)
     is_busy = any(each.canceling or not (each.price or (rests and each.role == "entry")) for each in orders)
     return FAILED if is_busy else None
 
@@ -525,7 +526,7 @@ def _decimal(number: Decimal | float) -> Decimal:
 
 def position_exposure(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional in the instrument."""
-    return (_share(entry, name, entry.view.risk.exact[name], entry.held),)
+    return (_share(entry, name, entry.view.risk.exact[name], entry.open_notional),)
 
 
 def gross_exposure(entry: Entry, name: str) -> Iterable[Bound]:
@@ -535,7 +536,7 @@ def gross_exposure(entry: Entry, name: str) -> Iterable[Bound]:
 
 def net_exposure(entry: Entry, name: str) -> Iterable[Bound]:
     """Bound the notional on the entry's side less that of the hedges."""
-    limit, used = entry.view.risk.exact[name], _used(entry, View.leaning, entry.side)
+    limit, used = entry.view.risk.exact[name], _used(entry, View.net_notional, entry.side)
     return (_share(entry, name, limit, used, lambda order: SIGN[order.side] == -entry.side),)
 
 
@@ -563,7 +564,7 @@ def max_quantity(entry: Entry, name: str) -> Iterator[Bound]:
     ]
     if limits:
         most, elsewhere, key = min(limits, key=lambda limit: subtract(limit[0], limit[1]))
-        used = add(entry.held, multiply(elsewhere, unit))
+        used = add(entry.open_notional, multiply(elsewhere, unit))
         room, eases = subtract(multiply(most, unit), used), _exit_among(entry, [key])
         yield Bound(
             name, most, room, after=lambda size: divide(add(used, size), unit), is_notional=False, is_eased_by=eases
@@ -633,7 +634,7 @@ def _margin(entry: Entry, name: str, rate_of: Callable[[Instrument], Decimal]) -
     if entry.instrument.kind != "spot":
         view, rate = entry.view, rate_of(entry.instrument)
         others = view.total(_margin_of, rate_of, but=view.listings[entry.index])
-        limit, used = view.risk.exact[name], add(others, multiply(entry.held, rate))
+        limit, used = view.risk.exact[name], add(others, multiply(entry.open_notional, rate))
         most = to_step(divide(subtract(percent_of(entry.equity, limit), used), rate), COST_STEP)
         yield Bound(
             name,
@@ -657,8 +658,8 @@ def cross_distance(entry: Entry, name: str) -> Iterator[Bound]:
     """
     view, instrument, least = entry.view, entry.instrument, entry.view.risk.exact[name]
     free, own = subtract(_free(entry), _fees_due(entry)), view.listings[entry.index]
-    spare = total((free, view.total(_cross_spare, but=own), _cross_spare(view, entry.index, entry.held)))
-    at_risk = add(view.total(_cross_risk, but=own), _cross_risk(view, entry.index, entry.held))
+    spare = total((free, view.total(_cross_spare, but=own), _cross_spare(view, entry.index, entry.open_notional)))
+    at_risk = add(view.total(_cross_risk, but=own), _cross_risk(view, entry.index, entry.open_notional))
     is_cross = view.holding(entry.index).is_cross
     takes = add(
         _maintenance(instrument) if is_cross else _initial(instrument), _fee(entry.view, entry.index, entry.side)
@@ -732,7 +733,7 @@ def _used(entry: Entry, amount_of: Callable[..., Decimal], *terms: object) -> De
 
     Other listings of the entry's symbol must be flat.
     """
-    return add(entry.view.total(amount_of, *terms, but=entry.view.listings[entry.index]), entry.held)
+    return add(entry.view.total(amount_of, *terms, but=entry.view.listings[entry.index]), entry.open_notional)
 
 
 def _fee(view: View, k: int, side: int) -> Decimal:
@@ -761,21 +762,21 @@ def _fees_in_flight(view: View, k: int) -> Decimal:
 def _fees_due(entry: Entry) -> Decimal:
     """Return the fees of the entries in flight, and of the exit if this entry reverses a position."""
     view, k = entry.view, entry.index
-    if entry.held:
+    if entry.open_notional:
         return view.total(_fees_in_flight)
     return add(view.total(_fees_in_flight, but=(k,)), _order_fee(view, k, entry.side, magnitude(view.value(k))))
 
 
 def _frees(view: View, k: int) -> Decimal:
     """Return what an instrument adds to free cash, which pays every notional in full. An entry in flight takes some."""
-    held = view.holding(k)
-    return subtract(available(ZERO, (held,)), divide(_unfilled(view, k), held.instrument.leverage))
+    holding = view.holding(k)
+    return subtract(available(ZERO, (holding,)), divide(_unfilled(view, k), holding.instrument.leverage))
 
 
 def _free(entry: Entry) -> Decimal:
     """Return the cash that no position or entry in flight needs as payment or initial margin, less `min_fee`."""
     view, k = entry.view, entry.index
-    freed = view.total(_frees) if entry.held else add(view.total(_frees, but=(k,)), view.value(k))
+    freed = view.total(_frees) if entry.open_notional else add(view.total(_frees, but=(k,)), view.value(k))
     return subtract(add(view.cash(), freed), _min_fee(view, k))
 
 
@@ -802,7 +803,7 @@ def shared_limits(view: View, entered: Iterable[int] = ()) -> Iterator[Shared]:
         return Shared(name, pct, subtract(percent_of(equity, pct), used), takes)
 
     def net(name: str, side: int) -> Shared:
-        return shared(name, limits[name], view.total(View.leaning, side), lambda _, own: Decimal(own * side))
+        return shared(name, limits[name], view.total(View.net_notional, side), lambda _, own: Decimal(own * side))
 
     def group(label: str) -> Shared:
         own = view.risk.limits.groups[label]

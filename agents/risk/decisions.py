@@ -27,7 +27,7 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
-from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, expected_fill, patience_s
+from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, expected_fill, fill_timeout_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.routing import choose_listing
@@ -81,7 +81,7 @@ def on_trade_proposed(risk: Risk, event: TradeProposed) -> list[Event]:
 
 def _to_close(risk: Risk, event: TradeProposed, index: int) -> Decimal:
     """Return the largest quantity that a proposal closes on one side."""
-    return max(risk.view.at_stake(index, side) for side in _CLOSES[event.target]) or ZERO
+    return max(risk.view.left_to_close(index, side) for side in _CLOSES[event.target]) or ZERO
 
 
 def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: Decimal) -> list[Event]:
@@ -90,7 +90,7 @@ def _close(risk: Risk, cause: Event, event: TradeProposed, index: int, price: De
     approvals: list[Event] = []
     for side in _CLOSES[event.target]:
         is_beside = most and sign(risk.view.portfolio.quantity(index)) == -side  # a partial exit leaves a stop entry
-        if not is_beside and (quantity := risk.view.at_stake(index, side)) > ZERO:
+        if not is_beside and (quantity := risk.view.left_to_close(index, side)) > ZERO:
             draft = TradeApproved(
                 id="",
                 key=instrument.id,
@@ -220,7 +220,7 @@ def _resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
     index, side = sizing.index, SIGN[sizing.side]
     if sizing.manual and now >= sizing.expires_at:
         return Denial("not confirmed in time")
-    closes_more = sizing.manual and risk.view.at_stake(index, -side) > sizing.closes
+    closes_more = sizing.manual and risk.view.left_to_close(index, -side) > sizing.closes
     side_then = -side if sizing.closes else side if sizing.adds else 0
     is_resized = sizing.adds and risk.view.open_on(index, side) != sizing.adds_to
     has_turned = (
@@ -296,7 +296,7 @@ def _reset_due(risk: Risk) -> None:
 def _approve(risk: Risk, cause: Event, sizing: Sizing) -> TradeApproved:
     book, limits = risk.book, risk.state.limits
     key, style = book.instruments[sizing.index].id, book.execution.style
-    lasts_s = patience_s(limits, book.features.bar_s)
+    lasts_s = fill_timeout_s(limits, book.features.bar_s)
     if rests := sizing.limit_price or sizing.trigger_price:
         lasts_s = max(lasts_s, book.strategy.limit_expiry_s or max(MANUAL_LIMIT_S, 5 * book.features.bar_s))
     view, k = risk.view, sizing.index

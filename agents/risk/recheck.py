@@ -26,7 +26,7 @@ def on_trade_approved(risk: Risk, event: TradeApproved) -> Iterable[Event]:
     if event.reduce_only:
         return ()
     seen, scheduled = view.market.seen, (each.index for each in view.orders.schedules.values())
-    others = (k for each in (view.portfolio.held, view.orders.working_in, scheduled) for k in each if k != index)
+    others = (k for each in (view.portfolio.invested, view.orders.working_in, scheduled) for k in each if k != index)
     if not view.has_ticked(now) and any(seen.item(k, SEEN_AT) < now and seen.item(k, SEEN_KIND) == BAR for k in others):
         risk.impose(Constraint("recheck", "other bars may follow", "none", event.instrument, until=now))
         risk.state.refusals.due = min(risk.state.refusals.due, now)
@@ -51,7 +51,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     for due in [each for each in risk.state.set_by("recheck") if each.until <= now]:
         risk.lift("recheck", due.instrument)
         index = risk.index_of[due.instrument]
-        if any(each.price and each.role == "entry" for each in view.orders.under_way(index)):
+        if any(each.price and each.role == "entry" for each in view.orders.in_flight(index)):
             _check_later(risk, due.instrument, now)
         if not all(risk.checks.still_fits(now, index, side) for side in SIGN.values()):
             lead = risk.listings[index][0]

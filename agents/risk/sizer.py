@@ -106,7 +106,7 @@ def size_entry(
 
 def size_exit(risk: Risk, event: TradeProposed, index: int, price: Decimal) -> Sizing:
     """Return the size of the exit that a proposal to go flat leads to."""
-    long, short = risk.view.at_stake(index, 1), risk.view.at_stake(index, -1)
+    long, short = risk.view.left_to_close(index, 1), risk.view.left_to_close(index, -1)
     side: Side = "sell" if long > short else "buy"
     return Sizing(
         proposal=event.id,

@@ -18,7 +18,7 @@ class Arrays(NamedTuple):
     """State of the agents that a scan reads and writes. Unless stated otherwise, there is one row per instrument."""
 
     rows: Floats
-    """Market: see Row."""
+    """Market: see Features."""
     seen: Ints
     """Market: time and identity of the last market event, see `store_seen`."""
     settings: Floats
@@ -75,23 +75,23 @@ class Watch(NamedTuple):
     """float64[instruments, 4]: see Bounds; infinite if no price matters."""
 
 
-class NoteBuffer(NamedTuple):
-    """Room for the notes of one scan."""
+class MarkBuffer(NamedTuple):
+    """Room for the mark ticks of one scan."""
 
     ticks: Ints
-    """int64[notes, 2]: the first two fields of Notes."""
+    """int64[ticks, 2]: the first two fields of MarkTicks."""
     prices: Floats
-    """See Notes."""
+    """See MarkTicks."""
 
 
-class Notes(NamedTuple):
+class MarkTicks(NamedTuple):
     """Clock ticks that a scan handled between rows, in order. Each marks equity."""
 
     rows: list[int]
     """Index of the row after each tick."""
     times: list[int]
     prices: Floats
-    """float64[notes, instruments]: last prices at each tick."""
+    """float64[ticks, instruments]: last prices at each tick."""
 
 
 @inlined

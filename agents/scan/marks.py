@@ -51,6 +51,6 @@ class MarkedSpan(msgspec.Struct, frozen=True, gc=False):
         if self.accounts.rates:
             return (marked.equity for _, marked in self.events())
         values = [ZERO] * len(self.times)
-        for k, units in zip(self.accounts.held, self.accounts.units, strict=True):
+        for k, units in zip(self.accounts.invested, self.accounts.units, strict=True):
             values = [*map(add, values, map(multiply, repeat(units), all_exact(self.prices[:, k].tolist())))]
         return map(add, repeat(self.accounts.cash), values)

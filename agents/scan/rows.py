@@ -13,16 +13,16 @@ from quorum.agents.common.records import (
     HIGHEST,
     PRICE,
     WAKES_STRATEGY,
-    Row,
+    Features,
     row_of,
     settings_of,
     store_row,
 )
-from quorum.agents.scan.layout import Arrays, NoteBuffer, Terms, Watch, bounds_of, store_seen, terms_of
+from quorum.agents.scan.layout import Arrays, MarkBuffer, Terms, Watch, bounds_of, store_seen, terms_of
 from quorum.agents.scan.touch import touches
 from quorum.schemas.base import NS_PER_DAY
 
-MAX_NOTES = 2048
+MAX_MARK_TICKS = 2048
 """Maximum number of clock ticks that one scan notes."""
 
 
@@ -30,8 +30,8 @@ MAX_NOTES = 2048
 
 
 @inlined
-def weigh(
-    row: Row,
+def check(
+    row: Features,
     k: int,
     now: int,
     last: tuple[float, int, int],
@@ -63,7 +63,7 @@ def weigh(
 
 
 @inlined
-def wakes(row: Row, terms: Terms) -> int:
+def wakes(row: Features, terms: Terms) -> int:
     """Return WAKES_STRATEGY if a row closes a bar that the strategy waits for, or on which its EMAs cross; else 0."""
     if row.closes == 0.0:
         return 0
@@ -81,7 +81,7 @@ def apply_one_row(frame: Columns, state: Arrays, cash: float, i: int) -> tuple[i
     terms, sessions = terms_of(k, state), periods.sessions[rows_of(periods, k)]
     row = step(row_of(rows, k), kind[i], number[i], occurred_at[i], values, i, settings_of(settings), sessions)
     now, last = observed_at[i], (prices[k], seen[k, 0], 0)
-    peak, equity, broken = weigh(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash, foreign)
+    peak, equity, broken = check(row, k, now, last, marks[HIGHEST], terms, prices, seen, exposures, cash, foreign)
     store_row(rows, k, row)
     store_seen(seen, k, observed_at[i], kind[i], number[i], int(values[i, 5]), occurred_at[i])
     marks[HIGHEST] = peak
@@ -107,7 +107,7 @@ def skip_rows(
     last = prices[k], seen[k, 0], passed_at
     while i < hi and instrument[i] == k and observed_at[i] < before:
         after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
-        high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
+        high, _, broken = check(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
         needs_answer = (wakes(after, terms) | broken) != 0 or touches(kind[i], occurred_at[i], values, i, wake, bound)
         if needs_answer:
             break
@@ -118,10 +118,14 @@ def skip_rows(
             after = step(row, kind[i], number[i], occurred_at[i], values, i, fixed, sessions)
             if after.closes != 0.0 or touches(kind[i], occurred_at[i], values, i, wake, bound):
                 break
-            high, _, broken = weigh(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
+            high, _, broken = check(after, k, observed_at[i], last, peak, terms, prices, seen, exposures, cash, foreign)
             if broken:
                 break
-            row, peak, last = Row(after.price, 0.0, row.closed, after.forming), high, (after.price, observed_at[i], 0)
+            row, peak, last = (
+                Features(after.price, 0.0, row.closed, after.forming),
+                high,
+                (after.price, observed_at[i], 0),
+            )
             i += 1
     if i > lo:
         store_row(rows, k, row)
@@ -131,11 +135,11 @@ def skip_rows(
 
 
 @inlined
-def note(notes: NoteBuffer, n: int, row: int, tick: int, rows: Floats) -> None:
+def note(buffer: MarkBuffer, n: int, row: int, tick: int, rows: Floats) -> None:
     """Note a clock tick before a row."""
-    notes.ticks[n, 0], notes.ticks[n, 1] = row, tick
+    buffer.ticks[n, 0], buffer.ticks[n, 1] = row, tick
     for k in range(len(rows)):
-        notes.prices[n, k] = rows[k, PRICE]
+        buffer.prices[n, k] = rows[k, PRICE]
 
 
 @inlined
@@ -152,13 +156,13 @@ def scan(
     watch: Watch,
     span: tuple[int, int, int, int],
     timers: tuple[int, int, int],
-    notes: NoteBuffer,
+    buffer: MarkBuffer,
 ) -> tuple[int, int, bool]:
     """Apply the rows of a span up to the first that an agent or the venue has to answer.
 
     The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
     are the time and the interval of the next equity mark, and the start of the next day, or NEVER if a breaker has to
-    be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another note.
+    be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another one.
 
     Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
     whether that row may affect a working order.
@@ -175,12 +179,12 @@ def scan(
             if needs_answer:
                 break
             continue
-        if noted == len(notes.ticks):
+        if noted == len(buffer.ticks):
             break
         if day_at == mark_at:  # a day begins at a mark
             begin_day(state, cash)
             day_at += NS_PER_DAY
-        note(notes, noted, i, mark_at, state.rows)
+        note(buffer, noted, i, mark_at, state.rows)
         mark_at, noted = mark_at + mark_every, noted + 1
     if i >= hi:
         return i, noted, False

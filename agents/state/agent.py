@@ -53,7 +53,7 @@ class Agent(Generic[S]):
 
     def _use(self, state: S) -> None:
         self.state = state
-        self.view.show(self.name, state)
+        self.view.register(self.name, state)
 
     def emit(self, kind: type[E], cause: Event, /, key: str = "", **fields: Any) -> E:  # noqa: ANN401
         """Create a derived event. Its id follows from the cause, the book, this agent and the index of the answer."""

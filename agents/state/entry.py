@@ -34,8 +34,8 @@ class Entry(msgspec.Struct):
     equity: Decimal
     """What percentages refer to: the portfolio's equity, but at least zero."""
     adds_to: Decimal = ZERO
-    """Quantity that is held or in flight on this side of the instrument. `held` is its notional."""
-    held: Decimal = ZERO
+    """Quantity that is held or in flight on this side of the instrument. `open_notional` is its worth."""
+    open_notional: Decimal = ZERO
     passed: list[Checked] = []
 
     @property

@@ -25,7 +25,7 @@ def in_use(book: Book) -> dict[str, bool]:
         ("strategy.exits", "orders.stops"): book.exits.in_use or has_ladders,
         ("strategy.manual.on_trade_approved", "strategy.manual.on_progress"): book.risk.manual_trades,
         ("strategy.waits.on_position_changed",): book.execution.route,
-        ("risk.recheck", "strategy.waits", "orders.lifecycle.cancel_misfits"): len(book.instruments) > 1 or code,
+        ("risk.recheck", "strategy.waits", "orders.lifecycle.cancel_oversized"): len(book.instruments) > 1 or code,
         ("risk.expiry", "strategy.rolls"): any(each.expiry for each in book.instruments),
         ("risk.universe", "strategy.gap.close_leavers", "orders.lifecycle.cancel_leavers"): book.has_members,
         ("risk.closes", "strategy.gap.on_day_end"): book.strategy.flat_before_close_min,

@@ -92,7 +92,7 @@ class OrdersState(Timed, kw_only=True):
         """Return a working or recently finished order, or None."""
         return self.working.get(order_id) or self.done.get(order_id)
 
-    def under_way(self, index: int) -> list[Order]:
+    def in_flight(self, index: int) -> list[Order]:
         """Return the working entries and exits of an instrument, and the unsent rest of a schedule as another entry."""
         working = self.working_in.get(index, {})
         orders = [order for order in working.values() if order.role not in PROTECTIVE] if working else []

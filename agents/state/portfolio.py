@@ -69,7 +69,7 @@ class PortfolioState(Timed, kw_only=True):
     """PnL after fees of the round trip that the last `PositionChanged` has ended, if it has ended one."""
 
     @cached_property
-    def held(self) -> set[int]:
+    def invested(self) -> set[int]:
         """The instruments that have a position."""
         return {k for k, position in enumerate(self.positions) if position.quantity}
 
@@ -86,7 +86,7 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
     cash: Decimal
     realised: Decimal
     fees: Decimal
-    held: list[int]
+    invested: list[int]
     """Index of each open position."""
     units: list[Decimal]
     """Its quantity times its multiplier."""
@@ -99,14 +99,14 @@ class Accounts(msgspec.Struct, frozen=True, gc=False):
     def marked(self, tick: ClockTicked, prices: Sequence[float]) -> EquityMarked:
         """Return the book's equity at a clock tick, given the last prices by then. It is the tick's only answer."""
         cash, cost = self.cash, self.cost
-        notionals = [*map(multiply, self.units, all_exact([*map(prices.__getitem__, self.held)]))]
+        notionals = [*map(multiply, self.units, all_exact([*map(prices.__getitem__, self.invested)]))]
         if rates := self.rates:
             cash = plain(add(cash, rates.worth({currency: each.cash for currency, each in self.balances}, prices)))
             # With the value of the foreign positions, this is all that these currencies have gained beyond `booked`.
             cost = subtract(cost, subtract(subtract(cash, self.cash), total(each.booked for _, each in self.balances)))
             notionals = [
                 converted(notional, rates.at(k, prices)) if k in rates.foreign else notional
-                for k, notional in zip(self.held, notionals, strict=True)
+                for k, notional in zip(self.invested, notionals, strict=True)
             ]
         value = total(notionals)
         gross = total(map(magnitude, notionals)) if notionals and min(notionals) < ZERO else value

@@ -239,7 +239,7 @@ class RiskState(Timed, kw_only=True):
         named = self.constraints.get(instrument)
         return named.get(name) if named else None
 
-    def misfit(self, instrument: str) -> Constraint | None:
+    def failed_recheck(self, instrument: str) -> Constraint | None:
         """Return the refusal of an instrument's last entry, if it was approved and then no longer fitted."""
         wait = self.constraint("refusal", instrument)
         return wait if wait and wait.reason == NO_LONGER_FITS else None

@@ -74,7 +74,7 @@ class RuleState(Answers, kw_only=True):
     """Number of shares that one has become since the rule began, for each instrument that has been split."""
 
 
-class Answered(msgspec.Struct):
+class ModelAnswer(msgspec.Struct):
     """What is known of the model's answers for one instrument."""
 
     position: float = 0.0
@@ -95,7 +95,7 @@ class ModelState(Answers, kw_only=True):
     by_instrument = ("sides", "reasons", "answers")
 
     model_sha256: str
-    answers: list[Answered]
+    answers: list[ModelAnswer]
 
     def move(self, fresh: Self, reindex: Reindex) -> None:
         """Drop the answers of another model. A side that was stopped out stays locked."""
@@ -199,7 +199,7 @@ class ManualTrade(NamedTuple):
     side: int
 
 
-class Managed(msgspec.Struct, kw_only=True):
+class ManagedPosition(msgspec.Struct, kw_only=True):
     """What is remembered of a position, from its first fill until it is closed."""
 
     index: int
@@ -261,7 +261,7 @@ class ExitsState(Timed, kw_only=True):
 
     by_instrument = ("levels",)
 
-    positions: dict[str, Managed]
+    positions: dict[str, ManagedPosition]
     levels: np.ndarray
     """float64[instruments, 2]: a position's side, and the signed price from which a row needs an answer."""
 

@@ -22,7 +22,7 @@ from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
 from quorum.agents.state.portfolio import PortfolioState
 from quorum.agents.state.risk import Constraint, Effect, RiskState, Source
-from quorum.agents.state.strategy import Managed, StrategyState
+from quorum.agents.state.strategy import ManagedPosition, StrategyState
 from quorum.agents.state.totals import RunningTotal
 from quorum.agents.state.voting import VotingState
 from quorum.schemas.base import MARKET, NS_PER_DAY, NS_PER_MIN, NS_PER_S, by_text_key
@@ -89,7 +89,7 @@ class View:
         self.has_ticked: Callable[[int], bool] = lambda _: False
         """Returns whether the clock has ticked at the present time, which it does only once. The desk replaces it."""
 
-    def show(self, name: str, state: State) -> None:
+    def register(self, name: str, state: State) -> None:
         """Make an agent's state readable."""
         self.states[name] = state
         setattr(self, name, state)
@@ -125,7 +125,9 @@ class View:
         running = self._totals.get((amount_of, terms))
         if running is None:
             running = self._totals[amount_of, terms] = RunningTotal(
-                lambda k: amount_of(self, k, *terms) if k in self.portfolio.held or self.orders.under_way(k) else None,
+                lambda k: (
+                    amount_of(self, k, *terms) if k in self.portfolio.invested or self.orders.in_flight(k) else None
+                ),
                 len(self.instruments),
             )
             self._readers["position"].append(running)
@@ -178,8 +180,8 @@ class View:
 
     def average_price(self, index: int) -> Decimal:
         """Return the average price of the open position in an instrument, before fees and in its quote currency."""
-        held = self.portfolio.positions[index]
-        return CONTEXT.divide(held.cost, multiply(held.quantity, self.book.instruments[index].multiplier))
+        position = self.portfolio.positions[index]
+        return CONTEXT.divide(position.cost, multiply(position.quantity, self.book.instruments[index].multiplier))
 
     def value(self, index: int) -> Decimal:
         """Return the signed notional of the position in an instrument, at its last price."""
@@ -194,14 +196,15 @@ class View:
 
     def weights(self) -> dict[str, float]:
         """Return each open position's share of equity, negative if short, in the order of the ids."""
-        equity, held = abs(float(self.equity())) or 1.0, sorted(self.portfolio.held, key=self.instruments.__getitem__)
-        return {self.instruments[k]: float(self.value(k).copy_sign(self.portfolio.quantity(k))) / equity for k in held}
+        equity, names = abs(float(self.equity())) or 1.0, self.instruments
+        invested = sorted(self.portfolio.invested, key=names.__getitem__)
+        return {names[k]: float(self.value(k).copy_sign(self.portfolio.quantity(k))) / equity for k in invested}
 
     def float_equity(self, prices: Floats | None = None) -> float:
         """Return equity as the scan sums it, in float64: at the last prices, or at these."""
         prices = self.market.prices if prices is None else prices
-        held = self.portfolio
-        return equity_with(-1, 0.0, prices, held.exposures, held.cash_float, held.foreign)
+        state = self.portfolio
+        return equity_with(-1, 0.0, prices, state.exposures, state.cash_float, state.foreign)
 
     def loss_pct(self, mark: int) -> float:
         """Return the loss since a mark, HIGHEST or DAY_START. A mark is maintained only if its breaker is on."""
@@ -240,7 +243,7 @@ class View:
         """Return the quantity that the book holds on a side, plus what working entries may still add."""
         held = self.portfolio.positions[index].quantity
         quantity = max(held if side > 0 else negative(held), ZERO)
-        for order in self.orders.under_way(index):
+        for order in self.orders.in_flight(index):
             if order.role == "entry" and SIGN[order.side] == side:
                 quantity = add(quantity, order.left)
         return quantity
@@ -264,29 +267,29 @@ class View:
         """Return the notional of `largest_quantity`."""
         return multiply(self.largest_quantity(index), self.largest_unit(index))
 
-    def at_stake(self, index: int, side: int) -> Decimal:
+    def left_to_close(self, index: int, side: int) -> Decimal:
         """Return the part of `open_on` that no working exit closes.
 
         A partial exit is not relied on, and neither is an exit for an entry that was sent after it.
         """
         held = self.portfolio.positions[index].quantity
         quantity = max(held if side > 0 else negative(held), ZERO)
-        for order in self.orders.under_way(index):
+        for order in self.orders.in_flight(index):
             if order.role == "entry" and SIGN[order.side] == side:
                 quantity = add(quantity, order.left)
             elif order.closes_all and SIGN[order.side] == -side:
                 quantity = max(subtract(quantity, order.left), ZERO)
         return quantity
 
-    def leaning(self, index: int, side: int) -> Decimal:
+    def net_notional(self, index: int, side: int) -> Decimal:
         """Return an instrument's largest possible net notional on a side. A hedge counts from its fill to its exit."""
-        orders = self.orders.under_way(index)
+        orders = self.orders.in_flight(index)
         exits = total(order.left for order in orders if order.role == "exit" and SIGN[order.side] == side)
         hedge = max(subtract(multiply(self.portfolio.quantity(index), -side), exits), ZERO)
         net = subtract(self.open_on(index, side), hedge)
         return multiply(net, self.largest_unit(index) if net > ZERO else self.unit(index).copy_abs())
 
-    def is_staying_open(self, position: Managed) -> bool:
+    def is_staying_open(self, position: ManagedPosition) -> bool:
         """Return whether the book holds a position and is not leaving it."""
         k, side = position.index, position.side
         return self.orders.sides[k] == side and self.portfolio.quantity(k) * side > ZERO

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from quorum.agents.common.actions import in_new_shares, new_level, new_lots, per_new_share, with_levels
 from quorum.agents.series.bars import HAS_ENDED
-from quorum.agents.state.strategy import Ladder, Managed
+from quorum.agents.state.strategy import Ladder, ManagedPosition
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
@@ -16,28 +16,28 @@ from quorum.schemas.events.actions import ActionApplied, ActionTaken
 
 def on_action_taken(strategy: Strategy, event: ActionTaken) -> tuple[Event, ...]:
     """Reinvest a dividend. After a warm-up, only the rule has a last price, so the market's factor would not do."""
-    ahead, key = strategy.ahead, event.key
+    runner, key = strategy.runner, event.key
     if (
-        ahead
-        and ahead.graph.dividends is not None
+        runner
+        and runner.graph.dividends is not None
         and event.action == "dividend"
         and strategy.view.is_new_action(event)
     ):
         dividend = event.per_share * strategy.state.rule.shares.get(key, 1.0)
-        ahead.graph.pay(strategy.index_of[key], dividend, *ahead.rewind())
+        runner.graph.pay(strategy.index_of[key], dividend, *runner.rewind())
     return ()
 
 
 def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, ...]:
     """Follow a split. After a delisting, a rule that compares instruments no longer waits for this one's bars."""
-    state, ahead, key = strategy.state, strategy.ahead, event.key
-    if ahead and event.action == "delisting":
-        ahead.rewind()[1][1, strategy.index_of[key], HAS_ENDED] = 1.0
+    state, runner, key = strategy.state, strategy.runner, event.key
+    if runner and event.action == "delisting":
+        runner.rewind()[1][1, strategy.index_of[key], HAS_ENDED] = 1.0
     if event.action != "split":
         return ()
-    if ahead and ahead.rewind()[1][0, strategy.index_of[key]].any():  # it has seen the old shares
+    if runner and runner.rewind()[1][0, strategy.index_of[key]].any():  # it has seen the old shares
         state.rule.shares[key] = state.rule.shares.get(key, 1.0) * event.new_shares / event.old_shares
-        ahead.use_shares(state.rule.shares, strategy.index_of)
+        runner.use_shares(state.rule.shares, strategy.index_of)
     _restate_ladder(state.ladders.of[strategy.index_of[key]], event)
     if key in state.votes:
         state.votes[key] = with_levels(state.votes[key], event.factor)
@@ -46,7 +46,7 @@ def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, 
     return ()
 
 
-def _restate(position: Managed, split: ActionApplied) -> None:
+def _restate(position: ManagedPosition, split: ActionApplied) -> None:
     for name in ("first_price", "atr", "stop", "added_at", "widest_stop"):
         setattr(position, name, per_new_share(getattr(position, name), split))
     position.opening = in_new_shares(position.opening, split)

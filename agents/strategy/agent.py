@@ -28,11 +28,11 @@ from quorum.agents.state.strategy import (
     ANY_SIDE,
     GO,
     KEEP,
-    Answered,
     Answers,
     ExitsState,
     Ladder,
     LaddersState,
+    ModelAnswer,
     ModelState,
     RuleState,
     Signal,
@@ -40,7 +40,7 @@ from quorum.agents.state.strategy import (
     Target,
 )
 from quorum.agents.state.view import View
-from quorum.agents.strategy.ahead import Ahead
+from quorum.agents.strategy.runner import RuleRunner
 from quorum.agents.strategy.timetable import Timetable
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -66,7 +66,7 @@ class Strategy(Agent[StrategyState]):
         """Load the book's rule, if it has one. Raises BookError if its file may not run, or does not fit the book."""
         book, n = view.book, len(view.instruments)
         settings, model = book.strategy, model_of(book)
-        digest, answers = model_sha256(book, model) if model else "", [Answered() for _ in range(n)]
+        digest, answers = model_sha256(book, model) if model else "", [ModelAnswer() for _ in range(n)]
         state = StrategyState(
             signals=[Signal() for _ in range(n)],
             rule=RuleState(sides=[None] * n, reasons=[""] * n, ends_at=[NEVER] * n),
@@ -78,15 +78,15 @@ class Strategy(Agent[StrategyState]):
         code = None if isinstance(settings.rule, str) else settings.rule
         self.file = code.file if code else ""
         """Name of the strategy file with the rule or the model; empty if the book has none."""
-        self.ahead: Ahead | None = None
+        self.runner: RuleRunner | None = None
         """Evaluates the rule of that file. A model runs elsewhere."""
         self.portfolio: tuple[Allocation | None, Timetable] | None = None
-        """The `@portfolio` of that file (None if voters give weights) and its times. `ahead` computes its inputs."""
+        """The `@portfolio` of that file (None if voters give weights) and its times. `runner` computes its inputs."""
         if book.votes_on_weights:
             self.portfolio = None, Timetable(view, "month", 1)
         if code and not model:
             graph = graph_of(book, code, runtime.load(code))
-            self.ahead = Ahead(graph, runtime.evaluator(graph), view)
+            self.runner = RuleRunner(graph, runtime.evaluator(graph), view)
             if isinstance(root := rule_in(code, runtime.load(code)), PortfolioDefinition):
                 self.portfolio = Allocation(book, root, graph), Timetable(view, root.unit, root.count)
         self.ema_bars = bars_needed(book) if settings.rule == "ema_cross" else NEVER
@@ -137,7 +137,7 @@ class Strategy(Agent[StrategyState]):
     @property
     def answers(self) -> Answers:
         """What the rule or the model of the strategy file wants."""
-        return self.state.rule if self.ahead else self.state.model
+        return self.state.rule if self.runner else self.state.model
 
     def _opening(self, k: int, side: int) -> Wanted:
         """Return the terms on which the strategy file opens a position on a side."""
@@ -233,21 +233,21 @@ class Strategy(Agent[StrategyState]):
 
     def snapshot(self) -> bytes:
         """Encode the state. Processors differ in the sign of a NaN, and compilers in that of a zero."""
-        if self.ahead:
-            parts = _parts(self.ahead.graph, *self.ahead.rewind())
+        if self.runner:
+            parts = _parts(self.runner.graph, *self.runner.rewind())
             self.state.rule.series = {key: np.where(np.isnan(part), nan, part + 0.0) for key, part in parts.items()}
         return super().snapshot()
 
     def restored(self, reindex: Reindex) -> None:
         """Keep every series that the rule still uses, so that an edit does not make it warm up again."""
-        if ahead := self.ahead:
-            state, values, forming = self.state.rule, ahead.graph.initial(), ahead.graph.nothing_forming()
-            for key, part in _parts(ahead.graph, values, forming).items():
+        if runner := self.runner:
+            state, values, forming = self.state.rule, runner.graph.initial(), runner.graph.nothing_forming()
+            for key, part in _parts(runner.graph, values, forming).items():
                 if key in state.series:
                     reindex.rows(state.series[key], part)
-            ahead.restart(values, forming)
-            ahead.use_shares(state.shares, self.index_of)
-            lasts = values[:, ahead.graph.offsets[-2]].tolist()
+            runner.restart(values, forming)
+            runner.use_shares(state.shares, self.index_of)
+            lasts = values[:, runner.graph.offsets[-2]].tolist()
             state.sides = [None if isnan(last) else side for last, side in zip(lasts, state.sides, strict=True)]
             state.due = min(state.ends_at)
 

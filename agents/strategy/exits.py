@@ -22,7 +22,7 @@ from quorum.agents.common.sizing import LEAST_MOVE_TICKS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
-from quorum.agents.state.strategy import Managed
+from quorum.agents.state.strategy import ManagedPosition
 from quorum.agents.strategy import *  # noqa: F403 # loads the files that `EXITS` names: they are the package's `__all__`
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
 from quorum.agents.strategy.gap import Size, close_gap
@@ -52,62 +52,62 @@ def on_price(strategy: Strategy, event: Event) -> list[Event]:
         return []
     with localcontext(CONTEXT):
         position.atr = position.atr or _measured_atr(strategy, position.index)
-        held = describe(strategy, event, position)
-        return [*_make_moves(strategy, event, held), *_plan_next_move(strategy, event, position)]
+        current = describe(strategy, event, position)
+        return [*_make_moves(strategy, event, current), *_plan_next_move(strategy, event, position)]
 
 
-def _moves(strategy: Strategy, held: OpenPosition) -> list[Move]:
+def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
     """Return the moves that pauses, working orders and `max_adds` allow."""
-    pauses, orders = held.position.pauses, strategy.view.orders.under_way(held.position.index)
+    pauses, orders = current.position.pauses, strategy.view.orders.in_flight(current.position.index)
     allowed = {
         Tighten: True,
-        Add: not orders and held.position.may_add and held.position.adds < held.settings.max_adds,
+        Add: not orders and current.position.may_add and current.position.adds < current.settings.max_adds,
         Reduce: "part" not in pauses and all(order.role == "entry" or order.price for order in orders),
         Close: "close" not in pauses,
     }
     exits = strategy.exits_in_use.items()
-    moves = [move for setting, value in exits for move in _FUNCTIONS[setting](held, value) if allowed[type(move)]]
-    if percent := held.position.trail_pct:  # only ticks come often enough to flood a venue
-        has_bars = strategy.view.market.seen.item(held.position.index, SEEN_KIND) == BAR
-        moves += trail_by_percent(held, percent, held.instrument.tick_size if has_bars else None)
+    moves = [move for setting, value in exits for move in _FUNCTIONS[setting](current, value) if allowed[type(move)]]
+    if percent := current.position.trail_pct:  # only ticks come often enough to flood a venue
+        has_bars = strategy.view.market.seen.item(current.position.index, SEEN_KIND) == BAR
+        moves += trail_by_percent(current, percent, current.instrument.tick_size if has_bars else None)
     return moves
 
 
-def _make_moves(strategy: Strategy, cause: Event, held: OpenPosition) -> Iterable[Event]:
+def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iterable[Event]:
     """Choose the tightest stop, and then make at most one trade. Levels are compared as floats, as a scan does."""
-    position, price = held.position, float(held.price)
-    _tighten(strategy, held)
-    trades = [move for move in _moves(strategy, held) if not isinstance(move, Tighten) and price >= float(move.at)]
+    position, price = current.position, float(current.price)
+    _tighten(strategy, current)
+    trades = [move for move in _moves(strategy, current) if not isinstance(move, Tighten) and price >= float(move.at)]
     if not trades:
         return ()
     if isinstance(trade := max(reversed(trades), key=lambda move: _PRECEDENCE[type(move)]), Close):
         return _close(strategy, cause, position, trade)
     if isinstance(trade, Reduce):
-        return _reduce(strategy, cause, held, trade)
-    return _add(strategy, cause, held, trade)
+        return _reduce(strategy, cause, current, trade)
+    return _add(strategy, cause, current, trade)
 
 
-def _tighten(strategy: Strategy, held: OpenPosition) -> None:
-    position, price = held.position, float(held.price)
-    for move in _moves(strategy, held):
+def _tighten(strategy: Strategy, current: OpenPosition) -> None:
+    position, price = current.position, float(current.price)
+    for move in _moves(strategy, current):
         if isinstance(move, Tighten) and price >= float(move.at) and move.stop > position.stop:
             position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, move.kind
 
 
-def _reduce(strategy: Strategy, cause: Event, held: OpenPosition, move: Reduce) -> Iterable[Event]:
+def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduce) -> Iterable[Event]:
     for name, value in move.notes.items():
-        setattr(held.position, name, value)
+        setattr(current.position, name, value)
     if not move.quantity:
-        key = held.instrument.id
+        key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
         return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
-    held.position.reducing = move.kind
-    return _hold(strategy, cause, held.position, held.quantity - move.quantity, move.reason, exit_kind=move.kind)
+    current.position.reducing = move.kind
+    return _hold(strategy, cause, current.position, current.quantity - move.quantity, move.reason, exit_kind=move.kind)
 
 
-def _add(strategy: Strategy, cause: Event, held: OpenPosition, move: Add) -> Iterable[Event]:
-    position, target = held.position, held.position.target_price
-    position.added_at = held.price
+def _add(strategy: Strategy, cause: Event, current: OpenPosition, move: Add) -> Iterable[Event]:
+    position, target = current.position, current.position.target_price
+    position.added_at = current.price
     terms = {
         "fraction": float(move.fraction),
         "target_price": float(target) if target and target > ZERO else None,
@@ -117,14 +117,14 @@ def _add(strategy: Strategy, cause: Event, held: OpenPosition, move: Add) -> Ite
         "trigger_price": None,
     }
     if position.stop != ANY_PRICE:
-        terms |= {"stop_price": float(abs(held.on_tick(position.stop))), "stop_distance": None, "stop_pct": None}
+        terms |= {"stop_price": float(abs(current.on_tick(position.stop))), "stop_distance": None, "stop_pct": None}
     # Sized by risk alone, a near stop would make it huge.
-    quantity = held.quantity + to_tick(position.opening * move.fraction, held.instrument.lot_size)
+    quantity = current.quantity + to_tick(position.opening * move.fraction, current.instrument.lot_size)
     reason = f"add {position.adds + 1} of at most {strategy.book.exits.max_adds}: {move.reason}"
     return _hold(strategy, cause, position, quantity, reason, **terms)
 
 
-def _close(strategy: Strategy, cause: Event, position: Managed, move: Close) -> Iterable[Event]:
+def _close(strategy: Strategy, cause: Event, position: ManagedPosition, move: Close) -> Iterable[Event]:
     """Close a position. An exit that fails is proposed again after a bar."""
     position.pauses["close"], position.may_add = cause.observed_at + strategy.book.features.bar_s * NS_PER_S, False
     strategy.lock(strategy.listings[position.index][0], position.side)
@@ -132,7 +132,7 @@ def _close(strategy: Strategy, cause: Event, position: Managed, move: Close) -> 
 
 
 def _hold(
-    strategy: Strategy, cause: Event, position: Managed, quantity: Decimal, reason: str, **terms: object
+    strategy: Strategy, cause: Event, position: ManagedPosition, quantity: Decimal, reason: str, **terms: object
 ) -> Iterable[Event]:
     """State the quantity that a position should have."""
     size = Size(position.side, quantity, {"price": _price(strategy, position), **terms})
@@ -142,12 +142,12 @@ def _hold(
 # The rule's levels
 
 
-def set_levels(strategy: Strategy, cause: Event, position: Managed, levels: Wanted) -> list[Event]:
+def set_levels(strategy: Strategy, cause: Event, position: ManagedPosition, levels: Wanted) -> list[Event]:
     """Put the stop and the target where the rule wants them. A wider stop is only proposed."""
     side, answers = position.side, list[Event]()
     with localcontext(CONTEXT):
-        held = describe(strategy, cause, position)
-        tick, key = held.instrument.tick_size, held.instrument.id
+        current = describe(strategy, cause, position)
+        tick, key = current.instrument.tick_size, current.instrument.id
         entry = round(strategy.view.average_price(position.index) / tick, 6) * tick
 
         def level(price: float, percent: float, way: int) -> Decimal | None:
@@ -163,11 +163,11 @@ def set_levels(strategy: Strategy, cause: Event, position: Managed, levels: Want
             stop = max([position.widest_stop, *(side * each for each in wanted if each)])
             if stop > position.stop:
                 position.stop, position.stop_kind = stop, "rule_stop"
-            elif stop < position.stop and (stop == ANY_PRICE or held.on_tick(stop) < held.on_tick(position.stop)):
-                price = None if stop == ANY_PRICE else abs(held.on_tick(stop))
+            elif stop < position.stop and (stop == ANY_PRICE or current.on_tick(stop) < current.on_tick(position.stop)):
+                price = None if stop == ANY_PRICE else abs(current.on_tick(stop))
                 answers.append(strategy.emit(StopProposed, cause, key, instrument=key, stop_price=price))
         if levels.trail_pct > 0.0:
-            _tighten(strategy, held)
+            _tighten(strategy, current)
     return answers + _plan_next_move(strategy, cause, position)
 
 
@@ -250,7 +250,7 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
                 position.pauses.pop("leftover", None)
         elif position and order.protects in position.entries:
             position.is_stopped, position.may_add = True, False
-            position.is_leftover |= bool(strategy.ahead) and _trades_alone(strategy, position, order)
+            position.is_leftover |= bool(strategy.runner) and _trades_alone(strategy, position, order)
         elif position and order.exit_kind and order.closes_all and strategy.book.strategy.mode != "advisory":
             # A vote may have come while the exit was under way.
             strategy.lock(strategy.lead_of[event.key], position.side)
@@ -260,13 +260,13 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
     return ()
 
 
-def _trades_alone(strategy: Strategy, position: Managed, order: Order) -> bool:
+def _trades_alone(strategy: Strategy, position: ManagedPosition, order: Order) -> bool:
     """Return whether a stop or a target has traded before all entries of its position had it."""
     entries = filter(None, map(strategy.view.orders.known, position.entries))
     return len({each.trigger_of(order.role) for each in entries if not each.is_emptied}) > 1
 
 
-def _note_entry(strategy: Strategy, position: Managed, fill: OrderFilled, order: Order) -> None:
+def _note_entry(strategy: Strategy, position: ManagedPosition, fill: OrderFilled, order: Order) -> None:
     """Count the fill of an entry, and forget the entries that reductions have emptied."""
     known = {key: each for key in position.entries if (each := strategy.view.orders.known(key)) and not each.is_emptied}
     if known and all(each.approval != order.approval for each in known.values()):
@@ -286,7 +286,7 @@ def _measured_atr(strategy: Strategy, index: int) -> Decimal:
     return exact(row.item(ATR)) if is_measured else ZERO
 
 
-def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> Managed:
+def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> ManagedPosition:
     side, trigger, lead = SIGN[entry.side], entry.trigger_of("stop"), strategy.lead_of[fill.key]
     stop = ANY_PRICE if trigger is None else side * max(trigger, ZERO)
     trade = strategy.state.ladders.of[lead].trades.get(entry.approval)
@@ -295,7 +295,7 @@ def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> Managed:
     if trail_pct:
         tick = strategy.book.instruments[entry.index].at(fill.occurred_at).tick_size
         widest = max(widest, side * entry.first_price - distance_of(entry.first_price, exact(trail_pct), tick))
-    return Managed(
+    return ManagedPosition(
         index=entry.index,
         side=side,
         opened_at=min(fill.occurred_at, fill.observed_at),
@@ -337,11 +337,11 @@ def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | Or
     yield from on_progress(strategy, event)
 
 
-def _put_back(strategy: Strategy, cause: Event, position: Managed, order: Order) -> None:
+def _put_back(strategy: Strategy, cause: Event, position: ManagedPosition, order: Order) -> None:
     """Make the rest of a partial exit due again after a pause, once the orders agent has given up on it."""
     with localcontext(CONTEXT):
         held = strategy.view.portfolio.quantity(position.index) * position.side
-        if held <= order.left or any(each.role == "exit" for each in strategy.view.orders.under_way(position.index)):
+        if held <= order.left or any(each.role == "exit" for each in strategy.view.orders.in_flight(position.index)):
             return
         if position.reducing == "partial_take_profit":  # other exits work out what is left by themselves
             position.untaken = order.left
@@ -365,7 +365,7 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     return ()
 
 
-def _plan_next_move(strategy: Strategy, cause: Event, position: Managed) -> list[Event]:
+def _plan_next_move(strategy: Strategy, cause: Event, position: ManagedPosition) -> list[Event]:
     """Close any leftover, and set the price and the time at which the exits are next called."""
     answers, k = [*_close_leftover(strategy, cause, position)], position.index
     strategy.view.changed.add(k)
@@ -383,12 +383,12 @@ def _plan_next_move(strategy: Strategy, cause: Event, position: Managed) -> list
     return answers
 
 
-def _close_leftover(strategy: Strategy, cause: Event, position: Managed) -> Iterable[Event]:
+def _close_leftover(strategy: Strategy, cause: Event, position: ManagedPosition) -> Iterable[Event]:
     """Close what a stop or a target has not covered, such as a late add. Retry a failure after a bar."""
     if not position.is_leftover or "leftover" in position.pauses or not strategy.view.is_staying_open(position):
         return ()
     position.pauses["leftover"] = cause.observed_at + strategy.book.features.bar_s * NS_PER_S
-    reason, kind = "the rest of its position was stopped or closed", "early_exit" if strategy.ahead else None
+    reason, kind = "the rest of its position was stopped or closed", "early_exit" if strategy.runner else None
     return _hold(strategy, cause, position, ZERO, reason, exit_kind=kind)  # as after its stop, a rule may enter again
 
 
@@ -397,17 +397,17 @@ def _reset_due(strategy: Strategy, cause: Event) -> None:
     state.due = max(min((each.due for each in state.positions.values()), default=NEVER), cause.observed_at)
 
 
-def _price(strategy: Strategy, position: Managed) -> float:
+def _price(strategy: Strategy, position: ManagedPosition) -> float:
     return strategy.view.price(position.index) or abs(float(position.first_price))
 
 
-def describe(strategy: Strategy, cause: Event, position: Managed) -> OpenPosition:
+def describe(strategy: Strategy, cause: Event, position: ManagedPosition) -> OpenPosition:
     """Return a position as it is now. The arithmetic needs `money.CONTEXT`."""
     k, side = position.index, position.side
-    instrument, held = strategy.book.instruments[k], strategy.view.portfolio.positions[k]
+    instrument, booked = strategy.book.instruments[k], strategy.view.portfolio.positions[k]
     fees, first = strategy.book.venue.at(instrument.id), float(position.first_price)
     paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))
-    break_even = sign(held.quantity) * strategy.view.average_price(k) * (1 + paid) / (1 - due)
+    break_even = sign(booked.quantity) * strategy.view.average_price(k) * (1 + paid) / (1 - due)
     price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at
     instrument, clock = instrument.at(now), strategy.view.clocks[k]
-    return OpenPosition(position, instrument, abs(held.quantity), price, break_even, settings, now, clock)
+    return OpenPosition(position, instrument, abs(booked.quantity), price, break_even, settings, now, clock)

@@ -45,26 +45,26 @@ class Size(NamedTuple):
     """Fields of `TradeProposed` that differ from the strategy's usual ones."""
 
 
-def next_side(strategy: Strategy, k: int, held: int) -> tuple[int, int, int]:
+def next_side(strategy: Strategy, k: int, expected: int) -> tuple[int, int, int]:
     """Return the side that the book is on, the side to propose, and the bar at which to check again.
 
-    `held` is the side that the working orders lead to. If that is flat, a side that awaits confirmation counts instead.
+    `expected` is the side that the working orders lead to. If that is flat, a side that awaits confirmation counts.
     The last value is a number of closed bars, or NEVER if no entry waits for a bar.
     """
     view, from_bar = strategy.view, strategy.entry_bars
     is_flat = False
     for constraint in view.constraints_on(k) if view.risk.constraints else ():
         if constraint.source == "confirmation":
-            held = held or constraint.side
+            expected = expected or constraint.side
         elif constraint.source == "refusal":
             from_bar = max(from_bar, constraint.until_bar)
         is_flat |= constraint.effect == "flat"
-    side = 0 if is_flat else strategy.target(k).nearest(held)
-    if side in (0, held):
-        return held, side, NEVER
+    side = 0 if is_flat else strategy.target(k).nearest(expected)
+    if side in (0, expected):
+        return expected, side, NEVER
     if side == strategy.state.signals[k].locked:
-        return held, 0, NEVER
-    return (held, 0, from_bar) if view.market.rows.item(k, BARS) < from_bar else (held, side, NEVER)
+        return expected, 0, NEVER
+    return (expected, 0, from_bar) if view.market.rows.item(k, BARS) < from_bar else (expected, side, NEVER)
 
 
 def close_gap(
@@ -84,12 +84,12 @@ def close_gap(
 
 def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
     view = strategy.view
-    held, side, _ = next_side(strategy, k, view.orders.sides[k])
-    if side == held:
+    expected, side, _ = next_side(strategy, k, view.orders.sides[k])
+    if side == expected:
         return None
-    if strategy.file and _is_left_to_ladder(strategy, k, held, side):
+    if strategy.file and _is_left_to_ladder(strategy, k, expected, side):
         return None
-    if not held and strategy.book.strategy.mode != "advisory" and _is_closing(view, k, side):
+    if not expected and strategy.book.strategy.mode != "advisory" and _is_closing(view, k, side):
         strategy.lock(k, side)  # a vote from before the exit's fill is no new signal
         return None
     if not reason:
@@ -98,13 +98,13 @@ def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
     return strategy.proposal(k, side, reason[:MAX_NOTE_CHARS])
 
 
-def _is_left_to_ladder(strategy: Strategy, k: int, held: int, side: int) -> bool:
+def _is_left_to_ladder(strategy: Strategy, k: int, expected: int, side: int) -> bool:
     """Return whether the rule's entry has lapsed, or its resting orders only have to be canceled first."""
     ladder, view = strategy.state.ladders.of[k], strategy.view
     unfilled = [each for each in ladder.trades.values() if each.left != ZERO] if ladder.trades else ()
     if unfilled and all(each.rests and each.left for each in unfilled):
         return any(each.side == side for each in unfilled) or not any(map(view.portfolio.quantity, view.listings[k]))
-    return not held and side == strategy.answers.sides[k] and not ladder.first(side)
+    return not expected and side == strategy.answers.sides[k] and not ladder.first(side)
 
 
 def may_increase(strategy: Strategy, k: int, side: int) -> bool:
@@ -139,8 +139,8 @@ def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
     view, wake = strategy.view, strategy.wake
     is_listening = strategy.portfolio and strategy.state.weights.is_listening
     for k in view.changed:
-        held, side, from_bar = next_side(strategy, k, view.orders.sides[k])
-        wake[k, 0] = 0 if is_listening or side != held or _has_turned(strategy, k) else from_bar
+        expected, side, from_bar = next_side(strategy, k, view.orders.sides[k])
+        wake[k, 0] = 0 if is_listening or side != expected or _has_turned(strategy, k) else from_bar
         for rung in strategy.state.ladders.of[k].rungs:
             if rung.from_bar and view.market.rows.item(k, BARS) < rung.from_bar < wake[k, 0]:
                 wake[k, 0] = rung.from_bar
@@ -157,7 +157,7 @@ def _has_turned(strategy: Strategy, k: int) -> bool:
 
 def _is_closing(view: View, k: int, side: int) -> bool:
     """Return whether one of the book's `exits` is closing this side of an instrument, at any of its listings."""
-    orders = (order for each in view.listings[k] for order in view.orders.under_way(each))
+    orders = (order for each in view.listings[k] for order in view.orders.in_flight(each))
     return any(order.exit_kind and order.closes_all and SIGN[order.side] == -side for order in orders)
 
 

@@ -28,7 +28,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
-from quorum.agents.state.strategy import Ladder, Managed, Rung, RungTrade
+from quorum.agents.state.strategy import Ladder, ManagedPosition, Rung, RungTrade
 from quorum.agents.strategy import exits
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, may_increase
@@ -46,7 +46,7 @@ _ORDER = attrgetter("want.position", "want.limit", "want.trigger")
 _FRACTION = attrgetter("fraction")
 
 
-def _position(strategy: Strategy, k: int) -> Managed | None:
+def _position(strategy: Strategy, k: int) -> ManagedPosition | None:
     """Return the position that the book holds at any listing, unless it is leaving it."""
     view, positions = strategy.view, strategy.state.exits.positions
     for each in view.listings[k]:
@@ -64,40 +64,41 @@ def _bars(strategy: Strategy, k: int) -> int:
 
 def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> float:
     """Make these Wants, each with its reason, the rungs of an instrument. Return the position that stands for them."""
-    ladder, held = strategy.state.ladders.of[k], _position(strategy, k)
+    ladder, position = strategy.state.ladders.of[k], _position(strategy, k)
     strategy.view.changed.update(strategy.listings[k])
     ladder.awaits_fills = False  # a bar comes after its fills
-    sides = [sign(want.position) for want, _ in wants if want.position or not want.limit]
-    stays = held and (held.side in sides or all(want.trigger for want, _ in wants if want.position or not want.limit))
-    side = held.side if held and stays else sides[0] if sides else 0
-    held = held if held and held.side == side else None
+    directed = [want for want, _ in wants if want.position or not want.limit]  # all but limit exits
+    sides = [sign(want.position) for want in directed]
+    stays = position and (position.side in sides or all(want.trigger for want in directed))
+    side = position.side if position and stays else sides[0] if sides else 0
+    position = position if position and position.side == side else None
     if side != strategy.answers.sides[k]:
         ladder.rungs, ladder.levels, ladder.new_levels = [], None, None
     if not side:
         return 0.0
     rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
-    fraction = held.fraction if held else 0.0
+    fraction = position.fraction if position else 0.0
     _orient(rungs, fraction, strategy.view.price(k))
-    _replace_rungs(ladder, rungs, is_held=held is not None)
+    _replace_rungs(ladder, rungs, is_held=position is not None)
     for rung in rungs:
         if rung.rests:
             rung.bars_left = _lifetime(strategy, rung)
-        if rung.want.has_levels and rung.side == side and (held or -side not in sides):
+        if rung.want.has_levels and rung.side == side and (position or -side not in sides):
             is_reached = not rung.fraction or abs(rung.fraction - fraction) < SAME or not (rung.rests or rung.is_done)
-            if is_reached or (not held and rung is ladder.first(side)):
+            if is_reached or (not position and rung is ladder.first(side)):
                 _set_levels(ladder, rung.want)
     return next(
         (each.want.position for each in rungs if each.want.position * side > 0.0), side * min(fraction or 1.0, 1.0)
     )
 
 
-def _orient(rungs: list[Rung], held: float, price: float) -> None:
+def _orient(rungs: list[Rung], fraction: float, price: float) -> None:
     """Decide which limit orders are exits.
 
     They are those that want less than the book holds once any market order is done, and those that want less than an
     earlier rung at a better price than the market's.
     """
-    now, most = next((each.fraction for each in rungs if not each.rests), held), 0.0
+    now, most = next((each.fraction for each in rungs if not each.rests), fraction), 0.0
     for rung in rungs:
         if rung.want.limit and not rung.want.trigger:
             takes_profit = rung.fraction < most and rung.side * (rung.want.limit - price) > 0.0
@@ -131,10 +132,10 @@ def _continue(rung: Rung, old: Rung) -> None:
 
 def _lifetime(strategy: Strategy, rung: Rung) -> int:
     """Return after how many of the rule's bars a resting order lapses; 0 if it stands."""
-    expiry_s, ahead = strategy.book.strategy.limit_expiry_s, strategy.ahead
-    if rung.want.bars or not (expiry_s and ahead and rung.increases):
+    expiry_s, runner = strategy.book.strategy.limit_expiry_s, strategy.runner
+    if rung.want.bars or not (expiry_s and runner and rung.increases):
         return int(rung.want.bars)
-    return ceil(expiry_s / ahead.graph.timeframes[ahead.graph.nodes[-1].timeframe])
+    return ceil(expiry_s / runner.graph.timeframes[runner.graph.nodes[-1].timeframe])
 
 
 def _set_levels(ladder: Ladder, want: Wanted) -> None:
@@ -164,8 +165,9 @@ def last_of(strategy: Strategy, k: int) -> float:
 
     That is its first rung that outlasts the bar. Without one, or once a ladder has opened, it is what the book holds.
     """
-    side, rungs, held = strategy.state.rule.sides[k] or 0, strategy.state.ladders.of[k].rungs, _position(strategy, k)
-    fraction = min(held.fraction, 1.0) if held and held.side == side else 0.0
+    side, rungs = strategy.state.rule.sides[k] or 0, strategy.state.ladders.of[k].rungs
+    position = _position(strategy, k)
+    fraction = min(position.fraction, 1.0) if position and position.side == side else 0.0
     for rung in () if fraction and len(rungs) > 1 else rungs:
         counts = rung.side == side if fraction else rung.increases
         if counts and rung.fraction and (rung.bars_left != 1 or rung.is_done):
@@ -187,19 +189,19 @@ def follow(strategy: Strategy, entry: Event) -> list[Event]:
 
 
 def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterable[Event]:
-    held = _position(strategy, k)
-    if ladder.trades and _settle(strategy, k, ladder, held) and (reopened := close_gap(strategy, k, cause)):
+    position = _position(strategy, k)
+    if ladder.trades and _settle(strategy, k, ladder, position) and (reopened := close_gap(strategy, k, cause)):
         return reopened
-    if held and held.side == strategy.answers.sides[k]:
-        _note_reversal(ladder, held)
+    if position and position.side == strategy.answers.sides[k]:
+        _note_reversal(ladder, position)
     if ladder.awaits_fills or not (ladder.new_levels or any(map(_is_open, ladder.rungs))):
         return ()
     side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
-    if held and held.side == side and (levels := ladder.new_levels):
+    if position and position.side == side and (levels := ladder.new_levels):
         ladder.new_levels = None
-        if answers := exits.set_levels(strategy, cause, held, levels):
+        if answers := exits.set_levels(strategy, cause, position, levels):
             return answers
-    changes = [*_changes(strategy, k, ladder, held)] if side else []
+    changes = [*_changes(strategy, k, ladder, position)] if side else []
     needed = {rung.trade: change for rung, change in changes}
     for rung in ladder.rungs:
         if rung.trade and rung.rests and abs(ladder.trades[rung.trade].change - needed.get(rung.trade, 0.0)) > SAME:
@@ -207,26 +209,28 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     strategy.view.changed.update(strategy.listings[k])
     for rung, change in changes:
         waits = rung.trade or rung.from_bar > _bars(strategy, k) or _must_wait(strategy, k, ladder, change)
-        if not waits and (answers := _propose(strategy, cause, k, rung, change, held)):
+        if not waits and (answers := _propose(strategy, cause, k, rung, change, position)):
             return answers
-    return _warn_of_waiting_stop(strategy, cause, ladder, held) if held and not ladder.has_warned else ()
+    return _warn_of_waiting_stop(strategy, cause, ladder, position) if position and not ladder.has_warned else ()
 
 
-def _warn_of_waiting_stop(strategy: Strategy, cause: Event, ladder: Ladder, held: Managed) -> Iterable[Event]:
+def _warn_of_waiting_stop(
+    strategy: Strategy, cause: Event, ladder: Ladder, position: ManagedPosition
+) -> Iterable[Event]:
     """Alert once if the only stop is that of a rung that has not been reached. Its author may have meant it for now."""
-    waiting = (each.want for each in ladder.rungs if each.rests and each.trade and each.side == held.side)
-    if held.stop.is_finite() or not any(want.position and (want.stop > 0.0 or want.stop_pct) for want in waiting):
+    waiting = (each.want for each in ladder.rungs if each.rests and each.trade and each.side == position.side)
+    if position.stop.is_finite() or not any(want.position and (want.stop > 0.0 or want.stop_pct) for want in waiting):
         return ()
-    ladder.has_warned, key = True, strategy.view.instruments[held.index]
+    ladder.has_warned, key = True, strategy.view.instruments[position.index]
     text = f"A position in {key} {STOP_WAITS}; to have one now, also return Want(side * fraction, stop=...)"
     return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
 
 
-def _note_reversal(ladder: Ladder, held: Managed) -> None:
+def _note_reversal(ladder: Ladder, position: ManagedPosition) -> None:
     """Have the stop set again if the price at which the position reverses has changed."""
-    against = ladder.first(-held.side)
-    if held.reverses_at != (price := against.want.trigger if against else 0.0):
-        own, held.reverses_at = ladder.levels or Wanted(), price
+    against = ladder.first(-position.side)
+    if position.reverses_at != (price := against.want.trigger if against else 0.0):
+        own, position.reverses_at = ladder.levels or Wanted(), price
         stop = Wanted(0.0, own.stop or (0.0 if own.stop_pct else REMOVE), stop_pct=own.stop_pct)
         ladder.new_levels = ladder.new_levels.over(stop) if ladder.new_levels else stop
 
@@ -236,19 +240,23 @@ def _is_open(rung: Rung) -> bool:
     return not rung.is_done and (not rung.trade or rung.rests)
 
 
-def _changes(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -> Iterator[tuple[Rung, float]]:
+def _changes(
+    strategy: Strategy, k: int, ladder: Ladder, position: ManagedPosition | None
+) -> Iterator[tuple[Rung, float]]:
     """Yield the rungs that should have an order, each with the fraction that it adds; negative for a reduction."""
     rungs = sorted(
-        [each for each in ladder.rungs if not each.is_done and (not held or each.side == held.side)], key=_FRACTION
+        [each for each in ladder.rungs if not each.is_done and (not position or each.side == position.side)],
+        key=_FRACTION,
     )
-    now, fraction = next((each for each in rungs if not each.rests), None), held.fraction if held else 0.0
-    if now and held and not now.trade and all(each.rests for each in ladder.trades.values()):
+    now, fraction = next((each for each in rungs if not each.rests), None), position.fraction if position else 0.0
+    if now and position and not now.trade and all(each.rests for each in ladder.trades.values()):
         least = max(SAME, (strategy.book.exits.min_resize_pct or 0.0) / 100 - SAME)
         now.is_done = abs(now.fraction - fraction) < least
     if now and not now.is_done and now.fraction < fraction - SAME:
         yield now, now.fraction - fraction
         return
-    if held and held.reverses_at and (against := ladder.first(-held.side)) and may_increase(strategy, k, against.side):
+    against = ladder.first(-position.side) if position and position.reverses_at else None
+    if against and may_increase(strategy, k, against.side):
         yield against, against.fraction
     level = fraction
     for rung in reversed(rungs):
@@ -256,7 +264,7 @@ def _changes(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -
             yield rung, rung.fraction - level
             level = rung.fraction
     levels = {1: fraction, -1: fraction}
-    for rung in rungs if not held or held.may_add else ():
+    for rung in rungs if not position or position.may_add else ():
         change = rung.fraction - levels[rung.side]
         is_sent = rung.trade and not rung.rests
         if rung.increases and not rung.is_done and change > SAME and (is_sent or may_increase(strategy, k, rung.side)):
@@ -271,23 +279,25 @@ def _must_wait(strategy: Strategy, k: int, ladder: Ladder, change: float) -> boo
         if (is_wanted and change > 0.0) if trade.left is None else not is_wanted:
             return True
     view = strategy.view
-    if change > 0.0 and (misfit := view.risk.misfit(view.instruments[k])) and _bars(strategy, k) < misfit.until_bar:
+    if change > 0.0 and (wait := view.risk.failed_recheck(view.instruments[k])) and _bars(strategy, k) < wait.until_bar:
         return True
     if change > 0.0 and any(each.index in view.listings[k] for each in view.orders.schedules.values()):
         return True
-    orders = (order for each in view.listings[k] for order in view.orders.under_way(each))
+    orders = (order for each in view.listings[k] for order in view.orders.in_flight(each))
     return any(order.canceling or order.approval not in ladder.trades for order in orders)
 
 
-def _propose(strategy: Strategy, cause: Event, k: int, rung: Rung, change: float, held: Managed | None) -> list[Event]:
+def _propose(
+    strategy: Strategy, cause: Event, k: int, rung: Rung, change: float, position: ManagedPosition | None
+) -> list[Event]:
     ladder, price = strategy.state.ladders.of[k], rung.want.trigger or rung.want.limit
     reason = f"{strategy.file} wants {rung.fraction:.0%} of a full position{f' at {price:g}' if price else ''}"
     reason = f"{reason}: {rung.reason}" if rung.reason else reason
     with localcontext(CONTEXT):
-        if held and change < 0.0:
-            answers = [*_reduction(strategy, cause, rung, change, held, reason)]
+        if position and change < 0.0:
+            answers = [*_reduction(strategy, cause, rung, change, position, reason)]
         else:
-            draft = _increase(strategy, k, rung, change, held, reason)
+            draft = _increase(strategy, k, rung, change, position, reason)
             answers = [*close_gap(strategy, k, cause, size=draft)] if draft else []
     for proposal in answers:
         rung.trade, ladder.trades[proposal.id] = proposal.id, RungTrade(rung.side, change, rung.rests)
@@ -295,36 +305,36 @@ def _propose(strategy: Strategy, cause: Event, k: int, rung: Rung, change: float
 
 
 def _reduction(
-    strategy: Strategy, cause: Event, rung: Rung, change: float, position: Managed, reason: str
+    strategy: Strategy, cause: Event, rung: Rung, change: float, position: ManagedPosition, reason: str
 ) -> Iterable[Event]:
     """Propose to close a part of the position. One that is too small to trade is left to the next reduction."""
-    held = exits.describe(strategy, cause, position)
+    current = exits.describe(strategy, cause, position)
 
     def down_to(fraction: float) -> Decimal:
-        quantity = to_step(held.quantity * exact(1.0 - fraction / position.fraction), held.instrument.lot_size)
-        return held.part(quantity) if fraction else held.quantity
+        quantity = to_step(current.quantity * exact(1.0 - fraction / position.fraction), current.instrument.lot_size)
+        return current.part(quantity) if fraction else current.quantity
 
     quantity = down_to(rung.fraction) - down_to(rung.fraction - change)
-    if quantity <= ZERO or (rung.fraction and not held.part(quantity)):
+    if quantity <= ZERO or (rung.fraction and not current.part(quantity)):
         rung.is_done = True
         return ()
     terms = {"exit_kind": "limit_exit" if rung.rests else "scale_out", "limit_price": rung.want.limit or None}
-    size = Size(position.side, held.quantity - quantity, {**terms, "max_quantity": plain(quantity)})
+    size = Size(position.side, current.quantity - quantity, {**terms, "max_quantity": plain(quantity)})
     return close_gap(strategy, position.index, cause, reason, size)
 
 
 def _increase(
-    strategy: Strategy, k: int, rung: Rung, change: float, held: Managed | None, reason: str
+    strategy: Strategy, k: int, rung: Rung, change: float, position: ManagedPosition | None, reason: str
 ) -> TradeProposed | None:
     """Draft an add to a position or to its first entry, or the first entry beside one on the other side."""
     view, ladder, side = strategy.view, strategy.state.ladders.of[k], rung.side
     is_two_sided, first = ladder.first(-side) is not None, ladder.first(side)
     opening = ladder.trades.get(first.trade) if first else None
-    if held and held.side != side:
+    if position and position.side != side:
         return replace(strategy.proposal(k, side, reason, rung.want), either_side=True)
-    if held:
-        stop = abs(float(held.stop)) if held.stop.is_finite() else 0.0
-        shared, fraction = Wanted(0.0, stop, max(float(held.target_price or ZERO), 0.0)), held.fraction
+    if position:
+        stop = abs(float(position.stop)) if position.stop.is_finite() else 0.0
+        shared, fraction = Wanted(0.0, stop, max(float(position.target_price or ZERO), 0.0)), position.fraction
     elif any(map(view.portfolio.quantity, view.listings[k])):
         return None
     elif first and opening:
@@ -407,12 +417,12 @@ def on_room_made(strategy: Strategy, event: Event) -> Iterable[Event]:
 def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
     """Count a fill towards the position's fraction. Of two stop entries, the one that fills decides the side."""
     k, order = strategy.lead_of[event.key], strategy.view.orders.known(event.order)
-    ladder, held = strategy.state.ladders.of[k], strategy.state.exits.positions.get(event.key)
+    ladder, position = strategy.state.ladders.of[k], strategy.state.exits.positions.get(event.key)
     if (len(ladder.rungs) > 1 or (order and order.adds)) and not strategy.view.has_ticked(event.observed_at):
         ladder.awaits_fills, strategy.state.ladders.due = True, event.observed_at
-    if order and order.protects and held:
+    if order and order.protects and position:
         rest = abs(float(strategy.view.portfolio.quantity(order.index)))
-        held.fraction *= rest / (rest + float(event.quantity))
+        position.fraction *= rest / (rest + float(event.quantity))
     if not order or order.protects or not (trade := ladder.trades.get(order.approval)) or not trade.left:
         return ()
     part = trade.change * min(float(event.quantity) / float(trade.left), 1.0)
@@ -421,12 +431,12 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         max(subtract(trade.left, event.quantity), ZERO),
         True,
     )
-    if not held or held.side != trade.side:
+    if not position or position.side != trade.side:
         return ()
-    held.fraction, rung = max(held.fraction + part, 0.0), ladder.rung_of(order.approval)
+    position.fraction, rung = max(position.fraction + part, 0.0), ladder.rung_of(order.approval)
     if order.adds and order.price:  # it was placed with the levels of its time
-        held.stop_kind = held.stop_kind or ("rule_stop" if held.stop.is_finite() else None)
-        held.target_kind = held.target_kind or ("rule_target" if held.target_price else None)
+        position.stop_kind = position.stop_kind or ("rule_stop" if position.stop.is_finite() else None)
+        position.target_kind = position.target_kind or ("rule_target" if position.target_price else None)
     if rung and rung.want.has_levels and not trade.levels:
         _set_levels(ladder, rung.want)
     is_first_fill = order.role == "entry" and not order.adds and order.filled == event.quantity
@@ -474,24 +484,25 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     return ()
 
 
-def _settle(strategy: Strategy, k: int, ladder: Ladder, held: Managed | None) -> bool:
+def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPosition | None) -> bool:
     """Forget the trades whose orders have ended. Return whether the book has recalled one, which may open a gap.
 
     An entry that the venue has cut short counts as complete, like one that a limit has cut.
     """
     view, has_recalled = strategy.view, False
-    working = {order.approval for each in view.listings[k] for order in view.orders.under_way(each)}
+    working = {order.approval for each in view.listings[k] for order in view.orders.in_flight(each)}
     for key in [key for key, each in ladder.trades.items() if each.left is not None and key not in working]:
         trade, rung = ladder.trades.pop(key), ladder.rung_of(key)
         is_complete = not trade.left or (trade.has_filled and trade.change > 0.0 and not trade.was_recalled)
         has_recalled |= trade.was_recalled
         if rung:
             rung.trade = ""
-        if is_complete and held and held.side == trade.side:
-            held.fraction = max(held.fraction + trade.change, 0.0)
+        if is_complete and position and position.side == trade.side:
+            position.fraction = max(position.fraction + trade.change, 0.0)
             if rung:
                 rung.is_done = True
-                held.fraction = rung.fraction if abs(rung.fraction - held.fraction) < SAME else held.fraction
+                if abs(rung.fraction - position.fraction) < SAME:
+                    position.fraction = rung.fraction
         elif rung and not trade.was_recalled:
             rung.failures += 1
             rung.from_bar = _bars(strategy, k) + rung.failures + (trade.change < 0.0)

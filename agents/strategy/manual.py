@@ -94,7 +94,7 @@ def on_trade_withdrawn(strategy: Strategy, event: TradeWithdrawn) -> Iterable[Ev
     """Emit a refusal if there is nothing to withdraw. Otherwise risk and the orders agent withdraw the trade."""
     view = strategy.view
     names = [name for name, trade in strategy.state.manual.items() if trade.request == event.request]
-    orders = (order for name in names for order in view.orders.under_way(strategy.index_of[name]))
+    orders = (order for name in names for order in view.orders.in_flight(strategy.index_of[name]))
     is_entering = any(order.role == "entry" and not order.canceling for order in orders)
     if is_entering or any(sizing.request == event.request for sizing in view.risk.waiting.values()):
         return ()
@@ -116,7 +116,7 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     """End a manual trade once it has neither a position nor a working entry or exit."""
     for instrument, (_, side) in list(strategy.state.manual.items()):
         k = strategy.index_of[instrument]
-        if not strategy.view.orders.under_way(k) and not (side and strategy.view.open_on(k, side)):
+        if not strategy.view.orders.in_flight(k) and not (side and strategy.view.open_on(k, side)):
             _end(strategy, instrument)
     return ()
 
@@ -134,6 +134,6 @@ def _end(strategy: Strategy, instrument: str) -> None:
     del strategy.state.manual[instrument]
     k = strategy.index_of[instrument]
     strategy.view.changed.add(k)
-    held, side, _ = next_side(strategy, k, strategy.view.orders.sides[k])
-    if side and not held:
+    expected, side, _ = next_side(strategy, k, strategy.view.orders.sides[k])
+    if side and not expected:
         strategy.lock(k, side)

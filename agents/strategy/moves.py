@@ -17,7 +17,7 @@ from typing import NamedTuple
 from quorum.agents.common.calendar import Clock
 from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.state.strategy import Managed
+from quorum.agents.state.strategy import ManagedPosition
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
 from quorum.schemas.book.exits import ExitSettings, TakeProfit
@@ -32,7 +32,7 @@ UNMEASURED_STEP = Decimal("0.001")
 class OpenPosition(NamedTuple):
     """A position as it is now."""
 
-    position: Managed
+    position: ManagedPosition
     instrument: Instrument
     quantity: Decimal
     price: Decimal
@@ -86,7 +86,7 @@ class Reduce(NamedTuple):
     quantity: Decimal
     reason: str
     notes: Mapping[str, object]
-    """Fields of the `Managed` position to set when the reduction is proposed, even if it never fills."""
+    """Fields of the `ManagedPosition` position to set when the reduction is proposed, even if it never fills."""
 
 
 class Add(NamedTuple):
@@ -113,56 +113,59 @@ class Close(NamedTuple):
 Move = Tighten | Reduce | Add | Close
 
 
-def trail_by_atr(held: OpenPosition, atrs: float) -> Iterator[Move]:
+def trail_by_atr(current: OpenPosition, atrs: float) -> Iterator[Move]:
     """Let the stop follow the price at a distance in ATRs."""
-    if held.position.atr:
-        distance = held.atrs(atrs)
-        yield _trail(held, held.position.stop + held.step() + distance, held.price - distance)
+    if current.position.atr:
+        distance = current.atrs(atrs)
+        yield _trail(current, current.position.stop + current.step() + distance, current.price - distance)
 
 
-def trail_by_percent(held: OpenPosition, percent: float, step: Decimal | None = None) -> Iterator[Move]:
+def trail_by_percent(current: OpenPosition, percent: float, step: Decimal | None = None) -> Iterator[Move]:
     """Let the stop follow the price at a distance in percent. It moves by at least `step`, or the book's."""
-    factor = 1 - held.position.side * exact(percent) / 100
-    yield _trail(held, (held.position.stop + (step or held.step())) / factor, held.price * factor)
+    factor = 1 - current.position.side * exact(percent) / 100
+    yield _trail(current, (current.position.stop + (step or current.step())) / factor, current.price * factor)
 
 
-def _trail(held: OpenPosition, at: Decimal, stop: Decimal) -> Tighten:
-    gain = held.settings.trail_after_atr
-    return Tighten(max(held.after_gain(gain), at) if gain else at, "trailing_stop", held.on_tick(stop))
+def _trail(current: OpenPosition, at: Decimal, stop: Decimal) -> Tighten:
+    gain = current.settings.trail_after_atr
+    return Tighten(max(current.after_gain(gain), at) if gain else at, "trailing_stop", current.on_tick(stop))
 
 
-def break_even_stop(held: OpenPosition, gain: float) -> Iterator[Move]:
+def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
     """Move the stop to where the trade loses nothing."""
-    if (stop := held.on_tick(held.break_even)) > held.position.stop:
-        yield Tighten(max(held.after_gain(gain), stop + held.step()), "break_even_stop", stop)
+    if (stop := current.on_tick(current.break_even)) > current.position.stop:
+        yield Tighten(max(current.after_gain(gain), stop + current.step()), "break_even_stop", stop)
 
 
-def time_limit(held: OpenPosition, minutes: int) -> Iterator[Move]:
+def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
     """Close a position whose time is up."""
     reason = f"the position has been open for {minutes} minutes"
     yield Close(
-        reason, at=NO_PRICE, when=held.clock.after(held.position.opened_at, minutes * NS_PER_MIN), kind="time_exit"
+        reason,
+        at=NO_PRICE,
+        when=current.clock.after(current.position.opened_at, minutes * NS_PER_MIN),
+        kind="time_exit",
     )
 
 
-def take_profits(held: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
+def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
     """Close parts at certain gains. A part includes the earlier ones that the price has jumped over."""
-    position, percent = held.position, ZERO
+    position, percent = current.position, ZERO
 
     def take(atrs: float, quantity: Decimal) -> Reduce:
         notes = {"taken_atr": atrs, "untaken": ZERO, "may_add": False}
         reason = f"the position has gained {atrs:g} ATRs"
-        return Reduce(held.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
+        return Reduce(current.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
 
-    if position.untaken and (quantity := held.part(position.untaken)):
+    if position.untaken and (quantity := current.part(position.untaken)):
         yield take(position.taken_atr, quantity)
     for level in levels:
         if level.at_atr > position.taken_atr:
             percent += exact(level.close_pct)
-            yield take(level.at_atr, held.part(position.untaken + position.largest * percent / 100))
+            yield take(level.at_atr, current.part(position.untaken + position.largest * percent / 100))
 
 
-def add_on_gain(held: OpenPosition, gain: float) -> Iterator[Move]:
+def add_on_gain(current: OpenPosition, gain: float) -> Iterator[Move]:
     """Add after each further gain."""
-    at = held.position.added_at + held.atrs(gain) if held.position.atr else NO_PRICE
-    yield Add(at, exact(held.settings.add_pct) / 100, "the price has moved in its favor")
+    at = current.position.added_at + current.atrs(gain) if current.position.atr else NO_PRICE
+    yield Add(at, exact(current.settings.add_pct) / 100, "the price has moved in its favor")

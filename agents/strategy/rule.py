@@ -25,7 +25,7 @@ from quorum.agents.series.score import in_words
 from quorum.agents.series.warmup import adopt
 from quorum.agents.strategy import ladders
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.ahead import Ahead, Answer
+from quorum.agents.strategy.runner import Answer, RuleRunner
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
@@ -37,17 +37,17 @@ _NEW_WITH_EACH_BAR = "the price has passed the stop", "the price has passed the 
 """Rejections for good that do not lock the side, since the rule's next answer may have other levels."""
 
 
-def _ahead(strategy: Strategy) -> Ahead:
-    return cast("Ahead", strategy.ahead)  # this module is on only in a book that has one
+def _runner(strategy: Strategy) -> RuleRunner:
+    return cast("RuleRunner", strategy.runner)  # this module is on only in a book that has one
 
 
 def answer(strategy: Strategy, event: Event) -> list[Event]:
     """Return what the rule has decided on this market event. Exits come first, to make room for entries."""
-    ahead = _ahead(strategy)
-    if failure := ahead.failure():
-        ahead.start_afresh()
+    runner = _runner(strategy)
+    if failure := runner.failure():
+        runner.start_afresh()
         return [strategy.fail(event, printable(failure))]
-    answers = sorted(ahead.answers(), key=lambda each: strategy.view.instruments[each.k])
+    answers = sorted(runner.answers(), key=lambda each: strategy.view.instruments[each.k])
     turns = {each.k: turn for each in answers if (turn := _follow(strategy, event, each))}
     return [*sorted(turns.values(), key=lambda turn: turn.position != 0)]
 
@@ -72,7 +72,7 @@ def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted 
         _limit_time(strategy, cause, k, minutes if position else 0.0)
     if not is_turn:
         return None
-    values = in_words(zip(dict(_ahead(strategy).graph.shown), answer.shown, strict=True))
+    values = in_words(zip(dict(_runner(strategy).graph.shown), answer.shown, strict=True))
     return strategy.turn(cause, k, position, "; ".join(filter(None, (wants[0][1] if wants else "", *notes, values))))
 
 
@@ -86,17 +86,17 @@ def _limit_time(strategy: Strategy, cause: Event, k: int, minutes: float) -> Non
 
 def show_book(strategy: Strategy, entry: Event) -> Iterable[Event]:
     """Bring the rule's `position` and `last` up to date with what a journal entry has changed."""
-    ahead = _ahead(strategy)
+    runner = _runner(strategy)
     for k in strategy.view.changed:
         ladder = strategy.state.ladders.of[k]
-        if ahead.graph.position is not None:
-            ahead.show(k, _position(strategy, k))
+        if runner.graph.position is not None:
+            runner.show(k, _position(strategy, k))
         if strategy.state.rule.sides[k] is None:
             continue
         last, lapsing = ladders.last_of(strategy, k), [each for each in ladder.rungs if each.bars_left]
         if last != ladder.last or (lapsing and not all(each.want.bars for each in lapsing)):
             ladder.last = last
-            ahead.set_last(k, Wanted(last, bars=max((each.bars_left for each in lapsing), default=0)))
+            runner.set_last(k, Wanted(last, bars=max((each.bars_left for each in lapsing), default=0)))
     return ()
 
 
@@ -104,12 +104,12 @@ def _position(strategy: Strategy, k: int) -> Position:
     """Return the position at any listing. Of one that is older than the rule, only the last fill is known."""
     view = strategy.view
     for each in filter(view.portfolio.quantity, view.listings[k]):
-        held, instrument = view.portfolio.positions[each], strategy.book.instruments[each]
+        booked, instrument = view.portfolio.positions[each], strategy.book.instruments[each]
         known = strategy.state.exits.positions.get(instrument.id)
         opened_at = known.opened_at if known else view.portfolio.filled_at.get(instrument.id, 0)
         return Position(
-            side=sign(held.quantity),
-            quantity=abs(float(held.quantity)),
+            side=sign(booked.quantity),
+            quantity=abs(float(booked.quantity)),
             fraction=known.fraction if known else 1.0,
             entry=float(view.average_price(each)),
             adds=known.increases if known else 0,
@@ -143,9 +143,9 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 
 def on_overdue(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     """Let a rule that compares instruments decide without the bars that are overdue."""
-    if event.observed_at < (ahead := _ahead(strategy)).due:
+    if event.observed_at < (runner := _runner(strategy)).due:
         return ()
-    ahead.close_step(event.observed_at)
+    runner.close_step(event.observed_at)
     return answer(strategy, event)
 
 
@@ -168,10 +168,10 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 def _end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
     """Make the rule want nothing. Unless `locked` is given, its side is locked if it does not re-enter."""
-    ahead = _ahead(strategy)
+    runner = _runner(strategy)
     if locked is None:
-        locked = 0 if ahead.graph.reenters else strategy.state.rule.sides[k] or 0
-    ahead.set_last(k, Wanted(0.0, locked=locked))
+        locked = 0 if runner.graph.reenters else strategy.state.rule.sides[k] or 0
+    runner.set_last(k, Wanted(0.0, locked=locked))
     strategy.state.ladders.of[k].last = ladders.restate(strategy, k, [(Wanted(0.0), "")])
     _limit_time(strategy, cause, k, 0.0)
     return strategy.turn(cause, k, 0.0, why)
@@ -179,8 +179,8 @@ def _end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None 
 
 def on_news_vetted(strategy: Strategy, event: NewsVetted) -> Iterable[Event]:
     """Let the rule see the text from the next bar on."""
-    if (ahead := _ahead(strategy)).graph.reads_texts:
-        ahead.rewind()
+    if (runner := _runner(strategy)).graph.reads_texts:
+        runner.rewind()
     return ()
 
 
@@ -194,9 +194,9 @@ def on_history_given(strategy: Strategy, event: HistoryGiven) -> Iterable[Event]
     if strategy.state.rule.shares:
         text = f"{strategy.file} counts in shares from before a split, unlike history, so it warms up on live bars"
         return (strategy.refusal(event, text),)
-    ahead = _ahead(strategy)
+    runner = _runner(strategy)
     try:
-        adopt(ahead.graph, tuple(strategy.index_of), event.series, ahead.rewind(), event.observed_at // NS_PER_S)
+        adopt(runner.graph, tuple(strategy.index_of), event.series, runner.rewind(), event.observed_at // NS_PER_S)
     except (ValueError, msgspec.DecodeError):
         text = f"the history was computed for other settings, so {strategy.file} warms up on live bars"
         return (strategy.refusal(event, text),)

@@ -13,16 +13,16 @@ from quorum.schemas.events.operations import AlertRaised
 
 def on_published(strategy: Strategy, event: SeriesPublished | FundingSettled) -> Iterable[Event]:
     """Remember the number, if the file reads its series."""
-    if (ahead := strategy.ahead) and event.name in dict(ahead.graph.series):
-        ahead.graph.publish(event, strategy.index_of, ahead.rewind()[1])
+    if (runner := strategy.runner) and event.name in dict(runner.graph.series):
+        runner.graph.publish(event, strategy.index_of, runner.rewind()[1])
     return ()
 
 
 def on_book_changed(strategy: Strategy, event: Event) -> Iterable[Event]:
     """Name the series of which a live book has no value. A misspelled one would otherwise go unnoticed."""
-    if not (ahead := strategy.ahead) or not ahead.graph.series:
+    if not (runner := strategy.runner) or not runner.graph.series:
         return ()
-    missing = [name for name, known in ahead.graph.known(ahead.rewind()[1]).items() if not known[:, ABOUT].any()]
+    missing = [name for name, known in runner.graph.known(runner.rewind()[1]).items() if not known[:, ABOUT].any()]
     text = (
         f"{strategy.file} has no value of the series {', '.join(missing)[:500]} yet; unless history brings one, send it"
     )

@@ -27,7 +27,7 @@ def on_order_canceled(strategy: Strategy, event: OrderCanceled) -> Iterable[Even
     if order is None or order.role != "entry":
         return ()
     k = strategy.listings[order.index][0]
-    return close_gap(strategy, k, event) if view.risk.misfit(view.instruments[k]) else ()
+    return close_gap(strategy, k, event) if view.risk.failed_recheck(view.instruments[k]) else ()
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:

@@ -40,8 +40,8 @@ from quorum.agents.series.portfolio import Allocation, Day
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import voting_setup
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.ahead import Ahead
 from quorum.agents.strategy.gap import Size, close_gap
+from quorum.agents.strategy.runner import RuleRunner
 from quorum.agents.strategy.timetable import Timetable
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -116,7 +116,7 @@ def _have_bars_arrived(strategy: Strategy, now: int) -> bool:
     if arrived > state.arrived:
         state.arrived, state.patient_until = arrived, now + min(MOST_PATIENCE_NS, timetable.bar_s * NS_PER_S // 20)
     state.due = state.patient_until if arrived else NEVER
-    step_due = strategy.ahead.due if strategy.ahead else NEVER
+    step_due = strategy.runner.due if strategy.runner else NEVER
     if arrived and step_due <= state.patient_until + LATE_BAR_S * NS_PER_S:  # its windows still wait for a bar
         state.due = max(step_due, now + 1)
         return False
@@ -149,17 +149,17 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
     if not allocation or state.skips or state.has_failed or strategy.state.rule.has_failed:
         state.skips, state.period_ends_at = max(state.skips - 1, 0), timetable.next_end(timetable.period_s)
         return []
-    values, is_alive = cast("Ahead", strategy.ahead).rewind()[0], timetable.is_alive(state.bars_at)
+    values, is_alive = cast("RuleRunner", strategy.runner).rewind()[0], timetable.is_alive(state.bars_at)
     members = [k for k in allocation.with_values(values, is_alive) if _is_member(view, k)]
     if not members:
         return []
     state.skips, state.period_ends_at = timetable.skipped, timetable.next_end(timetable.period_s)
     equity, days = float(view.equity()), timetable.closed_at // NS_PER_DAY
     date, symbols = np.array(days, "datetime64[D]").item(), allocation.symbols
-    held = {
-        k: float(view.value(k)) / (abs(equity) or 1.0) for k in sorted(view.portfolio.held, key=symbols.__getitem__)
+    present = {
+        k: float(view.value(k)) / (abs(equity) or 1.0) for k in sorted(view.portfolio.invested, key=symbols.__getitem__)
     }
-    shown = tuple(map(symbols.__getitem__, members)), {symbols[k]: weight for k, weight in held.items()}
+    shown = tuple(map(symbols.__getitem__, members)), {symbols[k]: weight for k, weight in present.items()}
     last = dict(sorted((symbols[strategy.index_of[key]], weight) for key, weight in state.wanted.items()))
     try:
         day = Day(date.year, date.month, date.day, weekday_of(days), *shown, equity, last)
@@ -168,16 +168,18 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
         state.forget()
         state.has_failed = True
         return [strategy.emit(RuleFailed, tick, file=strategy.file, error=printable(described(error)))]
-    return [] if weights is None else _want(strategy, tick, weights, {view.instruments[k]: x for k, x in held.items()})
+    return (
+        [] if weights is None else _want(strategy, tick, weights, {view.instruments[k]: x for k, x in present.items()})
+    )
 
 
-def _want(strategy: Strategy, cause: Event, weights: dict[str, float], held: dict[str, float]) -> list[Event]:
+def _want(strategy: Strategy, cause: Event, weights: dict[str, float], present: dict[str, float]) -> list[Event]:
     state = strategy.state.weights
     state.bars_to_wait = 0 if state.is_waiting else EXIT_BARS  # else new weights with each bar would wait for ever
     state.forget()
     state.wanted = state.weights = weights
     state.vote = cause if isinstance(cause, ConsensusReached) else None
-    before = {key: round(weight, 6) for key, weight in held.items()}
+    before = {key: round(weight, 6) for key, weight in present.items()}
     return [strategy.emit(WeightsWanted, cause, weights=weights, held=before)]
 
 
@@ -187,7 +189,7 @@ def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[
     if event.of == "increases":
         state.is_waiting = bool(event.limit and state.expects_room)
         return () if event.waits else list(_increase(strategy, event))
-    busy = (*view.portfolio.held, *view.orders.working_in, *(each.index for each in view.orders.schedules.values()))
+    busy = (*view.portfolio.invested, *view.orders.working_in, *(each.index for each in view.orders.schedules.values()))
     state.weights = {key: weight * event.scale for key, weight in state.weights.items()}
     state.unchecked = dict.fromkeys(sorted({*state.weights, *(view.instruments[k] for k in busy)}))
     answers = _advance(strategy, event)
@@ -202,7 +204,7 @@ def _advance(strategy: Strategy, cause: Event) -> list[Event]:
     """Propose the reductions that are due, and then all increases as a whole."""
     state, view, index_of = strategy.state.weights, strategy.view, strategy.index_of
     equity = cache(lambda: max(view.equity(), ZERO))  # it values every position, and often nothing is left to size
-    state.reducing = {key: None for key in state.reducing if view.orders.under_way(index_of[key])}
+    state.reducing = {key: None for key in state.reducing if view.orders.in_flight(index_of[key])}
     answers = [proposal for key in list(state.unchecked) for proposal in _compare(strategy, cause, key, equity())]
     can_wait = bool(state.expects_room and state.bars_to_wait)
     state.increases = {} if state.is_waiting and can_wait else dict(_increases(strategy, equity))
@@ -216,7 +218,7 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
     state, view, k = strategy.state.weights, strategy.view, strategy.index_of[key]
     weight, side = state.weights.get(key, 0.0), view.orders.sides[k]
     stays = side * weight > 0.0
-    if stays and view.orders.under_way(k):
+    if stays and view.orders.in_flight(k):
         state.reducing[key] = None
         return ()
     del state.unchecked[key]
@@ -250,7 +252,7 @@ def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tu
     state, view = strategy.state.weights, strategy.view
     for key, goal in sorted(state.goals.items()):
         k, weight = strategy.index_of[key], state.weights[key]
-        side, orders = sign(weight), view.orders.under_way(k)
+        side, orders = sign(weight), view.orders.in_flight(k)
         held = view.open_on(k, side)
         stays_against = view.orders.sides[k] == -side and key not in state.reducing and not view.is_manual(k)
         if (orders and held) or stays_against:
@@ -345,7 +347,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 def on_order_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
     """Go on once the orders that a rebalance waits for are done. A reduction that has failed is tried again."""
     state = strategy.state.weights
-    if event.key in state.reducing and not strategy.view.orders.under_way(strategy.index_of[event.key]):
+    if event.key in state.reducing and not strategy.view.orders.in_flight(strategy.index_of[event.key]):
         del state.reducing[event.key]
         if type(event) is not PositionChanged and event.key not in state.unchecked:
             state.unreduced[event.key] = None

@@ -266,10 +266,10 @@ def _reached(
 
 def _weighted(voting: Voting, cause: Event, question_id: str, question: OpenQuestion, taken: list[Vote]) -> list[Event]:
     """Emit the agreed weights. A position that the voters were not asked about keeps its own."""
-    held, agree = voting.view.weights(), voting.book.consensus.agree
-    asked = {key: held.get(key, 0.0) for key in question.universe}
+    present, agree = voting.view.weights(), voting.book.consensus.agree
+    asked = {key: present.get(key, 0.0) for key in question.universe}
     answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
-    weights = held | agreed(asked, answers, agree)
+    weights = present | agreed(asked, answers, agree)
     reached = voting.emit(
         ConsensusReached,
         cause,

@@ -156,7 +156,7 @@ def _account(view: View, index: int, price: PricePart) -> AccountPart:
         observed_at=price.observed_at,
         position_pct=float(view.value(k)) * abs(percent) + 0.0,
         cash_pct=float(view.cash()) * abs(percent) + 0.0,
-        positions=len(view.portfolio.held),
+        positions=len(view.portfolio.invested),
         entry_price=float(view.average_price(k)) if position.quantity else None,
         quantity=float(position.quantity) + 0.0,
         equity=equity,

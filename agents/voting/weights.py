@@ -22,11 +22,11 @@ def feasible(weights: Weights, shortable: Mapping[str, bool]) -> dict[str, float
     return {key: weight / gross for key, weight in kept.items()}
 
 
-def agreed(held: Weights, answers: Sequence[Weights], agree: int) -> dict[str, float]:
-    """Return the new weight of each key of `held`. `agree` must be more than half of the answers, and at most all."""
-    wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in held.items()}
-    most = min(_moved(_gross(held), list(map(_gross, answers)), agree), _ALL)
-    reduced = {key: sorted((0.0, now, wanted[key]))[1] for key, now in held.items()}
+def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str, float]:
+    """Return the new weight of each key of `present`. `agree` must be over half of the answers, and at most all."""
+    wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
+    most = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
+    reduced = {key: sorted((0.0, now, wanted[key]))[1] for key, now in present.items()}
     room, needed = max(most - _gross(reduced), 0.0), _gross(wanted) - _gross(reduced)
     if needed <= room:
         return wanted

@@ -158,11 +158,11 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
     Example: quorum books retire btc --reason "replaced by btc-2"
     """
     from quorum.agents.common.changes import retirement_refusal
-    from quorum.agents.running import held_by
+    from quorum.agents.running import outstanding_in
     from quorum.schemas.events.control import BookRetirementRequested
 
     desk = running_desk(book)
-    if desk is not None and (refusal := retirement_refusal(book, held_by(desk))):
+    if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
         raise QuorumError(f"{book} cannot be retired: {refusal}")
     send(BookRetirementRequested(**envelope(book, "retire", operator), reason=reason), wait_s)
 

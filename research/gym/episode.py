@@ -127,7 +127,7 @@ class Observer:
         self._desk, self._capital = desk, float(desk.book.cash)
         silent = replace(desk.book, analysts=AnalystSettings(models=("policy",), on_news=False))
         self._voting = Voting(View(silent))
-        self._voting.view.show("market", desk.market.state)
+        self._voting.view.register("market", desk.market.state)
 
     def apply(self, event: Event) -> None:
         """Follow texts and their fact checks."""

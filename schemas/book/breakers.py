@@ -1,4 +1,4 @@
-"""The table of circuit breakers, which is also the `breakers` section of a book: a limit with a `Row` is a breaker."""
+"""The table of circuit breakers, which is a book's `breakers` section: a limit with a `BreakerRow` is a breaker."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ EFFECTS: dict[BreakerAction, str] = {
 }
 
 
-class Row(NamedTuple):
+class BreakerRow(NamedTuple):
     """A breaker that a book turns on by setting its limit. The book may choose another action and reset."""
 
     name: Breaker
@@ -40,34 +40,38 @@ class Row(NamedTuple):
 class BreakerSettings(Section, frozen=True, kw_only=True):
     """Circuit breakers. A breaker whose limit is null is off. No breaker blocks an exit or a stop."""
 
-    max_drawdown_pct: Annotated[Percent | None, Row("drawdown", " %", "book", "fills", reset="operator")] = None
+    max_drawdown_pct: Annotated[Percent | None, BreakerRow("drawdown", " %", "book", "fills", reset="operator")] = None
     """Maximum loss from the highest equity, in percent."""
-    max_daily_loss_pct: Annotated[Percent | None, Row("daily_loss", " %", "book", "fills", reset="day_end")] = None
+    max_daily_loss_pct: Annotated[Percent | None, BreakerRow("daily_loss", " %", "book", "fills", reset="day_end")] = (
+        None
+    )
     """Maximum loss since the calendar's last close (or else midnight UTC) or a later resume, in percent of equity."""
     max_rolling_loss_pct: Annotated[
-        Percent | None, Row("rolling_loss", " %", "book", "fills", action="alert", reset="day_end")
+        Percent | None, BreakerRow("rolling_loss", " %", "book", "fills", action="alert", reset="day_end")
     ] = None
     """Maximum loss from the highest equity of the last 24 hours, in percent."""
-    max_losing_streak: Annotated[Count | None, Row("losing_streak", "", "book")] = None
+    max_losing_streak: Annotated[Count | None, BreakerRow("losing_streak", "", "book")] = None
     """Maximum number of losing trades in a row."""
-    flash_move_pct: Annotated[Percent | None, Row("flash_move", " %", "instrument")] = None
+    flash_move_pct: Annotated[Percent | None, BreakerRow("flash_move", " %", "instrument")] = None
     """Maximum price move from one bar's close to the next, in percent."""
-    max_move_pct: Annotated[Percent | None, Row("fast_move", " %", "instrument", action="ask")] = None
+    max_move_pct: Annotated[Percent | None, BreakerRow("fast_move", " %", "instrument", action="ask")] = None
     """Maximum fall from the high, or rise from the low, within `move_window_min`, in percent."""
-    max_spread_bps: Annotated[BasisPoints | None, Row("spread", " bps", "instrument")] = None
+    max_spread_bps: Annotated[BasisPoints | None, BreakerRow("spread", " bps", "instrument")] = None
     """Maximum spread between bid and ask, in basis points. It needs quotes."""
-    max_data_gap_s: Annotated[Seconds | None, Row("data_gap", " s", "instrument", "silence")] = None
+    max_data_gap_s: Annotated[Seconds | None, BreakerRow("data_gap", " s", "instrument", "silence")] = None
     """Maximum time without market data while the market is open, in seconds."""
-    max_slippage_bps: Annotated[BasisPoints | None, Row("slippage", " bps", "instrument", "slippage")] = None
+    max_slippage_bps: Annotated[BasisPoints | None, BreakerRow("slippage", " bps", "instrument", "slippage")] = None
     """Maximum slippage of a fill, in basis points. It is measured from the order's trigger, its limit, or the price
     when it was sent."""
-    max_rejected_orders_pct: Annotated[Rate | None, Row("rejected_orders", " %", "book", "rates")] = None
+    max_rejected_orders_pct: Annotated[Rate | None, BreakerRow("rejected_orders", " %", "book", "rates")] = None
     """Maximum share of rejected orders among the last `rate_window`, in percent."""
-    max_failed_votes: Annotated[Count | None, Row("model_outage", "", "book")] = None
+    max_failed_votes: Annotated[Count | None, BreakerRow("model_outage", "", "book")] = None
     """Maximum number of consecutive questions without a usable answer."""
-    max_failed_verdicts_pct: Annotated[Rate | None, Row("failed_verdicts", " %", "book", "rates")] = None
+    max_failed_verdicts_pct: Annotated[Rate | None, BreakerRow("failed_verdicts", " %", "book", "rates")] = None
     """Maximum share of failed verdicts among the last `rate_window`, in percent."""
-    max_disagreement_pct: Annotated[Rate | None, Row("disagreement", " %", "book", "rates", action="alert")] = None
+    max_disagreement_pct: Annotated[Rate | None, BreakerRow("disagreement", " %", "book", "rates", action="alert")] = (
+        None
+    )
     """Maximum share of votes with disagreement among the last `rate_window`, in percent."""
     cooldown_min: Minutes = 60
     """Time from the last breach until a breaker with the reset `cooldown` resets, in minutes."""
@@ -109,8 +113,8 @@ class BreakerSettings(Section, frozen=True, kw_only=True):
                     yield f"breakers.{field}.{name}", f"that breaker is off; set {settings[name]} or remove this"
 
 
-BREAKERS: dict[Breaker, Row] = {
-    row.name: row._replace(setting=setting) for setting, row in rows_of(BreakerSettings, Row).items()
+BREAKERS: dict[Breaker, BreakerRow] = {
+    row.name: row._replace(setting=setting) for setting, row in rows_of(BreakerSettings, BreakerRow).items()
 }
 """The breakers that a book can set, by name. The others guard the system itself, are always on, and stop the book."""
 

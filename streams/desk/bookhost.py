@@ -211,9 +211,9 @@ class BookHost:
     def bars_needed(self) -> int:
         """Return how many bars must close before the book's rule can decide."""
         desk = self.running.desk
-        if desk is None or (ahead := desk.strategy.ahead) is None:
+        if desk is None or (runner := desk.strategy.runner) is None:
             return 0 if desk is None else bars_needed_by(desk, self.now)
-        if desk.strategy.state.rule.has_failed or is_warm(ahead.graph, ahead.rewind()[0]):
+        if desk.strategy.state.rule.has_failed or is_warm(runner.graph, runner.rewind()[0]):
             return 0
         seen = int(desk.market.state.rows[:, BARS].min())
         then, needed = self._estimate or (seen, 0)

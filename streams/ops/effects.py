@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from quorum.agents.common.changes import Held, change_refusal, differences
+from quorum.agents.common.changes import Outstanding, change_refusal, differences
 from quorum.agents.common.sizing import surviving
 from quorum.agents.desk import Desk
 from quorum.agents.risk.checks import withdrawable
-from quorum.agents.running import bars_needed_by, continued, held_by
+from quorum.agents.running import bars_needed_by, continued, outstanding_in
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError
 from quorum.strategies.runtime import live
@@ -48,7 +48,7 @@ def effects(event_log: EventLog, before: Book, after: Book) -> Iterator[str]:
     desk = host.running.desk
     if desk is None:
         return
-    held = {name: what for name, what in held_by(desk).items() if what != Held()}
+    held = {name: what for name, what in outstanding_in(desk).items() if what != Outstanding()}
     refusal = change_refusal(before, after, held, withdrawable(desk.view))
     if refusal:
         raise BookError(f"{before.name} cannot be changed now: {refusal}")
@@ -80,7 +80,7 @@ def rule_effects(desk: Desk, after: Book, now: int) -> Iterator[str]:
             when = "vote" if after.votes_on_weights else "bar"
             yield f"  the portfolio rebalances with the next {when}, and closes positions that it does not want"
     elif after.strategy.rule != desk.book.strategy.rule:
-        if new.strategy.ahead is None:
+        if new.strategy.runner is None:
             yield "  the new rule takes over open positions; they keep their stops and targets"
         elif any(side is not None for side in new.view.strategy.rule.sides):
             yield "  the new rule continues from the position that the old one wanted; stops and targets stay"

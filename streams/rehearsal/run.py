@@ -50,7 +50,7 @@ def rehearse(
     if book.retrieves:
         raise BookError("a book with documents cannot be rehearsed; omit --engine, or run `quorum live`")
     desk = Desk(book, REPLAY)
-    read = dict(desk.strategy.ahead.graph.series if desk.strategy.ahead else ())
+    read = dict(desk.strategy.runner.graph.series if desk.strategy.runner else ())
     if {*read, *desk.voting.chart.series}.difference(QUOTED):
         raise BookError("a book that reads a `series` cannot be rehearsed; omit --engine, or run `quorum live`")
     if Past(settings.archive, book, settings.start_ns):

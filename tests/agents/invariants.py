@@ -243,7 +243,7 @@ class Witness:
             assert side == sum(map(self._expected_side, listings if index == listings[0] else [index]))
         states = [agent.state for agent in desk.agents.values()]
         states += [part for state in states for part in state.parts().values()]
-        states = [state for state in (*states, desk.strategy.ahead) if hasattr(state, "due")]
+        states = [state for state in (*states, desk.strategy.runner) if hasattr(state, "due")]
         assert desk.due == min(state.due for state in states)
         breakers = desk.risk.state.breakers
         scanned = (accounts, breakers) if breakers.day_at == breakers.due else (accounts,)

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from quorum.agents.common.changes import (
-    Held,
+    Outstanding,
     change_refusal,
     differences,
     misnamed,
@@ -27,35 +27,35 @@ def instruments(**fields: Any) -> list[dict[str, Any]]:
     return [{"id": BTC, **fields}, {"id": ETH}]
 
 
-def refusal(held: Held, after: Book) -> str:
-    return change_refusal(make_book([BTC, ETH]), after, {BTC: held, ETH: Held()}, FREE)
+def refusal(held: Outstanding, after: Book) -> str:
+    return change_refusal(make_book([BTC, ETH]), after, {BTC: held, ETH: Outstanding()}, FREE)
 
 
 @pytest.mark.parametrize(
     ("held", "after", "reason"),
     [
-        (Held(Decimal("0.500")), [ETH], f"cannot leave the book with a position of 0.5; {CLOSE} take it out"),
-        (Held(orders=1), [ETH], f"cannot leave the book with 1 working order; {CLOSE} take it out"),
+        (Outstanding(Decimal("0.500")), [ETH], f"cannot leave the book with a position of 0.5; {CLOSE} take it out"),
+        (Outstanding(orders=1), [ETH], f"cannot leave the book with 1 working order; {CLOSE} take it out"),
         (
-            Held(Decimal(-3), 2),
+            Outstanding(Decimal(-3), 2),
             instruments(multiplier=5),
             f"the multiplier cannot change with a position of -3 and 2 working orders; {CLOSE} change it",
         ),
         (
-            Held(Decimal("0.015")),
+            Outstanding(Decimal("0.015")),
             instruments(lot_size="0.01"),
             f"the lot size cannot become 0.01 with a position of 0.015; {CLOSE} change it",
         ),
         (
-            Held(Decimal("0.02"), 1),
+            Outstanding(Decimal("0.02"), 1),
             instruments(lot_size="0.01"),
             f"the lot size cannot become 0.01 with a position of 0.02 and 1 working order; {CLOSE} change it",
         ),
     ],
 )
-def test_refuses_to_remove_or_redefine_an_instrument_in_use(held: Held, after: list[Any], reason: str) -> None:
+def test_refuses_to_remove_or_redefine_an_instrument_in_use(held: Outstanding, after: list[Any], reason: str) -> None:
     assert refusal(held, make_book(after)) == f"{BTC}: {reason}"
-    assert refusal(Held(), make_book(after)) == "", "nothing is held"
+    assert refusal(Outstanding(), make_book(after)) == "", "nothing is held"
 
 
 @pytest.mark.parametrize(
@@ -63,11 +63,11 @@ def test_refuses_to_remove_or_redefine_an_instrument_in_use(held: Held, after: l
     [{"lot_size": "0.0005"}, {"tick_size": "5"}, {"closing": True}, {"shortable": False}, {"min_notional": "9"}],
 )
 def test_allows_changes_that_leave_positions_and_orders_valid(fields: dict[str, Any]) -> None:
-    assert refusal(Held(Decimal("0.015"), 2), make_book(instruments(**fields))) == ""
+    assert refusal(Outstanding(Decimal("0.015"), 2), make_book(instruments(**fields))) == ""
 
 
 def test_allows_a_coarser_lot_size_that_divides_the_position() -> None:
-    assert refusal(Held(Decimal("0.02")), make_book(instruments(lot_size="0.01"))) == ""
+    assert refusal(Outstanding(Decimal("0.02")), make_book(instruments(lot_size="0.01"))) == ""
 
 
 def test_refuses_to_pay_out_more_than_the_free_cash() -> None:
@@ -90,8 +90,8 @@ def test_refuses_to_change_the_books_currency_or_name() -> None:
 
 
 def test_refuses_to_retire_a_book_with_open_positions_or_orders() -> None:
-    assert retirement_refusal("book", {BTC: Held()}) == ""
-    assert retirement_refusal("book", {BTC: Held(), ETH: Held(Decimal(2), 1)}) == (
+    assert retirement_refusal("book", {BTC: Outstanding()}) == ""
+    assert retirement_refusal("book", {BTC: Outstanding(), ETH: Outstanding(Decimal(2), 1)}) == (
         f"{ETH}: the book has a position of 2 and 1 working order; `quorum control kill book` closes everything"
     )
 

@@ -24,7 +24,7 @@ from quorum.agents.common.bars import FROM_BARS, FROM_TRADES
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import drawdown, volatility
 from quorum.agents.common.indicators import rsi as rsi_of
-from quorum.agents.common.records import Closed, Row, row_of
+from quorum.agents.common.records import Features, Indicators, row_of
 from quorum.agents.common.snapshot import Reindex, pack
 from quorum.agents.desk import Desk
 from quorum.agents.market.agent import MAX_TEXTS
@@ -68,12 +68,12 @@ def row_after(*events: Event) -> Floats:
     return np.asarray(desk.market.state.rows[0])
 
 
-def closed(row: Floats) -> Closed:
+def closed(row: Floats) -> Indicators:
     """Return the part of a row that depends on closed bars."""
     return row_of(row[np.newaxis], 0).closed
 
 
-def rsi(c: Closed) -> float:
+def rsi(c: Indicators) -> float:
     return rsi_of(c.gain, c.loss)
 
 
@@ -355,7 +355,7 @@ def test_a_stock_without_a_quote_currency_is_matched_by_its_symbol() -> None:
 
 
 def test_feature_columns_match_the_field_order_of_their_records() -> None:
-    flat, other = [*Row._fields[:2], *Closed._fields, "forming"], {"closes": f.CLOSED, "move": f.RETURN}
+    flat, other = [*Features._fields[:2], *Indicators._fields, "forming"], {"closes": f.CLOSED, "move": f.RETURN}
     assert [other[name] if name in other else getattr(f, name.upper()) for name in flat] == list(range(f.FORMING + 1))
 
 

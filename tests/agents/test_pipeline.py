@@ -149,7 +149,7 @@ def by_span(script: Script, random: Random, states: list[bytes]) -> Steps:
             stop = run.witness.scan(frame, lo, hi)
             assert lo <= stop <= hi
             if start + stop < run.next_turn():
-                assert run.desk.snapshot() == states[start + stop], "a quiet row leaves what speaking to it leaves"
+                assert run.desk.snapshot() == states[start + stop], "skipping a row equals dispatching it"
             assert run.witness.scan(frame, stop, stop) == stop
             if stop < hi:
                 awaited = run.desk.strategy.wake.tolist()

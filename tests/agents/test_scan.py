@@ -16,7 +16,7 @@ from quorum.agents.common.records import PRICE
 from quorum.agents.common.snapshot import NEVER, pack
 from quorum.agents.desk import Desk
 from quorum.agents.scan.layout import UNBOUNDED, Watch
-from quorum.agents.scan.rows import MAX_NOTES
+from quorum.agents.scan.rows import MAX_MARK_TICKS
 from quorum.agents.scan.touch import first_touch
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -68,7 +68,7 @@ class Host:
 
     def record_marks(self, lo: int, stop: int) -> None:
         """Journal the marks noted by a scan of rows [lo, stop)."""
-        marks = self.desk.notes
+        marks = self.desk.mark_ticks
         if marks.rows:
             span = self.desk.mark([self.seq + row - lo + i for i, row in enumerate(marks.rows, 1)])
             assert list(span.equities()) == [mark.equity for _, mark in span.events()]
@@ -97,9 +97,9 @@ def run_with_scans(book: Book, frame: Frame, random: Random) -> Host:
             continue
         hi = min(n, lo + random.choice([1, 5, 50, 1000]))
         until = desk.dispatch_due + 1 if desk.dispatch_due < NEVER else NEVER
-        stop = desk.scan_and_note(frame, lo, hi, until, no_venue(book))
+        stop = desk.scan_with_marks(frame, lo, hi, until, no_venue(book))
         host.record_marks(lo, stop)
-        if stop < hi and times[stop] < until and len(desk.notes.rows) < MAX_NOTES:
+        if stop < hi and times[stop] < until and len(desk.mark_ticks.rows) < MAX_MARK_TICKS:
             host.apply_row(stop)
             stop += 1
         lo = stop
@@ -157,7 +157,7 @@ def test_marks_beyond_the_limit_of_one_scan_are_noted_by_the_next() -> None:
     instruments = tuple(instrument.id for instrument in book.instruments)
     frame = frame_of([bar(1, 100.0), bar(2, 101.0), bar(2 + 10 * 1440, 102.0)], instruments)
     one, other = run_tick_by_tick(book, frame), run_with_scans(book, frame, Random(1))
-    assert len(one.journal) > 2 * 10 * 1440 > 8 * MAX_NOTES
+    assert len(one.journal) > 2 * 10 * 1440 > 8 * MAX_MARK_TICKS
     assert one.journal == other.journal
 
 
@@ -186,7 +186,7 @@ def test_a_scan_stops_at_the_venues_first_touch_or_the_time_limit(data: st.DataO
     desk, rows = Desk(book), Desk(book)
     columns = frame.kind, frame.instrument, frame.occurred_at, frame.values
     touched = first_touch(*columns, *watch, lo, len(frame))
-    stop = desk.scan_and_note(frame, lo, len(frame), until, watch)
+    stop = desk.scan_with_marks(frame, lo, len(frame), until, watch)
     assert stop == min(touched, max(lo, int(np.searchsorted(frame.observed_at, until))))
     for row in range(lo, stop):
         assert rows.apply_row(frame, row, row) == []

@@ -105,7 +105,7 @@ def test_a_limit_exit_rests_while_there_is_no_stop_and_makes_way_for_an_exit(kin
 
 
 @every_kind
-def test_standing_orders_delay_no_entry_no_exit_and_no_kill(kind: str) -> None:
+def test_resting_orders_delay_no_entry_no_exit_and_no_kill(kind: str) -> None:
     case = Case(kind).long()
     case.exit("limit", limit_price=D(120))
     stop_entry(case, "up")

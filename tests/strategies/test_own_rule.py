@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from quorum.agents.common.changes import Held, change_refusal, differences
+from quorum.agents.common.changes import Outstanding, change_refusal, differences
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.series.evaluate import Runtime
@@ -128,7 +128,7 @@ def test_a_signal_too_small_to_trade_does_not_delay_a_larger_one(closes: list[fl
 
 
 def test_instruments_keep_their_places_while_a_rule_that_reads_them_has_positions() -> None:
-    code, held = rule_file("return LONG if bar.instrument == 0 else SHORT"), {BTC: Held(Decimal(1))}
+    code, held = rule_file("return LONG if bar.instrument == 0 else SHORT"), {BTC: Outstanding(Decimal(1))}
     before, swapped, longer = (rule_book(code, ids) for ids in ([BTC, ETH], [ETH, BTC], [BTC, ETH, "SOL/USD@x"]))
     assert [path for path, _, _ in differences(before, swapped)] == ["order of instruments"]
     assert "could reverse open positions" in change_refusal(before, swapped, held, Decimal(0))

@@ -155,8 +155,8 @@ def test_a_series_warms_up_a_replay_and_a_live_book_and_is_audited(tmp_path: Pat
     desk = Desk(build_book(read_settings(path), path), Runtime(load))
     for event in histories(tmp_path / "archive", desk.book, 1_710_300_000 * NS_PER_S, "me"):
         desk.apply(event)
-    assert (ahead := desk.strategy.ahead)
-    assert ahead.graph.known(ahead.rewind()[1])["x"][0, 0] == 9
+    assert (runner := desk.strategy.runner)
+    assert runner.graph.known(runner.rewind()[1])["x"][0, 0] == 9
     prepared(tmp_path, text.replace(",3", ",4"), 'x=sma(3, of=series("x"))')
     assert quorum(*audit).code != 0
 

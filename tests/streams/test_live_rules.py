@@ -114,9 +114,9 @@ def test_history_warms_a_rule_like_the_market_does_but_causes_no_trade(tmp_path:
     assert [event.observed_at > now for event in wanted] == [True, True]
     feed(host, replace(given[-1], id="again"))
     assert host.running.desk is not None
-    assert host.running.desk.strategy.ahead is not None
-    assert watching.strategy.ahead is not None
-    assert host.running.desk.strategy.ahead.rewind()[0].tolist() == watching.strategy.ahead.rewind()[0].tolist()
+    assert host.running.desk.strategy.runner is not None
+    assert watching.strategy.runner is not None
+    assert host.running.desk.strategy.runner.rewind()[0].tolist() == watching.strategy.runner.rewind()[0].tolist()
 
     other = BookHost("book", book_with("sma(3).every('15m').of('BTC') - sma(7)", **settings))
     assert "for other settings" in only(AlertRaised, feed(other, *given)).text

@@ -45,12 +45,12 @@ class Breaches(NamedTuple):
 def remember(rings: Floats, k: int, slot: int, high: float, low: float) -> None:
     """Add a high and a low to a slot of the `k`-th ring, unless the ring has moved past it."""
     j = 3 * (slot % (PARTS + 1))
-    held, highest, lowest = rings[k, j], rings[k, j + 1], rings[k, j + 2]
-    if held < slot:
-        held, highest, lowest = slot, high, low
-    elif held == slot:
+    stored, highest, lowest = rings[k, j], rings[k, j + 1], rings[k, j + 2]
+    if stored < slot:
+        stored, highest, lowest = slot, high, low
+    elif stored == slot:
         highest, lowest = max(highest, high), min(lowest, low)
-    rings[k, j], rings[k, j + 1], rings[k, j + 2] = held, highest, lowest
+    rings[k, j], rings[k, j + 1], rings[k, j + 2] = stored, highest, lowest
 
 
 @in_place
@@ -104,7 +104,7 @@ def measure(
     hi: int,
     windows: Windows,
     slot_ns: int,
-    held: tuple[Floats, float, Floats],
+    account: tuple[Floats, float, Floats],
     found: Breaches,
 ) -> int:
     """Apply rows up to and including the first that trips a breaker. Return its index, or `hi` if none does.
@@ -114,7 +114,7 @@ def measure(
     """
     kind, instrument, _, occurred_at, observed_at, values = frame
     moves, prices, seen, equities, last = windows
-    exposures, cash, foreign = held
+    exposures, cash, foreign = account
     max_move, max_spread, max_loss = found.limits[MOVE], found.limits[SPREAD], found.limits[LOSS]
     bounds = found.bounds
     bounds.fill(inf)

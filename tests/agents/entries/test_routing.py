@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import change_refusal
-from quorum.agents.running import held_by
+from quorum.agents.running import outstanding_in
 from quorum.reports.explain.describe import describe
 from quorum.schemas.base import Event
 from quorum.schemas.book.execution import ExecutionSettings
@@ -88,7 +88,7 @@ def test_a_routed_position_keeps_its_signal_and_is_killed_once() -> None:
     fill_all(scene, bars(scene, RISING))
     book = scene.desk.book
     assert "routing" in change_refusal(
-        book, replace(book, execution=ExecutionSettings()), held_by(scene.desk), book.cash
+        book, replace(book, execution=ExecutionSettings()), outstanding_in(scene.desk), book.cash
     )
     assert only(OrderRequested, scene.send(kill(5))).instrument == B
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.running import continued, held_by
+from quorum.agents.running import continued, outstanding_in
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
 from quorum.schemas.book.execution import ExecutionSettings
@@ -158,7 +158,7 @@ def test_a_fill_that_trips_a_breaker_is_not_followed_by_the_slice_that_was_due()
 def test_new_settings_end_a_schedule_even_if_they_have_no_style() -> None:
     scene, orders = started("post_only")
     scene.send(rejected(orders["entry"]), canceled(orders["stop"]), canceled(orders["target"]))
-    assert held_by(scene.desk)[BTC].orders == 1
+    assert outstanding_in(scene.desk)[BTC].orders == 1
     book = replace(scene.desk.book, execution=ExecutionSettings(), instruments=scene.desk.book.instruments[::-1])
     desk = continued(scene.desk, book, NO_CODE)
     changed = make_input(BookChanged, 2, "book", settings="")

@@ -41,8 +41,8 @@ def test_a_minority_causes_no_trade_that_nobody_else_wants(held: Weights, answer
     agree = data.draw(st.integers(len(answers) // 2 + 1, len(answers)))
     honest, result = [held, *answers[agree - 1 :]], agreed(held, answers, agree)
     for key, weight in result.items():
-        wishes = [each.get(key, 0.0) for each in honest]
-        assert min(wishes) - ROUNDING <= weight <= max(wishes) + ROUNDING
+        wanted = [each.get(key, 0.0) for each in honest]
+        assert min(wanted) - ROUNDING <= weight <= max(wanted) + ROUNDING
     assert gross(result) <= max(map(gross, honest)) + ROUNDING
     assert agreed(held, answers[::-1], agree) == result
 
@@ -88,7 +88,7 @@ def voted(scene: Scene, minute: int, *answers: Weights | None) -> list[Event]:
     return events + scene.send(clock(minute + 0.5))
 
 
-def test_the_median_is_traded_and_each_order_names_the_wishes() -> None:
+def test_the_median_is_traded_and_each_order_names_the_answers() -> None:
     events = voted(scene_of(), 1, {ETH: 1.0}, {BTC: 0.2, ETH: 0.1}, {BTC: 0.3, ETH: 0.15})
     assert orders(events) == ["buy 200 BTC", "buy 150 ETH"]
     assert all_of(TradeProposed, events)[0].reason == "the vote rebalances to 20 % of equity (a 0 %, b 20 %, c 30 %)"

@@ -147,7 +147,7 @@ def test_a_future_that_is_still_held_settles_at_its_last_price() -> None:
 
 
 @pytest.mark.parametrize("seed", range(10))
-def test_skipping_quiet_rows_misses_no_liquidation_of_positions_that_share_their_margin(seed: int) -> None:
+def test_skipping_rows_misses_no_liquidation_of_positions_that_share_their_margin(seed: int) -> None:
     random, names, prices = Random(seed), (COIN, "B/USD@sim"), [100.0, 100.0]
     book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
     rows, broke_at = [trade(1, 100), trade(2, 100)._replace(instrument=1)], []

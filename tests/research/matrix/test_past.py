@@ -41,13 +41,13 @@ def test_indicators_continue_from_the_rows_before_the_start(tmp_path: Path, code
     for start in (DAY, START):
         desk, predictor = Desk(book, REPLAY), predictor_of(book)
         assert Past(root, book, start).warm(desk, predictor) == (start == START)
-        assert desk.strategy.ahead is None or np.isnan(desk.strategy.ahead.rewind()[0][0, -len(Wanted._fields)])
+        assert desk.strategy.runner is None or np.isnan(desk.strategy.runner.rewind()[0][0, -len(Wanted._fields)])
         [frame] = open_archive(root, book, start).frames()
         list(desk.apply_frame(frame, 1))
         own = (
             predictor.features.advance(frame)[-1, -1]
             if predictor
-            else desk.strategy.ahead and desk.strategy.ahead.rewind()
+            else desk.strategy.runner and desk.strategy.runner.rewind()
         )
         states.append((desk.market.state.rows, own))
     np.testing.assert_equal(states[0], states[1])

@@ -39,7 +39,7 @@ class Answer(NamedTuple):
     shown: list[float]
 
 
-class Ahead:
+class RuleRunner:
     """A rule's state as of the desk's row, and its results for the rows that follow."""
 
     def __init__(self, graph: Graph, evaluate: Evaluate, view: View) -> None:
@@ -94,16 +94,16 @@ class Ahead:
         """Replace what the rule has last answered for an instrument."""
         self.rewind()[0][k, self.graph.offsets[-2] :] = last
 
-    def show(self, k: int, held: Position) -> None:
+    def show(self, k: int, position: Position) -> None:
         """Let a rule that reads its position see this one, from the desk's row on."""
         start, shares = self.graph.offsets[self.graph.position or 0], self._shares.get(k, 1.0)
-        columns, booked = slice(start, start + len(held)), Position._fields.index("minutes")
-        held = held._replace(quantity=held.quantity / shares, entry=held.entry * shares)
-        if held[:booked] != tuple(self._before[0][k, columns].tolist())[:booked]:
+        columns, booked = slice(start, start + len(position)), Position._fields.index("minutes")
+        position = position._replace(quantity=position.quantity / shares, entry=position.entry * shares)
+        if position[:booked] != tuple(self._before[0][k, columns].tolist())[:booked]:
             values = self.rewind()[0]
             before = Position(*values[k, columns].tolist())
-            peak, bars = (before.peak, before.bars) if before.side == held.side else (held.entry, 0.0)
-            values[k, columns] = held._replace(peak=peak, bars=bars)
+            peak, bars = (before.peak, before.bars) if before.side == position.side else (position.entry, 0.0)
+            values[k, columns] = position._replace(peak=peak, bars=bars)
 
     def next_row(self, frame: Frame, lo: int) -> int:
         """Return the first row from `lo` on at which the rule has a new answer, fails, or was not evaluated."""

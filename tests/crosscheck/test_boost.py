@@ -25,7 +25,7 @@ def examples(signal: float) -> Examples:
     level = random.normal(size=ROWS + HORIZON).cumsum()
     hint, at = random.normal(size=ROWS), np.arange(0, 60 * ROWS, 60, dtype=np.float64)
     returns = level[HORIZON:] - level[:-HORIZON] + signal * hint
-    return Examples(("hint", "time"), np.column_stack([hint, at]), at, at + HORIZON * 60, returns, HORIZON)
+    return Examples(("hint", "time"), np.column_stack([hint, at]), at, at + HORIZON * 60, returns, HORIZON, {})
 
 
 def accuracy(data: Examples) -> Metric:

@@ -43,7 +43,7 @@ def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:
 
 def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:
     """Write the rule, its models and their card, replacing earlier ones and their backtest."""
-    cost_bps = max(round_trip_bps(book, each.id) for each in book.instruments)
+    cost_bps = max(round_trip_bps(book, book.instruments[k], price) for k, price in examples.first_prices.items())
     models = [{"since": each.since, "trees": each.trees} for each in periods]
     accuracy, always_up = hit_rates(examples, periods[:-1])
     with NewFolder(out, (RULE, MODELS, CARD, "run")) as new:

@@ -48,6 +48,8 @@ class Examples(NamedTuple):
     known_at: Floats
     return_bps: Floats
     horizon_bars: int
+    first_prices: dict[int, float]
+    """By instrument: the price at which a fee per unit is valued. A later one would look ahead."""
 
     @property
     def sha256(self) -> str:
@@ -68,13 +70,14 @@ class Period(NamedTuple):
 def examples_of(features: FeatureRows, frames: Iterable[Frame], horizon_bars: int) -> Examples:
     """Return each bar's features with the return of its instrument over the next bars."""
     rows = np.concatenate([complete(features.advance(frame)) for frame in frames])
-    later = np.full(len(rows), -1)
+    later, prices = np.full(len(rows), -1), {}
     for instrument in np.unique(rows[:, b.INSTRUMENT]):
         own = np.flatnonzero(rows[:, b.INSTRUMENT] == instrument)
         later[own[:-horizon_bars]] = own[horizon_bars:]
+        prices[int(instrument)] = float(rows[own[0], b.CLOSE])
     now, then = rows[later >= 0], rows[later[later >= 0]]
     return_bps = 1e4 * (then[:, b.CLOSE] / now[:, b.CLOSE] - 1.0)
-    return Examples(features.names, now[:, FEATURES], now[:, b.TIME], then[:, b.TIME], return_bps, horizon_bars)
+    return Examples(features.names, now[:, FEATURES], now[:, b.TIME], then[:, b.TIME], return_bps, horizon_bars, prices)
 
 
 def walk_forward(examples: Examples, folds: int, seed: int) -> Iterator[Period]:

@@ -11,7 +11,7 @@ from quorum.connectors.models.mask import as_shown
 from quorum.connectors.models.own.short import VOTES, short_prompt, shown
 from quorum.research.learning.data.examples import Example, Kind
 from quorum.schemas.base import Event
-from quorum.schemas.book.book import Book
+from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved, TradeProposed, TradeRejected
 from quorum.schemas.events.verdicts import (
@@ -45,7 +45,6 @@ def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Exam
     book = _book_of(run)
     questions = {each.question: each.requests()[0] for each in run.events("verdict-requests", QuestionAsked)}
     for instrument in book.instruments:
-        cost_pct = round_trip_bps(book, instrument.id) / 100
         asked = [request for request in questions.values() if request.instrument == instrument.id]
         times = [request.observed_at for request in asked]
         for request in asked:
@@ -59,6 +58,7 @@ def outcome_examples(run: RunDir, source: str, horizon_ns: int) -> Iterator[Exam
                 yield None
                 continue
             return_pct = 100 * (after.close / before.close - 1)
+            cost_pct = round_trip_bps(book, instrument, before.close) / 100
             action: Action = "HOLD" if abs(return_pct) <= cost_pct else "BUY" if return_pct > 0 else "SELL"
             example = _example("outcome", request, action, source, (before.cites, after.cites), times[later])
             yield replace(example, return_pct=return_pct, cost_pct=cost_pct)
@@ -102,10 +102,10 @@ def _example(
     )
 
 
-def round_trip_bps(book: Book, instrument: str) -> float:
-    """Return the fees and slippage of entering and leaving a position with market orders."""
-    venue = book.venue.at(instrument)
-    return 2 * (venue.taker_bps + book.venue.slippage_bps) + venue.spread_bps + venue.buy_tax_bps + venue.sell_tax_bps
+def round_trip_bps(book: Book, instrument: Instrument, price: float) -> float:
+    """Return the costs and slippage of entering and leaving at a price with market orders, except for `min_fee`."""
+    costs = book.venue.at(instrument.id)
+    return costs.in_bps(instrument, price, 1) + costs.in_bps(instrument, price, -1) + 2 * book.venue.slippage_bps
 
 
 def explanation_examples(run: RunDir, source: str) -> Iterator[Example]:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import json
+from decimal import Decimal
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.connectors.models.own.short import short_prompt, shown
 from quorum.research.learning.data.examples import SPLITS, Example, read_manifest, read_split, sample
@@ -133,3 +135,11 @@ def test_mistakes_get_one_sentence_and_write_nothing(
     Path("l.jsonl").write_text("\n".join(json.dumps({"text": "Up", "label": each}) for each in ("bullish", "great")))
     assert reason in refusal(*args, "--out", "out")
     assert not Path("out").exists()
+
+
+def test_a_move_must_also_pay_for_a_fee_per_share(monkeypatch: pytest.MonkeyPatch) -> None:
+    book = RUN.book()
+    monkeypatch.setattr(RUN, "book", lambda: replace(book, venue=replace(book.venue, fee_per_share=Decimal(30))))
+    first = next(filter(None, outcome_examples(RUN, "s", HORIZON_NS)))
+    (price,) = (part.close for part in REQUESTS[first.events[0]].prompt if isinstance(part, PricePart))
+    assert first.cost_pct == pytest.approx(0.22 + 100 * 60 / price)

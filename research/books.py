@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import read_settings
@@ -16,6 +17,8 @@ from quorum.storage.book.universe import with_archive
 
 Location = str | PathLike[str]
 BookLike = Location | Mapping[str, Any]
+VOTING = ("analysts", "consensus", "rollout", "models", "budget")
+"""Sections of a book that are about votes."""
 IN_PYTHON = Path("book")
 """Stands for the file of a book that is a dict: errors name it, and its folder is the working directory."""
 
@@ -44,6 +47,16 @@ def changed_settings(
     sections = {name: value for name, value in changes.items() if "." not in name}
     paths = {name: value for name, value in changes.items() if "." in name}
     return with_archive(with_values(_merged(data, plain(sections)), plain(paths)), archive), path
+
+
+def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:
+    """Return a book's settings with this rule, without its voters and without the parameters of its own rule."""
+    kept = {name: each for name, each in settings.items() if name not in VOTING}
+    strategy = kept.get("strategy", {})
+    if not isinstance(strategy, dict):  # refused when the book is built
+        return kept
+    own = {name: each for name, each in strategy.items() if name != "with"}
+    return kept | {"strategy": own | {"mode": "advisory", "rule": rule}}
 
 
 def _with_rule(strategy: object, rule: object, folder: Path) -> object:

@@ -324,8 +324,9 @@ def boost(
     from quorum.connectors.files.code import read_code
     from quorum.console import Bar
     from quorum.replay.settings import Settings
+    from quorum.research.books import without_votes
     from quorum.research.learning.boost import train
-    from quorum.research.learning.boost.folder import RULE, save, untrained_rule, without_votes
+    from quorum.research.learning.boost.folder import RULE, save, untrained_rule
     from quorum.schemas.base import NS_PER_S
     from quorum.storage.archive.sources import open_archive
     from quorum.storage.book.files import archive_of, build_book, read_settings

@@ -12,11 +12,10 @@ from gymnasium.error import InvalidAction, ResetNeeded
 from gymnasium.vector import SyncVectorEnv
 
 from quorum.research.backtest import sources_of
-from quorum.research.books import BookLike, Location, changed_settings
+from quorum.research.books import BookLike, Location, changed_settings, without_votes
 from quorum.research.gym.episode import POLICY, Episode, Info, Market, Observation, Step, observation_space
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.parse import with_values
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import build_book
 from quorum.strategies.model.predictor import LATENCY_NS
@@ -72,9 +71,6 @@ class TradingEnv(Env[Observation, Any]):
         return self._episode.step(self.task.position(action))
 
 
-_OF_VOTES = ("models", "analysts", "consensus", "budget")
-
-
 def make(**arguments: Any) -> TradingEnv:
     """Return one environment. The arguments are those of `task_of`."""
     return TradingEnv(task_of(**arguments))
@@ -110,9 +106,8 @@ def task_of(
         raise TypeError("the environment draws nothing; leave render_mode out")
     if decision_ms < 0:
         raise BookError(f"decision_ms cannot be {decision_ms}; use 0 or more")
-    data, path = changed_settings(book, "none", None, changes)
-    policy: dict[str, object] = {"strategy.rule": POLICY, "strategy.mode": "advisory"}
-    built = build_book(with_values({name: data[name] for name in data if name not in _OF_VOTES}, policy), path)
+    data, path = changed_settings(book, None, None, changes, archive)
+    built = build_book(without_votes(data, POLICY), path)
     market = Market(built, sources_of(built, path, archive, start, end, None, None))
     if episode_steps is not None and not 1 <= episode_steps <= market.steps:
         raise BookError(f"episode_steps cannot be {episode_steps}; this period allows 1 to {market.steps:,}")

@@ -16,6 +16,7 @@ import numpy as np
 from gymnasium import spaces
 from msgspec.structs import replace
 
+from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.periods import bar_periods
 from quorum.agents.desk import Desk
@@ -68,7 +69,8 @@ class Market:
         source, bar_s = open_archive(sources.archive, book, sources.start_ns, sources.end_ns), book.features.bar_s
         self._frame = frame = Frame.joined(source.frames(), source.instruments)
         self._inputs = list(archived_inputs(source))
-        bars = b.from_events(frame.columns, 0, len(frame), np.zeros((1, b.FORMING_WIDTH)), bar_s, bar_periods(book))
+        unsplit = without_splits(frame, splits_among(self._inputs))  # as rules and models see prices
+        bars = b.from_events(unsplit.columns, 0, len(frame), np.zeros((1, b.FORMING_WIDTH)), bar_s, bar_periods(book))
         self._candles = bars[:, : b.VOLUME + 1].copy()
         self._rows = np.append(0, bars[:, b.ROW].astype(np.int64) + 1)
         """Number of rows that it takes to close so many candles."""

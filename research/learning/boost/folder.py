@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import numpy as np
@@ -21,8 +20,6 @@ from quorum.schemas.errors import BookError
 from quorum.storage.newfolder import NewFolder
 
 RULE, MODELS = "boost.py", "boost.json"
-VOTING = ("analysts", "consensus", "rollout", "models", "budget")
-"""Sections of a book that are about votes."""
 
 
 def untrained_rule(out: Path) -> Code:
@@ -31,14 +28,6 @@ def untrained_rule(out: Path) -> Code:
     if MODELS not in code.source:
         raise BookError(f"{out / RULE}: does not load {MODELS}; restore its @model line, or choose another --out")
     return msgspec.structs.replace(code, files=())
-
-
-def without_votes(settings: dict[str, Any], rule: Code) -> dict[str, Any]:
-    """Return a book's settings with this rule, without its voters and without the parameters of its own rule."""
-    kept = {name: each for name, each in settings.items() if name not in VOTING}
-    strategy = kept.get("strategy")
-    own = {name: each for name, each in strategy.items() if name != "with"} if isinstance(strategy, dict) else {}
-    return kept | {"strategy": own | {"mode": "advisory", "rule": rule}}
 
 
 def save(out: Path, source: str, book: Book, examples: Examples, periods: Sequence[Period], seed: int) -> None:

@@ -21,6 +21,7 @@ from quorum.replay.synthetic import Scenario, write_archive
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.errors import QuorumError
 from tests.cli import commands
+from tests.replay.test_actions import STOCK, actions, bars
 
 pytestmark = pytest.mark.filterwarnings("ignore::quorum.CaveatWarning")
 DISCRETE, CONTINUOUS = "quorum/Trading-v0", "quorum/TradingContinuous-v0"
@@ -221,3 +222,24 @@ def test_the_example_reports_on_held_out_days(
     monkeypatch.setattr("sys.argv", "policy.py --rounds 1 --bar-s 60 --split 2024-01-01T02:00".split())
     train_example()
     assert "no evidence of an edge" in capsys.readouterr().out
+
+
+def test_the_policy_replaces_the_candidates_of_a_rollout_too() -> None:
+    voters: dict[str, Any] = {
+        "models": {"old": {"kind": "trend"}, "new": {"kind": "vader"}},
+        "analysts": {"models": ["old"]},
+    }
+    env = make(**voters, rollout={"candidates": [{"model": "new", "replaces": "old"}]})
+    assert data_equivalence(env.reset(seed=0), make().reset(seed=0))
+
+
+def test_a_pattern_matches_the_archive_that_is_passed() -> None:
+    book = BOOK | {"archive": "elsewhere", "instruments": [BTC | {"id": "BTC/*@synthetic"}]}
+    assert data_equivalence(make(book=book, archive=BOOK["archive"]).reset(seed=0), make().reset(seed=0))
+
+
+def test_a_split_does_not_look_like_a_crash(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 105 + [25] * 5)
+    actions(tmp_path, (105, "ACME,split,4"))
+    env = make(archive=tmp_path / "archive", instruments=[{"id": STOCK}], features={"bar_s": 86_400}, end=None)
+    assert {close for seen, *_ in play(env, lambda _: FLAT) for close in seen["candles"][:, 3]} == {100}

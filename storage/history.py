@@ -30,8 +30,6 @@ MAX_CANDLES = 4_000
 """Most bars that fit into a record with all their fields."""
 TOOL_PERIOD = 200
 """Longest average that a voter with tools is expected to ask for."""
-Bars = dict[int, list[float]]
-"""Open, high, low, close, volume and opening time in s, by bar number."""
 
 
 class History:
@@ -62,13 +60,13 @@ class History:
 
     def events(
         self,
-        found: Sequence[Bars],
+        found: Sequence[Floats],
         frames: Callable[[], Iterable[Frame]],
         now: int,
         operator: str,
         actions: Sequence[ActionTaken] = (),
     ) -> list[HistoryGiven]:
-        """Return one event per instrument that has bars. `found` are the bars in `frames`.
+        """Return one event per instrument that has bars. `found` are the `bar_tables` of `frames`.
 
         Raises ValueError if an indicator fails on them.
         """
@@ -77,18 +75,18 @@ class History:
         names = [*dict.fromkeys([*names, *(published if book.has_tools else ())])][:MAX_ITEMS]
         events = [
             HistoryGiven(
-                id=f"{book.name}/history/{instrument.id}/{max(bars)}",
+                id=f"{book.name}/history/{instrument.id}/{int(bars[-1, 0])}",
                 key=book.name,
                 occurred_at=now,
                 observed_at=now,
                 operator=operator,
                 instrument=instrument.id,
                 interval_ns=book.features.bar_s * NS_PER_S,
-                bars=tuple(self._bar(bar) for _, bar in sorted(bars.items())[-self._sent :]),
+                bars=tuple(map(self._bar, bars[-self._sent :, 1:].tolist())),
                 readings=tuple(filter(None, (reading_in(published, name, k, instrument.id, now) for name in names))),
             )
             for k, (instrument, bars) in enumerate(zip(book.instruments, found, strict=True))
-            if bars
+            if len(bars)
         ]
         if self.graph and events:
             series = learned(self.graph, [instrument.id for instrument in book.instruments], frames(), actions)
@@ -110,13 +108,11 @@ def end_of(history: HistoryGiven) -> int:
     return (int(number) + 1) * history.interval_ns
 
 
-def bars_in(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Bars]:
-    """Return each instrument's closed bars, as a book that ran on this data would have built them."""
-    return [{int(n): bar for n, *bar in own.tolist()} for own in bar_tables(frames, book, bar_s)]
-
-
 def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
-    """Return the same as float64[bars, 7], with the number first, in order of time."""
+    """Return each instrument's closed bars in order of time, as a book that ran on this data would have built them.
+
+    The columns are number, open, high, low, close, volume and opening time in s.
+    """
     count, periods, rows = len(book.instruments), periods_of(calendars(book), bar_s), 0
     forming, parts = np.zeros((count, b.FORMING_WIDTH)), [np.empty((0, 8))]
     for frame in frames:

@@ -11,7 +11,7 @@ from quorum.storage.archive.files import Place
 from quorum.storage.archive.listing import ALWAYS
 from quorum.storage.archive.locate import find_files
 from quorum.storage.archive.sources import Archive, open_archive
-from quorum.storage.history import History, bars_in
+from quorum.storage.history import History, bar_tables
 
 CLOSED_NS = 4 * NS_PER_DAY
 """Longest time for which a market that is not always open may be closed."""
@@ -41,7 +41,7 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
     while True:
         since = max(1, last - length)
         source = open_archive(archive, book, since, now, named_at=now)
-        found = bars_in(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
+        found = bar_tables(source.unsplit_frames(in_latest_shares=True), book, book.features.bar_s)
         if length >= last - first or all(len(bars) >= history.wanted for bars in found):
             break
         length *= 2

@@ -142,8 +142,8 @@ class Archive:
         self._first_files: Iterator[SourceFile] = iter(())
         """Kept, so that they are still fetched while the replay gets ready. It begins with the same files."""
 
-    def frames(self, batch_rows: int = READ_ROWS, skip_rows: int = 0) -> Iterator[Frame]:
-        """Yield the market rows in the total order, in frames of at most `batch_rows`, after skipping `skip_rows` rows.
+    def frames(self, batch_rows: int = READ_ROWS) -> Iterator[Frame]:
+        """Yield the market rows in the total order, in frames of at most `batch_rows`.
 
         The sequence of rows does not depend on `batch_rows`. Raises ArchiveError at an invalid row.
         """
@@ -160,9 +160,7 @@ class Archive:
                     jit.expect(len(merged) + read * self._ahead_of(int(merged.observed_at[-1])))
                 rows = merged if self._places is None else merged.of(self._places[merged.instrument])
                 self.dropped, self.contradicting = dedup.dropped - dedup.contradicting, dedup.contradicting
-                passed = min(skip_rows, len(rows))
-                skip_rows -= passed
-                for lo in range(passed, len(rows), batch_rows):
+                for lo in range(0, len(rows), batch_rows):
                     part = rows.at(slice(lo, lo + batch_rows))
                     yield Frame(self.instruments, *Columns(*part.columns), series=self._series, depth=part.depth)
 

@@ -17,7 +17,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import FeedError
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import BarClosed
-from quorum.storage.history import History, bars_in, end_of
+from quorum.storage.history import History, bar_tables, end_of
 
 MAX_FETCHED_BARS = 100_000
 """Most bars that are fetched of one instrument. A rule that needs more goes on warming up on live bars."""
@@ -43,7 +43,7 @@ def venue_histories(book: Book, feeds: Mapping[str, Kind], now: int, operator: s
     history, instruments = History(book), tuple(instrument.id for instrument in book.instruments)
     bars = _fetch(book, feeds, now, min(history.wanted, MAX_FETCHED_BARS))
     frames = [Frame.of_events(sorted(bars, key=attrgetter("occurred_at")), instruments)]
-    found = bars_in(frames, book, book.features.bar_s)
+    found = bar_tables(frames, book, book.features.bar_s)
     try:
         return history.events(found, lambda: frames, now, operator)
     except ValueError as error:

@@ -82,9 +82,9 @@ def book(*instruments: str, texts: tuple[str, ...] = ()) -> Book:
     )
 
 
-def sequence(source: Archive, batch_rows: int = READ_ROWS, skip_rows: int = 0) -> list[Row]:
+def sequence(source: Archive, batch_rows: int = READ_ROWS) -> list[Row]:
     """Return all rows of all frames as tuples."""
-    return [row for frame in source.frames(batch_rows, skip_rows) for row in as_tuples(frame)]
+    return [row for frame in source.frames(batch_rows) for row in as_tuples(frame)]
 
 
 def as_tuples(frame: Frame) -> list[Row]:

@@ -72,11 +72,10 @@ def expected(rows: list[tuple[str, int, Row]]) -> list[Row]:
 
 @pytest.mark.slow
 @settings(max_examples=sized(25, nightly=100))
-@given(rows=markets(), batch_rows=st.integers(1, 50), skip=st.integers(0, 45))
+@given(rows=markets(), batch_rows=st.integers(1, 50))
 def test_row_order_does_not_depend_on_sources_or_batches(
     rows: list[tuple[str, int, Row]],
     batch_rows: int,
-    skip: int,
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     root = tmp_path_factory.mktemp("archive")
@@ -86,7 +85,6 @@ def test_row_order_does_not_depend_on_sources_or_batches(
     all_rows = sequence(source)
     assert all_rows == expected(rows)
     assert sequence(source, batch_rows) == all_rows
-    assert sequence(source, batch_rows, skip) == all_rows[skip:]
     assert source.dropped == 0
 
 

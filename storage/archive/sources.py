@@ -206,8 +206,9 @@ class Archive:
 
     @cached_property
     def span(self) -> tuple[int, int]:
-        """First and last `observed_at` of the market rows, used to measure progress."""
-        files = self._market_files()
+        """First and last `observed_at` of the market rows, used to measure progress. Raises ArchiveError."""
+        if not (files := self._market_files()):
+            self.require_instruments()
         lo, hi = min(file.lo for file in files), max(file.hi for file in files)
         edges = [extent(file) for file in files if file.lo == lo or file.hi == hi]
         times = [time for edge in edges if edge for time in edge]

@@ -76,3 +76,9 @@ def test_rejects_old_history_unless_the_market_was_closed(tmp_path: Path) -> Non
         histories(tmp_path, BOOK, monday, "ann")
     (history,) = histories(tmp_path, replace(BOOK, periods_per_year=252), monday, "ann")
     assert len(history.bars) == 40
+
+
+def test_rejects_an_archive_without_earlier_prices(tmp_path: Path) -> None:
+    archive(tmp_path, bars=[bar(BTC, 0)])
+    with pytest.raises(ArchiveError, match="has no market data"):
+        histories(tmp_path, BOOK, DAY - 400 * NS_PER_DAY, "ann")

@@ -12,6 +12,7 @@ from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from difflib import get_close_matches
 from functools import cache
+from math import floor
 from pathlib import Path
 from types import NoneType
 from typing import TYPE_CHECKING, Any, get_args, get_type_hints
@@ -124,7 +125,7 @@ def parse_vary(text: str) -> tuple[str, Sequence[Scalar]]:
         return place, [parse_scalar(value.strip()) for value in values.split(",")]
     try:
         first, last, step = map(Decimal, parts)
-        count = int((last - first) / step) + 1
+        count = floor((last - first) / step) + 1
     except (InvalidOperation, ValueError, ZeroDivisionError, OverflowError):
         raise BookError(f"--vary {text!r}: FROM, TO and STEP must be numbers, and STEP not zero") from None
     if not 1 <= count <= MAX_VALUES:

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Floats
 from quorum.formats import day, number, parse_iso, percent
-from quorum.replay.cassette.find import asked_outside
 from quorum.reports.measures.caveats import of_intervals
 from quorum.reports.measures.curves import returns_per_year
 from quorum.reports.measures.outcome import Outcome, Setting, sweep_caveats
@@ -24,7 +23,7 @@ from quorum.research.luck.choice import Choice, Chosen, hindsight_caveats
 from quorum.research.luck.verdict import Verdict
 from quorum.research.matrix.experiment import Findings
 from quorum.research.matrix.folds import Folds, Holdout
-from quorum.research.matrix.plan import Window
+from quorum.research.matrix.plan import Window, drawn
 from quorum.research.matrix.runner import Runner
 from quorum.research.matrix.scoring import Metrics, Score, chained, mean_of, winner
 from quorum.research.matrix.spec import Matrix
@@ -159,7 +158,7 @@ def _caveats(runner: Runner, ranking: Sequence[Score]) -> Iterator[str]:
     runs = [(one.candidate, runner.as_written(one.candidate)) for one in ranking if one.metrics]
     if len({tuple(outcome.days for outcome in run) for _, run in runs}) > 1:
         yield "The candidates have prices on different days; set `periods` to days that all of them cover."
-    if runner.plan.matrix.samples > 1 and not any(map(asked_outside, runner.books.values())):
+    if runner.plan.matrix.samples > 1 and all(drawn(book, 0, 1) is book for book in runner.books.values()):
         yield "samples changed nothing: built-in voters always give the same answer."
     yield from sweep_caveats(
         [replace(outcome, setting=one.setting | {"periods": n}) for one, run in runs for n, outcome in enumerate(run)]

@@ -359,3 +359,10 @@ def test_an_estimate_prices_each_trial_that_changes_the_questions(lab: Lab) -> N
         assert questions(search={"trials": 12, "parameters": SIZES}) == once > 0
         assert questions(search=SEARCH) == 3 * once
         assert stub.calls == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["coin", "trend"])
+def test_samples_are_called_useless_only_if_the_voters_repeat_themselves(lab: Lab, kind: str) -> None:
+    lab.write_book(models={"one": {"kind": kind}}, analysts={"models": ["one"]}, consensus={"agree": 1})
+    assert ("samples changed nothing" in str(lab.summary(samples=2)["caveats"])) == (kind == "trend")

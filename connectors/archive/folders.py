@@ -105,7 +105,7 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
 
     Rows may be in any order and must have the columns of `SCHEMAS[kind]`, without nulls. There is one file per day (for
     ticks per hour; for a week or more of bars, rates or few texts per month). Existing files of the source with the
-    same keys are replaced, and others are kept. A folder gets all files or, on an error or interrupt,
+    same keys are replaced, and others are kept; see `discard`. A folder gets all files or, on an error or interrupt,
     none; in a bucket each file is atomic. Raises ArchiveError and, for a bucket, StoreError.
     """
     store = FolderStore(root) if isinstance(root, Path) else root
@@ -113,6 +113,13 @@ def write(root: Path | Store, kind: str, table: pa.Table, source: str) -> list[s
     files = [(key, encoded(rows)) for key, rows in parts]
     put_all(store, files)
     return [key for key, _ in files]
+
+
+def discard(root: Path, kind: str, source: str, keep: Sequence[str]) -> None:
+    """Delete the files of a source except those in `keep`."""
+    store, name = FolderStore(root), f"/{kind}-{source_digest(source)}.parquet"
+    for key in {each.key for each in store.list(f"{TOPIC_FOLDERS[kind]}/") if each.key.endswith(name)} - set(keep):
+        store.delete(key)
 
 
 def by_value(table: pa.Table, name: str) -> Iterator[tuple[Any, pa.Table]]:

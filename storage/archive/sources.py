@@ -94,7 +94,7 @@ def open_archive(
 class Archive:
     """An archive, read for one book; see `open_archive`.
 
-    Each call of `frames`, `texts`, `control` or `verdicts` starts again from the beginning.
+    Each call of `frames`, `texts` or `control` starts again from the beginning.
     """
 
     def __init__(

@@ -11,7 +11,7 @@ import msgspec
 from quorum.connectors.keys import AWS, origin_of, require_bound
 from quorum.connectors.models.answers import TOOL, TOOL_TEXT, answer_schema
 from quorum.connectors.models.aws import client, invoke
-from quorum.connectors.models.chat import Chat, Offer
+from quorum.connectors.models.chat import Chat, Function, Message, Offer
 from quorum.connectors.models.keys import checked_address
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import (
@@ -86,47 +86,38 @@ class Converse:
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         """Send the question once. Raises CallError. A read may take `longest_s` even if `within_s` is shorter."""
         system, user, symbols = corrected(rendered, correction)
-        form = {"json": {name: answer_schema(symbols)[name] for name in _FIELDS}}
-        tool = {"toolSpec": {"name": TOOL, "description": TOOL_TEXT, "inputSchema": form}}
-        response = invoke(
-            self._converse,
-            _Converse,
-            within_s,
-            system=[{"text": system}],
-            messages=[{"role": "user", "content": [{"text": user}]}],
-            inferenceConfig={"maxTokens": reply_tokens, **self._sampling},
-            toolConfig={"tools": [tool], "toolChoice": tool_choice(self._settings["modelId"])},
-            **self._settings,
-        )
-        return self._reply(response)
+        form = {name: answer_schema(symbols)[name] for name in _FIELDS}
+        tool, model = Offer(Function(TOOL, TOOL_TEXT, form)), self._settings["modelId"]
+        chat = Chat(model=model, messages=[Message("system", system), Message("user", user)], tools=[tool])
+        if supports_forced_tool_call(model):
+            chat.tool_choice = tool
+        elif any(name in model for name in _ANY):
+            chat.tool_choice = "required"
+        return self._reply(self._send(chat, within_s, reply_tokens))
 
     def chat(self, chat: Chat, within_s: float, reply_tokens: int) -> Reply:
         """Send a conversation once. Raises CallError."""
-        request = {name: value for name, value in self._settings.items() if name != "toolConfig"}
-        request["system"] = [{"text": chat.system}] if chat.system else []
+        return self._reply(self._send(chat, within_s, reply_tokens), in_chat=True)
+
+    def _send(self, chat: Chat, within_s: float, reply_tokens: int) -> _Converse:
+        request: dict[str, Any] = {"system": [{"text": chat.system}] if chat.system else []}
         request["messages"] = chat.turns(
             lambda text: {"text": text},
             lambda call: {"toolUse": {"toolUseId": call.id, "name": call.function.name, "input": call.function.input}},
             lambda result: {"toolResult": {"toolUseId": result.tool_call_id, "content": [{"text": result.text}]}},
         )
+        own = {"maxTokens": reply_tokens, "stopSequences": chat.stops or None, "temperature": chat.temperature}
+        request["inferenceConfig"] = {name: value for name, value in own.items() if value is not None} | self._sampling
         if chat.tools:
-            tools = [
-                {
-                    "toolSpec": {
-                        "name": f.name,
-                        "description": f.description or f.name,
-                        "inputSchema": {"json": f.schema},
-                    }
-                }
+            tools = (
+                {"name": f.name, "description": f.description or f.name, "inputSchema": {"json": f.schema}}
                 for f in (each.function for each in chat.tools)
-            ]
+            )
             choice: dict[str, Any] = {"any" if chat.tool_choice == "required" else "auto": {}}
             if isinstance(chat.tool_choice, Offer):
                 choice = {"tool": {"name": chat.tool_choice.function.name}}
-            request["toolConfig"] = {"tools": tools, "toolChoice": choice}
-        own = {"maxTokens": reply_tokens, "stopSequences": chat.stops or None, "temperature": chat.temperature}
-        request["inferenceConfig"] = {name: value for name, value in own.items() if value is not None} | self._sampling
-        return self._reply(invoke(self._converse, _Converse, within_s, **request), in_chat=True)
+            request["toolConfig"] = {"tools": [{"toolSpec": each} for each in tools], "toolChoice": choice}
+        return invoke(self._converse, _Converse, within_s, **request, **self._settings)
 
     def _reply(self, response: _Converse, *, in_chat: bool = False) -> Reply:
         blocks, router = response.output.message.content, as_dict(response.trace).get("promptRouter")
@@ -140,13 +131,6 @@ class Converse:
             cached=[tokens_of(response.usage, f"cache{name}InputTokens") for name in ("Read", "Write")],
             in_chat=in_chat,
         )
-
-
-def tool_choice(model_id: str) -> dict[str, Any]:
-    """Return the strictest tool choice that a model supports."""
-    if supports_forced_tool_call(model_id):
-        return {"tool": {"name": TOOL}}
-    return {"any": {}} if any(name in model_id for name in _ANY) else {"auto": {}}
 
 
 def _client(settings: ModelSettings, longest_s: float) -> Any:  # noqa: ANN401 - boto3 has no types

@@ -9,7 +9,6 @@ import pytest
 
 from quorum.connectors.models import provider_of
 from quorum.connectors.models.answers import ANSWER_SCHEMA, FORM, grammar_schema
-from quorum.connectors.models.bedrock import tool_choice
 from quorum.connectors.models.prompts import render
 from quorum.connectors.models.provider import CallError, parameters_sha256
 from quorum.schemas.book.book import ModelSettings
@@ -98,8 +97,12 @@ def test_sends_no_temperature_unless_the_book_sets_one(wire: Wire, server: Serve
         ("arn:aws:bedrock:us-east-1:1:application-inference-profile/abc", {"auto": {}}),
     ],
 )
-def test_bedrock_uses_the_strictest_tool_choice_that_a_model_supports(model_id: str, choice: object) -> None:
-    assert tool_choice(model_id) == choice
+def test_bedrock_uses_the_strictest_tool_choice_that_a_model_supports(
+    model_id: str, choice: object, server: Server
+) -> None:
+    server.plays([BEDROCK.votes(GOOD)])
+    provider_of(settings_of(BEDROCK, server, model_id=model_id), 3.0).call(render(question()), "", 3.0, 300)
+    assert server.requests[0].body["toolConfig"]["toolChoice"] == choice
 
 
 def test_an_anthropic_model_that_always_thinks_is_not_forced_to_call_the_tool(server: Server) -> None:

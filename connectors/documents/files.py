@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import gzip
 import re
 import textwrap
-import zlib
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256
@@ -16,6 +14,7 @@ import msgspec
 
 from quorum.connectors.documents.library import Document
 from quorum.connectors.extras import not_installed
+from quorum.connectors.files.unpacking import lines, unpacked
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.parts import PASSAGE_CHARS
@@ -42,14 +41,15 @@ def read_documents(path: Path, stated: Stated) -> Iterator[Document]:
         if not name.endswith(_LINES):
             yield _document(Stated(title=path.stem, text=_text_of(path)), stated)
             return
-        with (gzip.open if name.endswith(".gz") else open)(path, "rt", encoding="utf-8-sig") as lines:
-            for n, line in enumerate(lines, 1):
+        with path.open("rb") as file:
+            stream = unpacked(file, path, path.stat().st_size) if name.endswith(".gz") else file
+            for n, line in enumerate(lines(stream, path), 1):
                 place = f"{path}: line {n:,}"
-                if line.strip():
-                    yield _document(msgspec.json.decode(line, type=Stated), stated)
+                if text := line.decode("utf-8-sig").strip():
+                    yield _document(msgspec.json.decode(text, type=Stated), stated)
     except UnicodeDecodeError:
         raise ArchiveError(f"{place}: is not UTF-8; save it in that encoding") from None
-    except (OSError, EOFError, ValueError, zlib.error, msgspec.DecodeError) as error:
+    except (OSError, EOFError, ValueError, msgspec.DecodeError) as error:
         raise ArchiveError(f"{place}: {getattr(error, 'strerror', None) or error}") from None
 
 

@@ -11,8 +11,6 @@ import gzip
 import io
 import zlib
 from collections.abc import Iterator
-from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, cast
 
@@ -80,32 +78,24 @@ class _Bounded(io.RawIOBase):
         return count
 
 
-def lines(stream: BinaryIO, place: object, max_bytes: int = MAX_LINE_BYTES) -> Iterator[bytes]:
-    """Yield the lines of a stream with their line ends. Raises ArchiveError if a line exceeds `max_bytes`."""
-    for number, line in enumerate(iter(partial(stream.readline, max_bytes + 1), b""), 1):
-        if len(line) > max_bytes:
-            raise _too_long(place, number, max_bytes)
-        yield line
+def lines(stream: BinaryIO, place: object) -> Iterator[bytes]:
+    """Yield the lines of a stream with their line ends. Raises ArchiveError if a line exceeds `MAX_LINE_BYTES`.
+
+    They are split in blocks, which is faster than reading each.
+    """
+    count = 0
+    while block := stream.read(BLOCK_BYTES):
+        *whole, last = io.BytesIO(block).readlines()
+        yield from whole
+        count += len(whole) + 1
+        if not last.endswith(b"\n"):
+            last += stream.readline(MAX_LINE_BYTES)
+        if len(last) > MAX_LINE_BYTES:  # the others are shorter than a block
+            raise ArchiveError(f"{place}: line {count:,} has more than {MAX_LINE_BYTES:,} bytes")
+        yield last
 
 
 def file_lines(path: Path) -> Iterator[bytes]:
-    """Return the `lines` of a file. They are split in blocks, so that no Python code runs for each."""
-    return chain.from_iterable(_blocks(path))
-
-
-def _blocks(path: Path) -> Iterator[list[bytes]]:
-    count = 0
+    """Yield the `lines` of a file."""
     with path.open("rb") as file:
-        while block := file.read(BLOCK_BYTES):
-            whole = io.BytesIO(block).readlines()
-            if not whole[-1].endswith(b"\n"):
-                whole[-1] += file.readline(MAX_LINE_BYTES)
-            count += len(whole)
-            if len(whole[-1]) > MAX_LINE_BYTES:  # the others are shorter than a block
-                yield whole[:-1]
-                raise _too_long(path, count, MAX_LINE_BYTES)
-            yield whole
-
-
-def _too_long(place: object, number: int, max_bytes: int) -> ArchiveError:
-    return ArchiveError(f"{place}: line {number:,} has more than {max_bytes:,} bytes")
+        yield from lines(file, path)

@@ -141,9 +141,16 @@ class NewsApi(HttpFeed):
             sink,
             iso_ns(article.published_at),
             id=id_,
-            source=article.source.name or urlsplit(article.url).hostname or "NewsAPI",
+            source=article.source.name or _host_of(article.url) or "NewsAPI",
             title=plain_text(article.title),
             text=plain_text(article.description or _CUT.sub("", article.content or "")),
             url=article.url,
         )
         self._publisher.publish(sink, event)
+
+
+def _host_of(url: str) -> str | None:
+    try:
+        return urlsplit(url).hostname
+    except ValueError:
+        return None

@@ -50,7 +50,7 @@ def integers(column: pa.ChunkedArray) -> pa.ChunkedArray:
     if is_text(column.type):
         trimmed = pc.utf8_trim_whitespace(column)
         readable = pc.if_else(pc.match_substring_regex(trimmed, _INTEGER), trimmed, None)
-        return pc.cast(readable, pa.int64())
+        return pc.cast(pc.utf8_ltrim(readable, "+"), pa.int64())
     if pa.types.is_floating(column.type):
         is_integral = pc.and_(pc.equal(pc.floor(column), column), pc.less(pc.abs(column), 2.0**53))
         return pc.cast(pc.if_else(is_integral, column, None), pa.int64(), safe=False)

@@ -225,3 +225,9 @@ def test_rejects_settings_that_newsapi_would_refuse(settings: dict[str, Any], wh
 def test_rejects_keywords_that_exceed_the_query_limit() -> None:
     with pytest.raises(FeedError, match="NewsAPI allows 500; split it into two feeds"):
         NewsApi("news", NewsApiFeed(keys={"BTC": tuple(f"{n:090}" for n in range(9))}))
+
+
+def test_an_article_without_a_source_and_with_a_malformed_address_does_not_stop_the_feed() -> None:
+    server = NewsServer()
+    server.published = [RecordedText(START_NS, "", "Bitcoin", "It is so.", "https://[example.org/1"), item(2)]
+    assert [getattr(event, "source", None) for event in polled(server).events] == ["NewsAPI", "Reuters"]

@@ -33,6 +33,7 @@ def test_nan_is_preserved_for_later_checks_to_reject() -> None:
 
 def test_integers_are_exact_or_null() -> None:
     assert integers(column(str(NS), "1.5", "-7", "9" * 19)).to_pylist() == [NS, None, -7, None]
+    assert integers(column("+5", "++5", "+")).to_pylist() == [5, None, None]
     assert integers(column(2.0, 2.5)).to_pylist() == [2, None]
 
 

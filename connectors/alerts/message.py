@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import re
-from datetime import UTC, datetime
 from typing import NamedTuple
 from unicodedata import category, normalize
 
-from quorum.schemas.base import NS_PER_S
+from quorum.formats import moment
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued
 
 MAX_TEXT_CHARS = 550
@@ -59,12 +58,12 @@ def message_of(notice: NoticeQueued, now: int, link: str = "", *, is_repeat: boo
     """Return the message for a notice that is sent at `now`. A trade that has lapsed by then gets no link."""
     headline, page = KINDS[notice.kind]
     label = "resolved" if notice.resolves else notice.severity
-    lines = [defused(notice.text), f"Time: {_clock(notice.occurred_at)}"]
+    lines = [defused(notice.text), f"Time: {moment(notice.occurred_at)} UTC"]
     if 0 < notice.expires_at <= now:
         headline, link = "a trade waited for you", ""
-        lines.append(f"It lapsed at {_clock(notice.expires_at)}, unless someone answered before.")
+        lines.append(f"It lapsed at {moment(notice.expires_at)} UTC, unless someone answered before.")
     elif notice.expires_at:
-        lines.append(f"It lapses at {_clock(notice.expires_at)}.")
+        lines.append(f"It lapses at {moment(notice.expires_at)} UTC.")
     if page and not notice.resolves:
         lines.append(f"What to do: docs/{page}.md")
     if is_repeat:
@@ -79,7 +78,3 @@ def defused(text: str) -> str:
     for pattern, replacement in _DEFUSED:
         line = pattern.sub(replacement, line)
     return line if len(line) <= MAX_TEXT_CHARS else f"{line[: MAX_TEXT_CHARS - 1]}…"
-
-
-def _clock(at: int) -> str:
-    return f"{datetime.fromtimestamp(at // NS_PER_S, UTC):%Y-%m-%d %H:%M:%S} UTC"

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from itertools import pairwise
 from pathlib import Path
+from time import gmtime, strftime
 from typing import Any
 
 import numpy as np
@@ -19,6 +20,7 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from quorum.connectors.store.protocol import FolderStore, Store, put_all
+from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.errors import ArchiveError
 
 REPEATED = ("key", "interval_ns", "side", "author", "source")
@@ -81,6 +83,7 @@ TOPIC_FOLDERS: dict[str, str] = {kind: kind for kind in SCHEMAS} | {"trades": "t
 MARKET_KINDS = ("bars", "trades", "quotes")
 TEXT_KINDS = ("tweets", "news")
 EVENT_KINDS = ("verdicts", "control")
+MONTH, DAY, HOUR = "year=%Y/month=%m", "year=%Y/month=%m/day=%d", "year=%Y/month=%m/day=%d/hour=%H"
 
 
 def with_depth(schema: pa.Schema, rows: pa.Table | None = None) -> pa.Schema:
@@ -93,6 +96,11 @@ def joined(tables: Sequence[pa.Table]) -> pa.Table:
     """Concatenate the rows of files of one kind, with or without `DEPTH`."""
     has_depth = any(table.schema.get_field_index(DEPTH.name) >= 0 for table in tables)
     return pa.concat_tables(tables, promote_options="default" if has_depth else "none")
+
+
+def folder_of(at_ns: int, period: str) -> str:
+    """Return the folder of the `MONTH`, `DAY` or `HOUR` of a time, in UTC."""
+    return strftime(period, gmtime(at_ns // NS_PER_S))
 
 
 def source_digest(source: str) -> str:
@@ -160,13 +168,9 @@ def _partitions(kind: str, table: pa.Table, digest: str) -> Iterator[tuple[str, 
     topic = TOPIC_FOLDERS[kind]
     times = table["observed_at"].to_numpy().astype("datetime64[ns]")
     for lo, hi in pairwise([*_starts(topic, times), len(times)]):
-        first, last = times[[lo, hi - 1]].astype("datetime64[s]").tolist()
-        folder = f"{topic}/year={first:%Y}/month={first:%m}"
-        if first.date() == last.date():
-            folder += f"/day={first:%d}"
-        if topic == "ticks":
-            folder += f"/hour={first:%H}"
-        yield f"{folder}/{kind}-{digest}.parquet", table.slice(lo, hi - lo)
+        first, last = times[[lo, hi - 1]].tolist()
+        period = HOUR if topic == "ticks" else DAY if first // NS_PER_DAY == last // NS_PER_DAY else MONTH
+        yield f"{topic}/{folder_of(first, period)}/{kind}-{digest}.parquet", table.slice(lo, hi - lo)
 
 
 def _starts(topic: str, times: npt.NDArray[np.datetime64]) -> list[int]:

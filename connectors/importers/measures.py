@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.connectors.archive.columns import Floats, Ints, Mask
 from quorum.connectors.archive.folders import MARKET_KINDS, by_value
 from quorum.connectors.importers.batch import Batch
-from quorum.connectors.importers.report import Gaps, Outliers, Unmodeled, utc
+from quorum.connectors.importers.report import Gaps, Outliers, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.currencies import may_be_negative
 
@@ -63,10 +63,11 @@ def _measure_instruments(batch: Batch) -> None:
     report, table = batch.report, batch.table
     if batch.kind == "bars":
         report.interval_ns = table["interval_ns"][0].as_py()
+    may_hide_splits = batch.kind == "bars" and {"adjusted_close", "split"}.isdisjoint(table.column_names)
     found = []
     for key, rows in by_value(table, "key"):
-        if batch.kind == "bars" and (noted := _unmodeled(rows)):
-            report.unmodeled[key] = report.unmodeled.get(key, {}) | noted
+        if may_hide_splits and (follow := _follow_splits(rows)).any():
+            report.unmodeled.setdefault(key, {})["splits"] = rows["observed_at"].to_numpy()[1:][follow].tolist()
         if rows.num_rows > 1 or len(report.keys) == 1:
             found.append(market_measures(batch.kind, rows))
     if batch.numbered and (holes := [each for each, _ in found if each]):
@@ -101,15 +102,6 @@ def kept_below_zero(batch: Batch) -> Mask:
     if kept.any():
         batch.report.notes.append("prices below zero were kept; unless this is a future, check the file")
     return kept
-
-
-def _unmodeled(table: pa.Table) -> dict[Unmodeled, list[int]]:
-    """Return when one instrument's bars show what the archive cannot hold."""
-    at = table["observed_at"].to_numpy()
-    noted: dict[Unmodeled, list[int]] = {}
-    if {"adjusted_close", "split"}.isdisjoint(table.column_names) and (found := _follow_splits(table)).any():
-        noted["splits"] = at[1:][found].tolist()
-    return noted
 
 
 def _follow_splits(table: pa.Table) -> Mask:

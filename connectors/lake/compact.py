@@ -6,9 +6,7 @@ next run completes the plan. The records described by the manifests do not chang
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 from typing import NamedTuple
 
 import pyarrow as pa
@@ -16,17 +14,16 @@ import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import encoded, joined
 from quorum.connectors.lake.chains import Partition, read_partition
-from quorum.connectors.lake.layout import compactions_folder
+from quorum.connectors.lake.layout import compactions_folder, hour_of
 from quorum.connectors.lake.links import Compaction, File, Merge, digest_of, file_of
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.base import NS_PER_S
+from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
 
 MOST_ROWS = 2_097_152
 """Maximum number of rows in a merged file, which is held in memory while it is written. Longer hours get several files.
 """
-_HOUR = re.compile(r"/year=(\d+)/month=(\d+)/day=(\d+)/hour=(\d+)/")
 _ORDERS = (("observed_at", "number", "offset"), ("observed_at", "offset", "entry"), ("observed_at", "id", "offset"))
 
 
@@ -66,7 +63,7 @@ def _groups(present: Mapping[str, File], before_ns: int) -> Iterator[list[File]]
     """Yield the groups of files to merge."""
     places: dict[str, list[File]] = {}
     for name in sorted(present):
-        if _hour_end(name) <= before_ns:
+        if (hour_of(name) + 1) * NS_PER_HOUR <= before_ns:
             places.setdefault(name.rsplit("-", 1)[0], []).append(present[name])
     for files in places.values():
         group: list[File] = []
@@ -78,15 +75,6 @@ def _groups(present: Mapping[str, File], before_ns: int) -> Iterator[list[File]]
             group.append(file)
         if len(group) > 1:
             yield group
-
-
-def _hour_end(name: str) -> int:
-    """Return the end of the hour that a file's folder names."""
-    found = _HOUR.search(name)
-    if found is None:
-        raise StoreError(f"{name}: is not in the folder of an hour; run `quorum ops lake verify`")
-    year, month, day, hour = map(int, found.groups())
-    return (int(datetime(year, month, day, hour, tzinfo=UTC).timestamp()) + 3_600) * NS_PER_S
 
 
 def _next_key(chain: Partition, ending: str) -> str:

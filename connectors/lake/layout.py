@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+from calendar import timegm
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
 from operator import attrgetter
 from struct import pack
+from time import strptime
 from typing import Any, NamedTuple
 
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
 
-from quorum.connectors.archive.folders import encoded
+from quorum.connectors.archive.folders import HOUR, encoded, folder_of
 from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MS
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS
+from quorum.schemas.errors import StoreError
 
 REFUSED = "_refused"
 RECORD_COLUMNS = pa.schema(
@@ -58,10 +61,13 @@ def compactions_folder(topic: str, partition: int) -> str:
     return f"{chain_folder(topic, partition)}compactions/"
 
 
-def hour_folder(hour: int) -> str:
-    """Return the folder of an hour, given in hours since 1970 UTC."""
-    at = np.datetime64(hour, "h").item()
-    return f"year={at:%Y}/month={at:%m}/day={at:%d}/hour={at:%H}"
+def hour_of(key: str) -> int:
+    """Return the hour that a key's folders name, in hours since 1970 UTC. Raises StoreError if they name none."""
+    folder = key[key.find("year=") : key.rfind("/")]
+    try:
+        return timegm(strptime(folder, HOUR)) // 3_600
+    except ValueError:
+        raise StoreError(f"{key}: is not in the folder of an hour; run `quorum ops lake verify`") from None
 
 
 class DataFile(NamedTuple):
@@ -81,7 +87,7 @@ def by_hour(folder: str, name: str, table: pa.Table, times: npt.NDArray[np.int64
     hours = times // NS_PER_HOUR
     starts = np.flatnonzero(np.diff(hours, prepend=hours[:1] - 1)).tolist()
     for lo, hi in pairwise([*starts, len(hours)]):
-        path = f"{folder}/{hour_folder(int(hours[lo]))}/{name}.parquet"
+        path = f"{folder}/{folder_of(int(times[lo]), HOUR)}/{name}.parquet"
         yield DataFile(path, encoded(table.slice(lo, hi - lo)), hi - lo, int(times[lo]), int(times[hi - 1]))
 
 
@@ -177,17 +183,8 @@ def raw_records(table: pa.Table) -> list[KafkaRecord]:
 
 
 def values_of(column: pa.ChunkedArray) -> list[Any]:
-    """Return a column as native Python values. `to_pylist` first creates a scalar for each value, which would dominate
-    the reading time.
+    """Return a column of a `raw_table` as Python values. `to_pylist` first creates a scalar for each value, which would
+    dominate the reading time.
     """
-    if column.null_count == len(column):
-        return [None] * len(column)
-    if pa.types.is_dictionary(column.type) and not column.null_count:
-        array = column.combine_chunks()
-        names = array.dictionary.to_pylist()
-        return [names[index] for index in array.indices.to_numpy().tolist()]
-    if column.type == pa.binary() or (pa.types.is_primitive(column.type) and not column.null_count):
-        found: list[Any] = column.to_numpy().tolist()
-        return found
-    values: list[Any] = column.to_pylist()
+    values: list[Any] = column.to_numpy().tolist()
     return values

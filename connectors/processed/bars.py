@@ -7,7 +7,6 @@ end. Bars therefore depend only on the trades, not on who builds them or when, a
 from __future__ import annotations
 
 from math import fsum
-from typing import NamedTuple
 
 import numpy as np
 import numpy.typing as npt
@@ -25,20 +24,12 @@ TRADE_COLUMNS = ("key", "number", "occurred_at", "observed_at", "price", "size")
 """Archive columns of trades that the rule reads."""
 
 
-class Built(NamedTuple):
-    """Bars, and the number of trades that missed them."""
-
-    bars: pa.Table
-    """Bars in the columns of `SCHEMAS["bars"]`, sorted by time, then instrument."""
-    late: int
-    """Number of trades observed too late for their bar."""
-
-
-def bars_of(trades: pa.Table, interval_ns: int) -> Built:
+def bars_of(trades: pa.Table, interval_ns: int) -> pa.Table:
     """Build the bars of trades given in `TRADE_COLUMNS`, in any order. Intervals without trades have no bar.
 
     If several trades have the same key and number, the one observed first counts. A bar's open and close are its first
-    and last trade by (`occurred_at`, `number`); its volume is the exactly rounded sum of the sizes.
+    and last trade by (`occurred_at`, `number`); its volume is the exactly rounded sum of the sizes. The result has the
+    columns of `SCHEMAS["bars"]`, and is sorted by time, then instrument.
     """
     names = pc.unique(trades["key"].cast(pa.string())).sort()
     key = pc.index_in(trades["key"].cast(pa.string()), names).to_numpy()
@@ -48,12 +39,11 @@ def bars_of(trades: pa.Table, interval_ns: int) -> Built:
     is_first = np.ones(len(first), bool)
     is_first[1:] = (np.diff(key[first]) != 0) | (np.diff(number[first]) != 0)
     rows = first[is_first]
-    late = is_late(occurred[rows], observed[rows], interval_ns)
-    rows = rows[~late]
+    rows = rows[~is_late(occurred[rows], observed[rows], interval_ns)]
     opened = occurred - occurred % interval_ns
     rows = rows[np.lexsort((number[rows], occurred[rows], key[rows], opened[rows]))]
     if not len(rows):
-        return Built(SCHEMAS["bars"].empty_table(), int(late.sum()))
+        return SCHEMAS["bars"].empty_table()
     starts = np.flatnonzero(np.diff(opened[rows], prepend=-1) | np.diff(key[rows], prepend=-1))
     ends = np.append(starts[1:], len(rows))
     price, size = columns["price"][rows], columns["size"][rows].tolist()
@@ -70,7 +60,7 @@ def bars_of(trades: pa.Table, interval_ns: int) -> Built:
         "volume": [fsum(size[lo:hi]) for lo, hi in zip(starts.tolist(), ends.tolist(), strict=True)],
         "interval_ns": np.full(len(starts), interval_ns),
     }
-    return Built(pa.table(bars, schema=SCHEMAS["bars"]), int(late.sum()))
+    return pa.table(bars, schema=SCHEMAS["bars"])
 
 
 def is_late(

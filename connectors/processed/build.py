@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from datetime import UTC, date, datetime
+from datetime import date
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -18,12 +18,12 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import SCHEMAS, encoded
-from quorum.connectors.lake.layout import hour_folder, kind_of_file
-from quorum.connectors.processed.bars import INTERVALS, LATENESS_NS, TRADE_COLUMNS, bars_of, is_late
+from quorum.connectors.archive.folders import DAY, HOUR, SCHEMAS, encoded, folder_of
+from quorum.connectors.lake.layout import hour_of, kind_of_file
+from quorum.connectors.processed.bars import INTERVALS, TRADE_COLUMNS, bars_of, is_late
 from quorum.connectors.processed.sentiment import SCHEMA, TEXT_COLUMNS, article_text, sentiment_of
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
+from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.errors import StoreError
 
 HOURS = 24
@@ -68,11 +68,6 @@ def build(
     return report
 
 
-def day_folder(day: date) -> str:
-    """Return the folder of a UTC day."""
-    return f"year={day:%Y}/month={day:%m}/day={day:%d}"
-
-
 def _bars(raw: _Raw, day: date, late: Counter[str]) -> Iterator[tuple[str, str, pa.Table]]:
     first = _first_hour(day)
     lo, hi = first * NS_PER_HOUR, first * NS_PER_HOUR + NS_PER_DAY
@@ -80,7 +75,7 @@ def _bars(raw: _Raw, day: date, late: Counter[str]) -> Iterator[tuple[str, str, 
     for hour in range(first - 1, first + HOURS):
         trades = _trades_of(raw, hour)
         for name, interval_ns in INTERVALS.items():
-            bars = bars_of(trades, interval_ns).bars
+            bars = bars_of(trades, interval_ns)
             built[name].append(_observed_in(bars, lo, min(hi, raw.newest_tick + 1)))
             if hour >= first:
                 seen = raw.trades(hour)
@@ -88,7 +83,7 @@ def _bars(raw: _Raw, day: date, late: Counter[str]) -> Iterator[tuple[str, str, 
                 late[name] += int(late_trades.sum())
     for name, tables in built.items():
         bars = pa.concat_tables(tables).unify_dictionaries()  # each hour is sorted, and hours are in order
-        yield f"bars of {name}", f"processed/bars/interval={name}/{day_folder(day)}/bars.parquet", bars
+        yield f"bars of {name}", f"processed/bars/interval={name}/{folder_of(lo, DAY)}/bars.parquet", bars
 
 
 def _trades_of(raw: _Raw, hour: int) -> pa.Table:
@@ -110,7 +105,7 @@ def _sentiment(raw: _Raw, day: date) -> tuple[str, str, pa.Table]:
     for row in rows:
         row["sources"] = sorted(row["sources"].items())
     table = pa.Table.from_pylist(rows, schema=SCHEMA).sort_by([("observed_at", "ascending"), ("id", "ascending")])
-    return "sentiment", f"processed/sentiment/{day_folder(day)}/sentiment.parquet", table
+    return "sentiment", f"processed/sentiment/{folder_of(lo, DAY)}/sentiment.parquet", table
 
 
 def _observed_in(table: pa.Table, lo: int, hi: int) -> pa.Table:
@@ -133,13 +128,9 @@ class _Raw:
         self.newest_text = max(self._newest("tweets"), self._newest("news"))
 
     def days(self) -> list[date]:
-        """Return the days on which derived data is observed."""
-        found: set[date] = set()
-        for hours in self._hours.values():
-            for hour in hours:
-                until_s = (hour + 1) * NS_PER_HOUR + LATENESS_NS
-                found |= {_day(hour * NS_PER_HOUR), _day(until_s)}
-        return sorted(found)
+        """Return the days on which derived data is observed. An hour's last bars are observed in the next hour."""
+        hours = {hour + later for hours in self._hours.values() for hour in hours for later in (0, 1)}
+        return sorted({np.datetime64(hour // HOURS, "D").item() for hour in hours})
 
     def _trades(self, hour: int) -> pa.Table:
         """Return an hour's trades in the columns that the rule reads."""
@@ -169,7 +160,7 @@ class _Raw:
         """Yield the columns of an hour's files, of one kind or of all."""
         if hour not in self._hours[topic]:
             return
-        for listed in self._store.list(f"raw/{topic}/{hour_folder(hour)}/"):
+        for listed in self._store.list(f"raw/{topic}/{folder_of(hour * NS_PER_HOUR, HOUR)}/"):
             of = kind_of_file(listed.key)
             if of.startswith("_") or (kind and of != kind):
                 continue
@@ -181,17 +172,9 @@ class _Raw:
                 raise StoreError(f"{self._store.where}/{listed.key}: is not a lake file: {reason}") from None
 
 
-def _day(ns: int) -> date:
-    return datetime.fromtimestamp(ns // NS_PER_S, UTC).date()
-
-
 def _hours(store: Store, topic: str) -> list[int]:
     """Return the hours since 1970 for which a topic has a folder."""
     folders = [f"raw/{topic}/"]
     for _ in ("year", "month", "day", "hour"):
         folders = [f"{folder}{name}/" for folder in folders for name in store.folders(folder)]
-    found = []
-    for folder in folders:
-        year, month, day, hour = (int(part.partition("=")[2]) for part in folder.split("/")[2:6])
-        found.append(int(np.datetime64(datetime(year, month, day, hour), "h").astype(np.int64)))  # noqa: DTZ001
-    return sorted(found)
+    return sorted(map(hour_of, folders))

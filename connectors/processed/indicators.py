@@ -14,9 +14,8 @@ import numpy.typing as npt
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import SCHEMAS, encoded
+from quorum.connectors.archive.folders import DAY, SCHEMAS, encoded
 from quorum.connectors.processed.bars import INTERVALS
-from quorum.connectors.processed.build import day_folder
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import StoreError
@@ -48,7 +47,7 @@ def build_indicators(store: Store, follower: Callable[[int], Follower], start: d
             except (pa.ArrowException, OSError, ValueError) as error:
                 reason = " ".join(str(error).split())
                 raise StoreError(f"{store.where}/{file}: is unusable; build that day again: {reason}") from None
-            if start is None or file >= folder + day_folder(start):
+            if start is None or file >= folder + start.strftime(DAY):
                 store.put(file.replace("bars", "indicators"), encoded(table))
                 written += 1
     return written

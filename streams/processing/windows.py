@@ -38,7 +38,7 @@ def _bars(packed: bytearray, key: str, interval_ns: int) -> Iterator[Event]:
     rows = np.frombuffer(packed, _TRADE)
     columns = {name: np.ascontiguousarray(rows[name]) for name in rows.dtype.names or ()}
     trades = pa.table({"key": pa.array([key] * len(rows), pa.string()), **columns})
-    return bar_events(bars_of(trades, interval_ns).bars)
+    return bar_events(bars_of(trades, interval_ns))
 
 
 def _sentiment(extra_measure: Measure | None, rows: list[Row], _key: str, _interval_ns: int) -> Iterator[Event]:

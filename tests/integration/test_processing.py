@@ -94,7 +94,7 @@ def test_bars_are_complete_and_consistent_after_a_takeover(
 ) -> None:
     trades = [trade(KEYS[n % 3], n, n * 7 * NS_PER_S, price=100.0 + n % 13, size=0.1) for n in range(1_200)]
     end = list(quotes(AT + 1_200 * 7 * NS_PER_S + 60 * NS_PER_MIN + LATENESS_NS))
-    expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns).bars))
+    expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns)))
     if loses_position:
         monkeypatch.setattr("quorum.streams.processing.workers.ProcessingPart._commit", forget)
     send(kafka, [tick(each) for each in trades[:700]])
@@ -116,7 +116,7 @@ def test_bars_are_complete_and_consistent_after_a_takeover(
 def test_killed_workers_neither_lose_nor_change_bars(kafka: Kafka, tmp_path: Path) -> None:
     trades = [trade(KEYS[n % 3], n, n * NS_PER_S // 2, price=100.0 + n % 13, size=0.1) for n in range(20_000)]
     end = list(quotes(AT + 20_000 * NS_PER_S // 2 + 60 * NS_PER_MIN + LATENESS_NS))
-    expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns).bars))
+    expected = by_id(event for ns in INTERVALS.values() for event in bar_events(bars_of(table(trades), ns)))
     session, before = Session(kafka, tmp_path), 0
 
     def has_more() -> bool:

@@ -15,6 +15,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event, market_id
 from quorum.schemas.events.market import QuoteTicked, TradeTicked
 from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.processing.windows import Mark, Windows, bar_windows, sentiment_windows
+from tests.connectors.processed.test_bars import by_hand
 from tests.connectors.processed.trades import AT, Trade, table, trade
 
 PLACE = ("ticks", 0)
@@ -68,9 +69,9 @@ def test_live_and_batch_produce_the_same_bars(drawn: list[tuple[str, int, int, f
     windows = bar_windows()
     emitted = feed(windows, [*map(tick, trades), end])
     batch = [bars_of(table(trades), interval_ns) for interval_ns in INTERVALS.values()]
-    expected = [event for built in batch for event in bar_events(built.bars)]
+    expected = [event for built in batch for event in bar_events(built)]
     assert sorted(emitted, key=lambda event: event.id) == sorted(expected, key=lambda event: event.id)
-    assert windows.late == sum(built.late for built in batch)
+    assert windows.late == sum(by_hand(trades, interval_ns)[1] for interval_ns in INTERVALS.values())
     assert len({event.id for event in emitted}) == len(emitted)
 
 

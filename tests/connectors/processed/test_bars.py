@@ -75,17 +75,16 @@ def test_bars_equal_those_of_a_plain_loop_for_trades_in_any_order(
     trades = list({(t.key, t.number, t.observed_at): t for t in trades}.values())
     shuffled = random.Random(seed).sample(trades, len(trades))
     built = bars_of(table(shuffled), INTERVALS[interval])
-    bars, late = by_hand(trades, INTERVALS[interval])
-    assert built.bars.to_pylist() == bars
-    assert built.late == late
-    assert built.bars.schema == SCHEMAS["bars"]
-    numbers = {name: built.bars[name].to_numpy() for name in built.bars.column_names if name != "key"}
+    bars, _ = by_hand(trades, INTERVALS[interval])
+    assert built.to_pylist() == bars
+    assert built.schema == SCHEMAS["bars"]
+    numbers = {name: built[name].to_numpy() for name in built.column_names if name != "key"}
     assert not list(faults("bars", numbers))
 
 
 def test_bar_events_are_valid_and_have_the_ids_of_a_feed() -> None:
     trades = [trade("BTC/USDT@binance", 1, 0, price=10.0, size=2.0), trade("BTC/USDT@binance", 2, 1, price=11.0)]
-    (event,) = bar_events(bars_of(table(trades), NS_PER_MIN).bars)
+    (event,) = bar_events(bars_of(table(trades), NS_PER_MIN))
     check(event)
     assert event.id == f"BTC/USDT@binance/bar60/{AT}"
     assert (event.open, event.high, event.low, event.close, event.volume) == (10.0, 11.0, 10.0, 11.0, 3.0)
@@ -97,11 +96,10 @@ def test_bars_ignore_duplicate_and_late_trades() -> None:
     late = trade("BTC/USDT@binance", 2, 0, delay=NS_PER_MIN + LATENESS_NS, size=9.0)
     in_time = trade("BTC/USDT@binance", 3, 0, delay=NS_PER_MIN + LATENESS_NS - 1)
     built = bars_of(table([twice, late, in_time, twice]), NS_PER_MIN)
-    assert built.bars["volume"].to_pylist() == [3.0]
-    assert built.late == 1
+    assert built["volume"].to_pylist() == [3.0]
 
 
 def test_no_trades_make_no_bar() -> None:
     built = bars_of(pa.table({name: pa.array([], kind) for name, kind in COLUMNS.items()}), NS_PER_MIN)
-    assert built.bars.num_rows == 0
-    assert built.bars.schema == SCHEMAS["bars"]
+    assert built.num_rows == 0
+    assert built.schema == SCHEMAS["bars"]

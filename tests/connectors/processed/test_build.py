@@ -141,3 +141,10 @@ def test_a_damaged_file_is_named_in_the_error(tmp_path: Path) -> None:
 
 def test_sentiment_columns_match_the_fields_of_the_event() -> None:
     assert set(SCHEMA.names) == set(SentimentMeasured.__struct_fields__) - {"book", "seq", "cause", "v"}
+
+
+def test_a_stray_folder_is_named_in_the_error(tmp_path: Path) -> None:
+    store = write_lake(tmp_path, EVENTS)
+    store.put("raw/ticks/year=2024/month=01/day=02/copy/trades.parquet", b"")
+    with pytest.raises(StoreError, match="day=02/copy/: is not in the folder of an hour"):
+        build(store)

@@ -16,11 +16,11 @@ import numpy as np
 import pyarrow as pa
 
 from quorum.connectors.archive.columns import Ints
-from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS, write
+from quorum.connectors.archive.folders import HOUR, MONTH, SCHEMAS, TOPIC_FOLDERS, folder_of, write
 from quorum.connectors.archive.listing import ArchiveFile, read_columns
 from quorum.connectors.backfill.state import BackfillRequest, CompletedSpans, Span
-from quorum.connectors.backfill.venue import Candle, Trade, Venue
-from quorum.connectors.feeds.venue import together
+from quorum.connectors.backfill.venue import Trade, Venue
+from quorum.connectors.feeds.venue import Candle, together
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.examine import examine
 from quorum.connectors.importers.measures import gaps
@@ -212,9 +212,7 @@ class _Job:
     def _files(self, at_ns: int) -> list[ArchiveFile]:
         """Return this source's files of a month, or for trades of an hour."""
         kind, digest = self.request.kind, self.request.digest
-        at = np.datetime64(at_ns, "ns").astype("datetime64[s]").item()
-        folder = f"{at:year=%Y/month=%m/day=%d/hour=%H/}" if kind == "trades" else f"{at:year=%Y/month=%m/}"
-        listed = self.store.list(f"{TOPIC_FOLDERS[kind]}/{folder}")
+        listed = self.store.list(f"{TOPIC_FOLDERS[kind]}/{folder_of(at_ns, HOUR if kind == 'trades' else MONTH)}/")
         return [
             ArchiveFile(each.key, kind, digest, each.size)
             for each in listed

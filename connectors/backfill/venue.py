@@ -15,17 +15,25 @@ from functools import partial
 from typing import Any, Self, TypeAlias
 
 import aiohttp
-import ccxt.async_support as ccxt
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt
 
-from quorum.connectors.feeds.venue import TRAITS, Traits, asked_wait_s, check_responses, rates_between, why_no_rates
+from quorum.connectors.exchanges import ccxt
+from quorum.connectors.feeds.venue import (
+    TRAITS,
+    Candle,
+    Traits,
+    asked_wait_s,
+    candles_per_page,
+    check_responses,
+    paged_candles,
+    rates_between,
+    why_no_rates,
+)
 from quorum.connectors.importers.report import printable
 from quorum.schemas.backoff import backoff_s
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.errors import VenueError
 
-Candle: TypeAlias = list[Any]
-"""Opening time in ms, open, high, low, close, volume."""
 Trade: TypeAlias = dict[str, Any]
 """A ccxt trade: timestamp in ms, id, price, amount, side."""
 CALLS = 8
@@ -34,8 +42,6 @@ TRIES = 9
 FIRST_WAIT_S, LONGEST_WAIT_S = 1.0, 60.0
 PAGE_ROWS = 1_000
 """Maximum number of trades per page on the exchanges whose `Traits` have a `history`."""
-CANDLES = 500
-"""Number of candles per page if ccxt does not know the exchange's limit."""
 
 
 def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful type
@@ -44,7 +50,7 @@ def connect(name: str) -> Any:  # noqa: ANN401 - ccxt's classes share no useful 
         near = get_close_matches(name, ccxt.exchanges, 1)
         suggestion = f"; did you mean {near[0]}?" if near else ""
         raise VenueError(f"--exchange {printable(name)}: not supported by ccxt{suggestion}")
-    exchange = getattr(ccxt, name)()
+    exchange = getattr(ccxt.async_support, name)()
     check_responses(exchange)
     return exchange
 
@@ -102,22 +108,12 @@ class Venue:
     @property
     def page(self) -> int:
         """Maximum number of candles per response."""
-        limit = self._exchange.feature_value(self.symbol, "fetchOHLCV", "limit")
-        return int(limit) if limit else CANDLES
+        return candles_per_page(self._exchange, self.symbol)
 
     async def candles(self, timeframe: str, opened: int, until: int, step: int) -> list[Candle]:
         """Return the candles that opened in [opened, until), in ms. Handles missing minutes and truncated responses."""
-        found: list[Candle] = []
-        at = opened
-        while at < until:
-            limit = min(self.page, -(-(until - at) // step))
-            answer = await self._request(self._exchange.fetch_ohlcv, self.symbol, timeframe, at, limit)
-            times = [candle[0] for candle in answer if at <= candle[0]]
-            found += [candle for candle in answer if at <= candle[0] < until]
-            if not times or max(times) >= until:
-                break
-            at = max(times) + step
-        return found
+        fetch = partial(self._request, self._exchange.fetch_ohlcv, self.symbol, timeframe)
+        return await paged_candles(fetch, opened, until, step, self.page)
 
     async def first_candle(self, timeframe: str, opened: int) -> int | None:
         """Return the opening time in ms of the exchange's first candle at or after `opened`, or None if unknown."""

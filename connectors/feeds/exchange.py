@@ -26,6 +26,7 @@ from quorum.connectors.feeds.venue import (
     as_feed_error,
     asked_wait_s,
     candles_between,
+    candles_per_page,
     interval_ns_of,
     make_venue,
     next_update,
@@ -153,8 +154,8 @@ class Exchange:
                 trade_feed.resume(since.get((TradeTicked, key)), backfill_ns)
                 yield self._poll(trade_feed.repair, sink) if polls else trade_feed.watch()
             if "bars" in settings.publish:
-                kind = JoinedBars if self._joins else Bars
-                bars = quotes.bars[key] = kind(venue, symbol, key, sink, settings.interval, self._interval_ns)
+                kind, per_page = JoinedBars if self._joins else Bars, candles_per_page(venue, symbol)
+                bars = quotes.bars[key] = kind(venue, symbol, key, sink, settings.interval, self._interval_ns, per_page)
                 if last_bar is None and "quotes" in settings.publish:  # a bar must precede the first quote
                     last_bar = Newest(last_close(sink.now(), self._interval_ns) - self._interval_ns, "")
                 bars.resume(last_bar, backfill_ns)

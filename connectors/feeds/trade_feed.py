@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from quorum.connectors.feeds.market import Fields, bar_of, converted, number_of, trade_of
 from quorum.connectors.feeds.protocol import Newest, Sink
-from quorum.connectors.feeds.venue import Traits, candles_between, next_update
+from quorum.connectors.feeds.venue import Traits, candles_between, next_update, paged_candles
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 
 MAX_PAGES = 1_000
@@ -158,9 +159,19 @@ class TradeFeed:
 class Bars:
     """Publishes the closed bars of one symbol."""
 
-    def __init__(self, venue: Any, symbol: str, key: str, sink: Sink, timeframe: str, interval_ns: int) -> None:  # noqa: ANN401
+    def __init__(
+        self,
+        venue: Any,  # noqa: ANN401
+        symbol: str,
+        key: str,
+        sink: Sink,
+        timeframe: str,
+        interval_ns: int,
+        per_page: int = 0,
+    ) -> None:
+        """`per_page` is the venue's limit of candles in a response; 0 if each response reaches the present."""
         self._venue, self._symbol, self._key, self._sink = venue, symbol, key, sink
-        self._timeframe, self._interval_ns = timeframe, interval_ns
+        self._timeframe, self._interval_ns, self._per_page = timeframe, interval_ns, per_page
         self._next_ms: int | None = None
         """Opening time of the next bar to publish."""
         self._open: dict[int, Sequence[Any]] = {}
@@ -232,7 +243,13 @@ class Bars:
                 return
 
     async def _page(self) -> Any:  # noqa: ANN401 - ccxt's candles
-        return await self._venue.fetch_ohlcv(self._symbol, self._timeframe, self._next_ms, BARS_PAGE)
+        """Fetch the next candles, also if nobody has traded for longer than a page."""
+        fetch, step = partial(self._venue.fetch_ohlcv, self._symbol, self._timeframe), self._interval_ns // NS_PER_MS
+        page = await fetch(self._next_ms, BARS_PAGE)
+        if page or not self._per_page or self._next_ms is None:
+            return page
+        searched = self._next_ms + min(BARS_PAGE, self._per_page) * step
+        return await paged_candles(fetch, searched, self._sink.now() // NS_PER_MS, step, self._per_page)
 
     def _is_over(self, candle: Sequence[Any]) -> bool:
         return bool(candle[0] * NS_PER_MS + self._interval_ns + GRACE_NS <= self._sink.now())

@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from functools import partial
+from operator import itemgetter
 from pkgutil import resolve_name
 from typing import Any, Literal, TypeVar
 
@@ -35,6 +36,10 @@ CANDLES_PER_PAGE = 300
 MAX_REASON_CHARS = 300
 FIRST_ERROR_STATUS = 400
 Ticker = dict[str, Any]
+Candle = list[Any]
+"""Opening time in ms, open, high, low, close, volume."""
+Fetch = Callable[[int, int], Awaitable[Any]]
+"""Requests one page, given its start in ms and its number of rows."""
 T = TypeVar("T")
 
 
@@ -283,21 +288,36 @@ def timeframe_within(venue: Any, symbol: str, bar_s: int) -> tuple[str, int]:  #
     return name, length_s
 
 
-async def candles_between(venue: Any, symbol: str, bar_s: int, since: int, until: int) -> list[list[Any]]:  # noqa: ANN401
+def candles_per_page(venue: Any, symbol: str) -> int:  # noqa: ANN401
+    """Return the maximum number of candles in a response."""
+    return int(venue.feature_value(symbol, "fetchOHLCV", "limit") or CANDLES_PER_PAGE)
+
+
+async def paged_candles(fetch: Fetch, since: int, until: int, step: int, per_page: int) -> list[Candle]:
+    """Return the candles of `step` ms that opened in [since, until), in ms, oldest first.
+
+    An empty page is not the end: some venues, such as Coinbase, search only the time that one page spans.
+    """
+    found: list[Candle] = []
+    while since < until:
+        limit = min(per_page, -(-(until - since) // step))
+        answer = await fetch(since, limit)
+        page = sorted((each for each in answer if each[0] is not None and each[0] >= since), key=itemgetter(0))
+        found += (each for each in page if each[0] < until)
+        since = page[-1][0] + step if page else since + limit * step
+    return found
+
+
+async def candles_between(venue: Any, symbol: str, bar_s: int, since: int, until: int) -> list[Candle]:  # noqa: ANN401
     """Return the candles of `bar_s` in [since, until), in ms, joined from those of `timeframe_within`."""
     timeframe, part_s = timeframe_within(venue, symbol, bar_s)
-    most, step = int(venue.feature_value(symbol, "fetchOHLCV", "limit") or CANDLES_PER_PAGE), part_s * 1000
-    joined: dict[int, list[Any]] = {}
-    while since < until:
-        limit = min(most, -(-(until - since) // step))
-        answer = await venue.fetch_ohlcv(symbol, timeframe, since, limit)
-        page = sorted(candle for candle in answer if None not in candle[:5] and candle[0] >= since)
-        for at, first, high, low, close, volume, *_ in page:
-            if at < until:
-                start = at - at % (bar_s * 1000)
-                bar = joined.setdefault(start, [start, first, high, low, close, 0.0])
-                bar[2:] = max(bar[2], high), min(bar[3], low), close, bar[5] + (volume or 0.0)
-        since = page[-1][0] + step if page else since + limit * step
+    fetch = partial(venue.fetch_ohlcv, symbol, timeframe)
+    parts = await paged_candles(fetch, since, until, part_s * 1000, candles_per_page(venue, symbol))
+    joined: dict[int, Candle] = {}
+    for at, first, high, low, close, volume, *_ in (each for each in parts if None not in each[:5]):
+        start = at - at % (bar_s * 1000)
+        bar = joined.setdefault(start, [start, first, high, low, close, 0.0])
+        bar[2:] = max(bar[2], high), min(bar[3], low), close, bar[5] + (volume or 0.0)
     return list(joined.values())
 
 
@@ -310,10 +330,8 @@ def why_no_rates(venue: Any, symbol: str) -> str:  # noqa: ANN401 - ccxt's class
     return ""
 
 
-async def rates_between(
-    fetch: Callable[[int, int], Awaitable[Any]], since: int, until: int
-) -> list[tuple[int, float | None]]:
-    """Return the times and funding rates in [since, until), in ms. `fetch` takes a start and a number of rates."""
+async def rates_between(fetch: Fetch, since: int, until: int) -> list[tuple[int, float | None]]:
+    """Return the times and funding rates in [since, until), in ms."""
     found: dict[int, float | None] = {}
     while since < until:
         answer = await fetch(since, RATES_PER_PAGE)

@@ -9,10 +9,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.connectors.exchanges import ccxt
 from quorum.connectors.feeds.exchange import Quotes
 from quorum.connectors.feeds.protocol import Newest, Stream
 from quorum.connectors.feeds.trade_feed import Bars, TradeFeed
-from quorum.connectors.feeds.venue import Traits
+from quorum.connectors.feeds.venue import Traits, candles_per_page
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
 from quorum.streams.monitoring.metrics import FeedMeter
 from quorum.streams.processing.feeding import HostSink
@@ -275,3 +276,20 @@ def test_an_unnumbered_quote_is_emitted_only_if_it_changed() -> None:
     assert [getattr(event, "bid", None) for event in collector.events] == [99.0, 98.0, 99.0]
     assert len({event.id for event in collector.events}) == 3
     assert collector.refused == [f"{KEY}: a quote cannot be read: no ask"]
+
+
+@pytest.mark.parametrize("quiet", [299, 300, 301, 499, 1_000])
+def test_bars_resume_after_a_lull_longer_than_a_page_of_coinbase(quiet: int) -> None:
+    async def answer(query: dict[str, str]) -> dict[str, Any]:
+        starts = (T0_MS // 1_000 + 60 * minute for minute in (quiet + 2, quiet + 1, quiet))
+        values = dict.fromkeys(("open", "high", "low", "close", "volume"), "1")
+        return {"candles": [values | {"start": at} for at in starts if int(query["start"]) <= at < int(query["end"])]}
+
+    venue, collector = ccxt.async_support.coinbase(), Collector(T0_MS)
+    venue.set_markets([{"id": "A-USD", "symbol": "A/USD", "base": "A", "quote": "USD", "type": "spot", "spot": True}])
+    venue.v3PublicGetBrokerageMarketProductsProductIdCandles = answer
+    bars = Bars(venue, "A/USD", KEY, collector.sink, "1m", NS_PER_MIN, candles_per_page(venue, "A/USD"))
+    bars.resume(Newest(collector.at_ns, ""), 0)
+    collector.at_ns += (quiet + 2) * NS_PER_MIN + 30 * NS_PER_S
+    asyncio.run(bars.repair())
+    assert minutes(collector) == [quiet, quiet + 1]

@@ -22,8 +22,7 @@ from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk import actions as risk_actions
 from quorum.agents.risk import closes, constraints, custom, decisions, expiry, recheck, scaling, universe, widening
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, faults, losses, rolling
-from quorum.agents.risk.breakers.table import breakers_first
+from quorum.agents.risk.breakers import board, breakers_first, faults, losses, rolling
 from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Gates, Handler, by_name

@@ -6,12 +6,11 @@ It states where the stop should be, and the orders agent moves it there. It stat
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal, localcontext
+from importlib import import_module
 from math import inf
-from operator import attrgetter
 
-from quorum.agents import strategy as package
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
@@ -23,7 +22,6 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
 from quorum.agents.state.strategy import ManagedPosition
-from quorum.agents.strategy import *  # noqa: F403 # loads the files that `EXITS` names: they are the package's `__all__`
 from quorum.agents.strategy.agent import NO_LEVEL, Strategy
 from quorum.agents.strategy.gap import Size, close_gap
 from quorum.agents.strategy.moves import ANY_PRICE, Add, Close, Move, OpenPosition, Reduce, Tighten, trail_by_percent
@@ -35,11 +33,20 @@ from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFi
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
-_FUNCTIONS = {setting: attrgetter(row.function)(package) for setting, row in EXITS.items()}
 _PRECEDENCE = {Add: 0, Reduce: 1, Close: 2}
 """Of several trades that are due, the highest is made; of equal ones, the last."""
 REFUSED_S = 60
 """Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
+
+
+def _load(path: str) -> Callable[[OpenPosition, object], Iterable[Move]]:
+    """Return the exit that a row names as `file.function`."""
+    file, _, name = path.partition(".")
+    function: Callable[..., Iterable[Move]] = getattr(import_module(f"quorum.agents.strategy.{file}"), name)
+    return function
+
+
+_FUNCTIONS = {setting: _load(row.function) for setting, row in EXITS.items()}
 
 
 # Prices
@@ -95,8 +102,8 @@ def _tighten(strategy: Strategy, current: OpenPosition) -> None:
 
 
 def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduce) -> Iterable[Event]:
-    for name, value in move.notes.items():
-        setattr(current.position, name, value)
+    if move.record:
+        move.record(current.position)
     if not move.quantity:
         key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"

@@ -10,7 +10,7 @@ unless the row says that it `plans_ahead`.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -85,8 +85,8 @@ class Reduce(NamedTuple):
     kind: ExitKind
     quantity: Decimal
     reason: str
-    notes: Mapping[str, object]
-    """Fields of the `ManagedPosition` position to set when the reduction is proposed, even if it never fills."""
+    record: Callable[[ManagedPosition], None] | None = None
+    """Updates what the exit remembers. It is called when the reduction is due, even if that never fills."""
 
 
 class Add(NamedTuple):
@@ -153,9 +153,11 @@ def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Itera
     position, percent = current.position, ZERO
 
     def take(atrs: float, quantity: Decimal) -> Reduce:
-        notes = {"taken_atr": atrs, "untaken": ZERO, "may_add": False}
+        def record(reduced: ManagedPosition) -> None:
+            reduced.taken_atr, reduced.untaken, reduced.may_add = atrs, ZERO, False
+
         reason = f"the position has gained {atrs:g} ATRs"
-        return Reduce(current.after_gain(atrs), "partial_take_profit", quantity, reason, notes)
+        return Reduce(current.after_gain(atrs), "partial_take_profit", quantity, reason, record)
 
     if position.untaken and (quantity := current.part(position.untaken)):
         yield take(position.taken_atr, quantity)

@@ -30,6 +30,11 @@ PINNED_READS = {
 }
 """The exceptions: these modules read installed data, and refuse it unless it is the version that the source names."""
 
+LOADERS = {
+    path: {"importlib.import_module"} for path in ("agents/risk/breakers/__init__.py", "agents/strategy/exits.py")
+}
+"""These import the files of their own package that the tables of breakers and exits name."""
+
 OUTWARD_CALLS = frozenset(
     "__import__ breakpoint compile eval exec globals hash id input locals open print vars".split()
 )
@@ -60,7 +65,7 @@ def import_violations(source: Source) -> list[str]:
     return [
         f"{source.path}:{line}: the pure core may not import {name}"
         for line, name in imports(source)
-        if name.split(".")[0] not in MODULES and name not in PINNED_READS.get(str(source.path), ())
+        if name.split(".")[0] not in MODULES and name not in (PINNED_READS | LOADERS).get(str(source.path), ())
     ]
 
 

@@ -310,7 +310,7 @@ def test_contradictions_are_refused(exits: dict[str, Any], strategy: dict[str, A
 
 def test_any_partial_exit_pauses_once_the_venue_has_refused_it() -> None:
     def halve(current: OpenPosition, _: object) -> Iterator[Reduce]:
-        yield Reduce(ANY_PRICE, "scale_out", current.quantity / 2, "half", {})
+        yield Reduce(ANY_PRICE, "scale_out", current.quantity / 2, "half")
 
     with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=halve):
         position = Position(PARTS)

@@ -27,7 +27,7 @@ from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Gates, Handler, by_name
 from quorum.agents.strategy import actions as strategy_actions
-from quorum.agents.strategy import exits, gap, ladders, manual, model, rolls, rule, series, votes, waits, weights
+from quorum.agents.strategy import exits, gap, ladders, manual, model, rolls, rule, votes, waits, weights
 from quorum.agents.voting import actions as voting_actions
 from quorum.agents.voting import consensus, documents, outcomes, parts, questions, screen
 from quorum.schemas.events import control, execution
@@ -44,8 +44,8 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "NewsDiscarded": (questions,), "AnalysisRequested": (questions,),
     "TextAccepted": (ingestion.on_text_reviewed,), "TextRejected": (ingestion.on_text_reviewed,),
     "HistoryGiven": (Market, parts, rule, model.on_started),
-    "SeriesPublished": (parts.on_published, series.on_published),
-    "FundingSettled": (parts.on_published, series.on_published),
+    "SeriesPublished": (parts.on_published, rule.on_published),
+    "FundingSettled": (parts.on_published, rule.on_published),
     "PassagesRetrieved": (documents,),
     "QuestionAsked": (rounds, screen, consensus),
     "VerdictGiven": (rounds.on_verdict, screen.on_answer, consensus.on_answer, outcomes.on_opinion, parts),
@@ -93,7 +93,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "RulesProposed": (constraints,),
     "BookChanged": (Rollout, model.on_started, votes.on_time, gap, lessons, decisions, lifecycle, expiry.on_time,
         rolls.on_time, closes.on_time, gap.on_day_end, exits, market_actions, universe.on_time, gap.close_leavers,
-        rule.on_joined, ladders.on_room_made, series),
+        rule.on_joined, ladders.on_room_made, rule),
     "PromotionRequested": (Rollout,), "DemotionRequested": (Rollout,),
     "ReviewRequested": (lessons,),
     "LessonApproved": (lessons,), "LessonDismissed": (lessons,),

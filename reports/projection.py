@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.actions import new_level, restated
 from quorum.agents.common.money import ZERO, add, plain, subtract
-from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.rejections import When, proposed_again
 from quorum.agents.common.triggers import level_of
 from quorum.reports.handlers import handlers_of
 from quorum.reports.resting import Placed, resting, track

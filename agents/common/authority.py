@@ -6,13 +6,21 @@ The log keeps each signature as proof of who gave the command.
 from __future__ import annotations
 
 from quorum.agents.common.snapshot import State
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import Command, TradeConfirmed, TradeDeclined
 from quorum.schemas.signing import CONFIRM_ONLY, is_signed_by
 
 MAX_AGE_NS = 60 * NS_PER_MIN
 """Maximum age of a signed command. Commands are remembered for as long, so that nobody can replay one."""
+MAX_DELAY_S = 60
+"""Maximum time between a request that trades, by its sender's clock, and its journal entry."""
+TOO_OLD = f"the request is over {MAX_DELAY_S} s off the book's time; check the sender's clock and send it again"
+
+
+def is_old(command: Command) -> bool:
+    """Return whether a command was journaled too long after it was given, or before."""
+    return abs(command.observed_at - command.occurred_at) > MAX_DELAY_S * NS_PER_S
 
 
 class Authority(State, kw_only=True):

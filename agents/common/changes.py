@@ -1,4 +1,4 @@
-"""Decides which changes to its settings a running book accepts, given its positions and orders.
+"""Decides which changes to its settings and limits a running book accepts, given its positions and orders.
 
 The desk applies these rules when a change is journaled, the operator's tools before it is sent.
 """
@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from decimal import Decimal
 from hashlib import sha256
+from math import inf
 from typing import NamedTuple
 
 import msgspec
@@ -15,6 +16,8 @@ import msgspec
 from quorum.agents.common.money import CENT, ZERO, floor_to_step, magnitude, plain, remainder, subtract
 from quorum.schemas.book.book import Book, Instrument, settings_of
 from quorum.schemas.book.code import with_code_as
+from quorum.schemas.book.risk import NUMERIC_LIMITS, RiskSettings, is_lower_bound
+from quorum.schemas.book.settings import bounded
 
 
 class Outstanding(NamedTuple):
@@ -184,3 +187,48 @@ def _differences(path: str, before: object, after: object) -> Iterator[tuple[str
             yield from _differences(f"{path}.{name}" if path else name, before.get(name), after.get(name))
     elif before != after:
         yield path, before, after
+
+
+# An operator's changes to the limits
+
+
+def limits_with(limits: RiskSettings, changes: Mapping[str, float]) -> RiskSettings:
+    """Return the limits with `changes` applied. Raises ValidationError if a change is not allowed."""
+    fixed = sorted(changes.keys() - NUMERIC_LIMITS)
+    if fixed:
+        raise msgspec.ValidationError(f"no limits of these names can be changed: {', '.join(fixed)}")
+    for name in sorted(changes.keys() - permitted(limits, changes).keys()):
+        way = "fall" if is_lower_bound(name) else "rise"
+        raise msgspec.ValidationError(f"the book lets {name} {way} to {loosest(limits, name):g} at most")
+    if "collar_mid_bps" in changes and limits.collar_mid_bps is None:
+        raise msgspec.ValidationError("collar_mid_bps needs quotes, which are kept only if the book's file sets it")
+    whole = {name: int(value) if value.is_integer() else value for name, value in changes.items()}
+    return bounded(msgspec.convert(msgspec.structs.asdict(limits) | whole, RiskSettings))
+
+
+def permitted(limits: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:
+    """Return the changes that loosen no limit further than the book allows."""
+    return {
+        name: value
+        for name, value in changes.items()
+        if (value >= loosest(limits, name) if is_lower_bound(name) else value <= loosest(limits, name))
+    }
+
+
+def surviving(before: RiskSettings, after: RiskSettings, changes: Mapping[str, float]) -> dict[str, float]:
+    """Return the changes that outlast new settings: those to a limit that stays, or is tightened less far."""
+
+    def survives(name: str, value: float) -> bool:
+        sign = -1 if is_lower_bound(name) else 1
+        old, new = (inf if each is None else sign * each for each in (getattr(before, name), getattr(after, name)))
+        return new == old or sign * value < new < old
+
+    return permitted(after, {name: value for name, value in changes.items() if survives(name, value)})
+
+
+def loosest(limits: RiskSettings, name: str) -> float:
+    """Return the loosest value that a limit may be changed to. A limit that is off may be set to any."""
+    value: float | None = getattr(limits, name)
+    if is_lower_bound(name):
+        return -inf if value is None else limits.may_fall_to.get(name, value)
+    return inf if value is None else limits.may_rise_to.get(name, value)

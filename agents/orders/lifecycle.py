@@ -13,7 +13,8 @@ from operator import attrgetter
 
 import msgspec
 
-from quorum.agents.common.commands import TOO_OLD, is_old
+from quorum.agents.common.authority import TOO_OLD, is_old
+from quorum.agents.common.changes import limits_with
 from quorum.agents.common.money import ZERO, add, magnitude, multiply, percent_of, subtract
 from quorum.agents.common.order import (
     DONE,
@@ -27,7 +28,7 @@ from quorum.agents.common.order import (
     Order,
 )
 from quorum.agents.common.position import sign
-from quorum.agents.common.sizing import NO_LONGER_FITS, NO_MEMBER, limits_with
+from quorum.agents.common.rejections import NO_LONGER_FITS, NO_MEMBER
 from quorum.agents.orders.agent import Orders
 from quorum.agents.state.view import View
 from quorum.schemas.base import Event

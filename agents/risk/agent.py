@@ -8,12 +8,12 @@ from math import inf
 import numpy as np
 
 from quorum.agents.common.authority import Authority
+from quorum.agents.common.changes import limits_with, permitted, surviving
 from quorum.agents.common.kernels import Specialized
 from quorum.agents.common.limits import losses
 from quorum.agents.common.members import members_of
 from quorum.agents.common.money import exact
 from quorum.agents.common.records import Limits
-from quorum.agents.common.sizing import limits_with, permitted, surviving
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.risk.breakers.windows import RING, Search
 from quorum.agents.risk.checks import CHECKS, Checks

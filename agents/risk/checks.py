@@ -1,6 +1,6 @@
 """The pre-trade checks: what each measures, their table `CHECKS` at the end, and how it is applied to an entry.
 
-Exits are never checked. docs/risk.md explains each check. `common.sizing.RECONSIDERED` says when the strategy tries
+Exits are never checked. docs/risk.md explains each check. `common.rejections` says when the strategy tries
 again, for these rejections and all others.
 """
 
@@ -40,17 +40,8 @@ from quorum.agents.common.money import (
 from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.rates import MAX_RATE_AGE_NS
 from quorum.agents.common.records import BARS, DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
-from quorum.agents.common.sizing import (
-    DAY_IS_ENDING,
-    NO_MEMBER,
-    SCALINGS,
-    SIDE_OF,
-    WAITING_FOR_EXITS,
-    Denial,
-    Sizing,
-    expected_fill,
-    passed_level,
-)
+from quorum.agents.common.rejections import DAY_IS_ENDING, NO_MEMBER, WAITING_FOR_EXITS, Denial
+from quorum.agents.common.sizing import SCALINGS, SIDE_OF, Sizing, expected_fill, passed_level
 from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
 from quorum.agents.state.market import Quote
 from quorum.agents.state.risk import Effect

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.common.sizing import DAY_IS_ENDING
+from quorum.agents.common.rejections import DAY_IS_ENDING
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.schemas.base import Event

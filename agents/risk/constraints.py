@@ -10,8 +10,9 @@ from collections.abc import Iterable, Iterator
 import msgspec
 from msgspec.structs import replace
 
+from quorum.agents.common.changes import limits_with
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import BAR_WAIT_NS, EXIT_BARS, RETRY_S, When, limits_with, proposed_again
+from quorum.agents.common.rejections import BAR_WAIT_NS, EXIT_BARS, When, proposed_again, retry_bars
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -107,7 +108,7 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     elif when is When.EXIT:
         _wait(risk, k, event.reason, bars=EXIT_BARS, retries=True)
     elif when is When.LATER:
-        _wait(risk, k, event.reason, bars=_retry_bars(risk))
+        _wait(risk, k, event.reason, bars=retry_bars(risk.book.features.bar_s))
     elif when is When.EVENT:
         _wait(risk, k, event.reason)
     elif when is When.OPEN:
@@ -121,12 +122,13 @@ def on_order_rejected(risk: Risk, event: OrderRejected) -> Iterable[Event]:
     order = risk.view.orders.known(event.order)
     is_entry = order is not None and order.role == "entry" and not order.post_only  # for those, it is routine
     if order and is_entry and risk.view.instruments[order.index] not in risk.view.strategy.manual:
-        _wait(risk, risk.listings[order.index][0], "the venue rejected the entry", bars=_retry_bars(risk))
+        _wait(
+            risk,
+            risk.listings[order.index][0],
+            "the venue rejected the entry",
+            bars=retry_bars(risk.book.features.bar_s),
+        )
     return ()
-
-
-def _retry_bars(risk: Risk) -> int:
-    return max(1, RETRY_S // risk.book.features.bar_s)
 
 
 def _wait(risk: Risk, k: int, reason: str, *, bars: int = 0, until: int = NEVER, retries: bool = False) -> None:

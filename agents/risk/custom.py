@@ -13,7 +13,8 @@ from functools import partial
 from math import ceil, isfinite
 
 from quorum.agents.common.money import COST_STEP, exact, floor_to_step, multiply, subtract
-from quorum.agents.common.sizing import Denial, Sizing, expected_fill
+from quorum.agents.common.rejections import Denial
+from quorum.agents.common.sizing import Sizing, expected_fill
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.breakers.board import trip_custom

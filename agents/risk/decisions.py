@@ -27,7 +27,8 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
-from quorum.agents.common.sizing import ALREADY, SIDE_OF, Denial, Sizing, before_close, expected_fill, fill_timeout_s
+from quorum.agents.common.rejections import ALREADY, Denial
+from quorum.agents.common.sizing import SIDE_OF, Sizing, before_close, expected_fill, fill_timeout_s
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.routing import choose_listing

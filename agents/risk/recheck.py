@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import BARS, SEEN_AT, SEEN_KIND
-from quorum.agents.common.sizing import NO_LONGER_FITS, RETRY_S
+from quorum.agents.common.rejections import NO_LONGER_FITS, RETRY_S
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
 from quorum.schemas.base import NS_PER_S, Event

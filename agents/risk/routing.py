@@ -8,7 +8,8 @@ from __future__ import annotations
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.money import ZERO, moved_by_bps, multiply, plain
 from quorum.agents.common.records import SEEN_AT, SEEN_KIND
-from quorum.agents.common.sizing import BAR_WAIT_NS, SIDE_OF, WAITING_FOR_BARS, Denial
+from quorum.agents.common.rejections import BAR_WAIT_NS, WAITING_FOR_BARS, Denial
+from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.sizer import last_price, size_entry
 from quorum.schemas.base import NS_PER_S

@@ -27,7 +27,8 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import ATR, BARS, VARIANCE
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Denial, Sizing, expected_fill
+from quorum.agents.common.rejections import Denial
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Sizing, expected_fill
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.custom import own_checks
 from quorum.agents.state.entry import Entry

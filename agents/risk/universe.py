@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import numpy as np
 
 from quorum.agents.common.members import is_outside
-from quorum.agents.common.sizing import NO_MEMBER
+from quorum.agents.common.rejections import NO_MEMBER
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from quorum.agents.common.money import ZERO, exact, figure, magnitude, multiply, percent_of
-from quorum.agents.common.sizing import Denial, Sizing
+from quorum.agents.common.rejections import Denial
+from quorum.agents.common.sizing import Sizing
 from quorum.agents.risk.agent import Risk
 from quorum.agents.risk.checks import HALTS, reward_to_risk
 from quorum.agents.risk.custom import own_checks

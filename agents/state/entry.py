@@ -10,7 +10,8 @@ import msgspec
 
 from quorum.agents.common.money import ZERO, multiply
 from quorum.agents.common.order import Order
-from quorum.agents.common.sizing import Reason, Sizing
+from quorum.agents.common.rejections import Reason
+from quorum.agents.common.sizing import Sizing
 from quorum.agents.state.view import View
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.decisions import Checked, TradeProposed

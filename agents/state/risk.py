@@ -12,8 +12,9 @@ import numpy as np
 
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.money import ZERO
+from quorum.agents.common.rejections import NO_LONGER_FITS
 from quorum.agents.common.seen import SeenFills
-from quorum.agents.common.sizing import NO_LONGER_FITS, Sizing
+from quorum.agents.common.sizing import Sizing
 from quorum.agents.common.snapshot import NEVER, Reindex, State, Timed
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Breaker

@@ -17,7 +17,8 @@ from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, SEEN_KIND
-from quorum.agents.common.sizing import LEAST_MOVE_TICKS, When, proposed_again
+from quorum.agents.common.rejections import When, proposed_again
+from quorum.agents.common.sizing import LEAST_MOVE_TICKS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted

@@ -22,7 +22,8 @@ from quorum.agents.common.money import ZERO, magnitude, plain, subtract
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import SIDE_OF, ends_signal
+from quorum.agents.common.rejections import ends_signal
+from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.risk import Constraint
 from quorum.agents.state.view import View

@@ -23,7 +23,8 @@ from quorum.agents.common.money import CONTEXT, ZERO, exact, plain, subtract, to
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import RETRY_S, SIDE_OF, When, expected_fill, proposed_again
+from quorum.agents.common.rejections import When, proposed_again, retry_bars
+from quorum.agents.common.sizing import SIDE_OF, expected_fill
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
@@ -400,7 +401,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     k = strategy.lead_of[event.instrument]
     ladder, when = strategy.state.ladders.of[k], proposed_again(event.reason)
     if ladder.trades.pop(event.proposal, None) and (rung := ladder.rung_of(event.proposal)):
-        bars = max(1, RETRY_S // strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else 1
+        bars = retry_bars(strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else 1
         rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else _bars(strategy, k) + bars
     return on_progress(strategy, event)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.common.commands import TOO_OLD, is_old
+from quorum.agents.common.authority import TOO_OLD, is_old
 from quorum.agents.common.levels import FARTHEST, atr_distance, entry_price, nearest_stop
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import ATR, BARS, PRICE

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import ends_signal
+from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.graph import Wanted
 from quorum.agents.strategy.agent import Strategy

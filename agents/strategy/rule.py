@@ -16,11 +16,12 @@ import numpy as np
 
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
-from quorum.agents.common.sizing import ends_signal
+from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import Position
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
+from quorum.agents.series.published import ABOUT
 from quorum.agents.series.score import in_words
 from quorum.agents.series.warmup import adopt
 from quorum.agents.strategy import ladders
@@ -31,6 +32,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked, HistoryGiven
 from quorum.schemas.events.decisions import NewsVetted, PositionWanted, TradeRejected
+from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.events.operations import AlertRaised
 
 NOT_SHORTABLE = "its short is left out, since the instrument is not shortable"
 _NEW_WITH_EACH_BAR = "the price has passed the stop", "the price has passed the target"
@@ -182,6 +185,24 @@ def on_news_vetted(strategy: Strategy, event: NewsVetted) -> Iterable[Event]:
     if (runner := _runner(strategy)).graph.reads_texts:
         runner.rewind()
     return ()
+
+
+def on_published(strategy: Strategy, event: SeriesPublished | FundingSettled) -> Iterable[Event]:
+    """Let the rule see the number from the next bar on, if it reads its series."""
+    if event.name in dict((runner := _runner(strategy)).graph.series):
+        runner.graph.publish(event, strategy.index_of, runner.rewind()[1])
+    return ()
+
+
+def on_book_changed(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """Name the series of which a live book has no value. A misspelled one would otherwise go unnoticed."""
+    if not (runner := _runner(strategy)).graph.series:
+        return ()
+    missing = [name for name, known in runner.graph.known(runner.rewind()[1]).items() if not known[:, ABOUT].any()]
+    text = (
+        f"{strategy.file} has no value of the series {', '.join(missing)[:500]} yet; unless history brings one, send it"
+    )
+    return [strategy.emit(AlertRaised, event, severity="info", text=text)] if missing else ()
 
 
 def on_history_given(strategy: Strategy, event: HistoryGiven) -> Iterable[Event]:

@@ -32,7 +32,7 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import BARS
-from quorum.agents.common.sizing import EXIT_BARS, When, proposed_again
+from quorum.agents.common.rejections import EXIT_BARS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.evaluate import described
 from quorum.agents.series.loading import printable

@@ -15,7 +15,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.calendar import calendar_of
-from quorum.agents.common.sizing import RETRY_S, When, proposed_again
+from quorum.agents.common.rejections import RETRY_S, When, proposed_again
 from quorum.formats import moment, span
 from quorum.reports.explain.describe import describe, describe_neighbour, setting_of
 from quorum.reports.state import BookState, InstrumentState

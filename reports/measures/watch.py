@@ -16,7 +16,7 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.agents.common.money import total
-from quorum.agents.common.sizing import When, proposed_again
+from quorum.agents.common.rejections import When, proposed_again
 from quorum.agents.market.actions import NOT_APPLIED
 from quorum.agents.strategy.ladders import STOP_WAITS
 from quorum.agents.strategy.rule import NOT_SHORTABLE

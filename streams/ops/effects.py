@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from quorum.agents.common.changes import Outstanding, change_refusal, differences
-from quorum.agents.common.sizing import surviving
+from quorum.agents.common.changes import Outstanding, change_refusal, differences, surviving
 from quorum.agents.desk import Desk
 from quorum.agents.risk.checks import withdrawable
 from quorum.agents.running import bars_needed_by, continued, outstanding_in

@@ -94,7 +94,7 @@ def test_a_command_reports_its_own_journal_entry(kafka: Kafka) -> None:
 def test_a_manual_trade_is_requested_and_withdrawn(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> None:
     # However slow the machine is, nothing counts as old.
     monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", 3600 * NS_PER_S)
-    monkeypatch.setattr("quorum.agents.common.commands.MAX_AGE_S", 3600)
+    monkeypatch.setattr("quorum.agents.common.authority.MAX_DELAY_S", 3600)
     book = make_book(name="btc", risk={"manual_trades": True, "max_price_age_s": 3600})
     with sequencing(kafka, book), deciding(kafka, book):
         publisher, now = Publisher(kafka), time.time_ns()

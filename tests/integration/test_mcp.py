@@ -39,7 +39,7 @@ TERMS = {"target": "long", "max_quantity": 1_000, "stop_price": 90, "reason": TW
 
 @pytest.fixture
 def server(kafka: Kafka, monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
-    for name in ("api.mcp.venue.WAIT_S", "api.mcp.orchestrator.MAX_SKEW_S", "agents.common.commands.MAX_AGE_S"):
+    for name in ("api.mcp.venue.WAIT_S", "api.mcp.orchestrator.MAX_SKEW_S", "agents.common.authority.MAX_DELAY_S"):
         monkeypatch.setattr(f"quorum.{name}", PATIENCE_S)
     monkeypatch.setattr("quorum.streams.ops.bookview.OLD_NS", NS_PER_DAY)
     monkeypatch.setattr("quorum.streams.journal.entries.BEHIND_NS", NS_PER_DAY)

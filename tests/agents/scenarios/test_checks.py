@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from quorum.agents.common.margin import Holding, cushion
-from quorum.agents.common.sizing import proposed_again
+from quorum.agents.common.rejections import proposed_again
 from quorum.agents.memory.agent import MEMORY_CHECKS
 from quorum.agents.risk.checks import CHECKS
 from quorum.agents.state.entry import Rejects

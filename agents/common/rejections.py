@@ -1,0 +1,155 @@
+"""Why risk rejects a trade, and when the strategy proposes it again."""
+
+from __future__ import annotations
+
+from enum import Enum
+from typing import Literal, cast
+
+import msgspec
+
+from quorum.schemas.base import NS_PER_S
+from quorum.schemas.events.decisions import Checked, Target, TradeRejected
+
+Reason = Literal[
+    "breaker",
+    "paused",
+    "kill switch",
+    "stale price",
+    "no exchange rate",
+    "volatility is not measured yet",
+    "the price stands still",
+    "waiting for the other venues' bars",
+    "waiting for an exit to make room",
+    "the old position is still closing",
+    "the position has changed since",
+    "new settings",
+    "the instrument is closing",
+    "price below one tick",
+    "too many orders",
+    "restricted",
+    "the venue is closed",
+    "the trading day is ending",
+    "too many open orders",
+    "outside the price collar",
+    "too little reward for the risk",
+    "the stop is too wide",
+    "too close to liquidation",
+    "too small",
+    "risk rule",
+    "risk rule failed",
+    "not shortable",
+    "not the current contract",
+    "not in the universe",
+    "the price has passed the stop",
+    "the price has passed the target",
+    "too few similar trades",
+    "similar trades lost",
+    "losing pattern",
+    "declined",
+    "not confirmed in time",
+    "a newer proposal takes its place",
+    "another request awaits confirmation",
+    "withdrawn",
+    "already long",
+    "already short",
+    "already flat",
+]
+"""Why risk rejects a trade."""
+WAITING_FOR_BARS: Reason = "waiting for the other venues' bars"
+WAITING_FOR_EXITS: Reason = "waiting for an exit to make room"
+DAY_IS_ENDING: Reason = "the trading day is ending"
+NO_MEMBER: Reason = "not in the universe"
+NO_LONGER_FITS = "newer prices have left too little room"
+"""Why an approved entry is canceled and proposed again."""
+BAR_WAIT_NS = NS_PER_S
+"""How long an entry waits for bars of other venues that closed at the same time as the signal's."""
+EXIT_BARS = 3
+"""Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
+RETRY_S = 3600
+"""Seconds until a trade is proposed again after a rejection that may pass with time."""
+ALREADY: dict[Target, Reason] = {"long": "already long", "short": "already short", "flat": "already flat"}
+
+
+class Denial(msgspec.Struct, frozen=True):
+    """Why new risk is denied: the reason, the limit, its value, and the value that broke it."""
+
+    reason: Reason
+    limit: str = ""
+    limit_value: str = ""
+    value: str = ""
+    checks: tuple[Checked, ...] = ()
+
+
+class When(Enum):
+    """When a rejected trade is proposed again, if the strategy still wants it."""
+
+    NEXT_BAR = "with the next bar"
+    OTHER_BARS = "a second later, when the other bars of that moment have arrived"
+    EXIT = "once a position has been reduced, or after three bars"
+    LATER = "after an hour, or once a position has changed"
+    EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"
+    OPEN = "once the venue is open"
+    NEW_SIGNAL = "once the rule has turned in between, or there is a new vote"
+    NOT_REFUSED = "nothing was refused"
+
+
+RECONSIDERED: dict[Reason, When] = {
+    "breaker": When.EVENT,
+    "paused": When.EVENT,
+    "kill switch": When.EVENT,
+    "stale price": When.NEXT_BAR,
+    "no exchange rate": When.NEXT_BAR,
+    "volatility is not measured yet": When.NEXT_BAR,
+    "the price stands still": When.NEXT_BAR,
+    "waiting for the other venues' bars": When.OTHER_BARS,
+    "waiting for an exit to make room": When.EXIT,
+    "the old position is still closing": When.NEXT_BAR,
+    "the position has changed since": When.NEXT_BAR,
+    "new settings": When.NEXT_BAR,
+    "the instrument is closing": When.NEXT_BAR,
+    "price below one tick": When.LATER,
+    "too many orders": When.LATER,
+    "restricted": When.EVENT,
+    "the venue is closed": When.OPEN,
+    "the trading day is ending": When.NEXT_BAR,
+    "too many open orders": When.NEXT_BAR,
+    "outside the price collar": When.NEXT_BAR,
+    "too little reward for the risk": When.LATER,
+    "the stop is too wide": When.NEXT_BAR,
+    "too close to liquidation": When.LATER,
+    "too small": When.LATER,
+    "risk rule": When.NEXT_BAR,
+    "risk rule failed": When.EVENT,
+    "not the current contract": When.LATER,
+    "not in the universe": When.NEXT_BAR,
+    "not shortable": When.NEW_SIGNAL,
+    "the price has passed the stop": When.NEW_SIGNAL,
+    "the price has passed the target": When.NEW_SIGNAL,
+    "too few similar trades": When.NEW_SIGNAL,
+    "similar trades lost": When.NEW_SIGNAL,
+    "losing pattern": When.NEW_SIGNAL,
+    "declined": When.NEW_SIGNAL,
+    "not confirmed in time": When.NEW_SIGNAL,
+    "a newer proposal takes its place": When.NOT_REFUSED,
+    "another request awaits confirmation": When.NOT_REFUSED,
+    "withdrawn": When.NOT_REFUSED,
+    "already long": When.NOT_REFUSED,
+    "already short": When.NOT_REFUSED,
+    "already flat": When.NOT_REFUSED,
+}
+"""When a rejected trade is proposed again, by the reason. Every reason has an entry."""
+
+
+def proposed_again(reason: str) -> When:
+    """Return when a trade that was rejected for this reason is proposed again: later, if another version gave it."""
+    return RECONSIDERED.get(cast("Reason", reason), When.LATER)
+
+
+def ends_signal(rejection: TradeRejected) -> bool:
+    """Return whether the strategy's entry was rejected for good, so that only a new signal proposes it again."""
+    return not rejection.request and not rejection.adds and proposed_again(rejection.reason) is When.NEW_SIGNAL
+
+
+def retry_bars(bar_s: int) -> int:
+    """Return `RETRY_S` in bars of this length, at least one."""
+    return max(1, RETRY_S // bar_s)

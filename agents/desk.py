@@ -231,38 +231,31 @@ class Desk:
 
     # Market data, in frames
 
-    def scan(self, frame: Frame, lo: int, hi: int, until: int = NEVER, watch: Watch | None = None) -> int:
+    def scan(
+        self, frame: Frame, lo: int, hi: int, until: int = NEVER, watch: Watch | None = None, *, marks: bool = False
+    ) -> int:
         """Apply rows from `lo` on until an agent has to answer one. Return its index, or `hi` if there is none.
 
         The state is the same, bit for bit, as if each row had been dispatched on its own. The returned row is not
         applied. The scan also stops at a row observed at `until` or later, and at one that a venue has to `watch`.
+
+        `marks` is for a host that writes the clock's journal entries itself. The scan then handles the clock ticks that
+        only mark equity, or start a day with that mark, so `until` must not be later than just after `dispatch_due`.
+        `mark_ticks` lists them, and the host must call `mark` before the next scan. After MAX_MARK_TICKS of them, a
+        scan may stop before a row that needs no answer.
         """
-        return self._scan(frame, lo, hi, until, watch or self._no_venue, NEVER, NEVER)
-
-    def scan_with_marks(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch) -> int:
-        """Like `scan`, for a host that writes the clock's journal entries itself.
-
-        It handles the clock ticks that only mark equity, or start a day with that mark, so `until` must not be later
-        than just after `dispatch_due`.
-
-        `mark_ticks` lists those that were handled, and the host must call `mark` before the next call. After
-        MAX_MARK_TICKS of them, a scan may stop before a row that needs no answer.
-        """
-        return self._scan(frame, lo, hi, until, watch, self.portfolio.state.due, self.risk.state.breakers.day_at)
-
-    def _scan(self, frame: Frame, lo: int, hi: int, until: int, watch: Watch, mark_at: int, day_at: int) -> int:
-        if self._has_market_handlers:
-            watch = self._every_row
+        watch = self._every_row if self._has_market_handlers else watch or self._no_venue
+        mark_at, day_at = (self.portfolio.state.due, self.risk.state.breakers.day_at) if marks else (NEVER, NEVER)
         timers = mark_at, self.portfolio.every, day_at
         strategy, managed = self.strategy, self.strategy.state.exits
         runner = None if strategy.state.rule.has_failed else strategy.runner
-        answered = min(runner.next_row(frame, lo), runner.last_in_time(lo)) if runner else hi
+        stop_at = min(runner.next_row(frame, lo), runner.last_in_time(lo)) if runner else hi
         if managed.positions:
-            answered = min(answered, self._reach.next_row(frame, lo, managed.levels))
+            stop_at = min(stop_at, self._reach.next_row(frame, lo, managed.levels))
         if self._has_windows:
             end = lo + int(frame.observed_at[lo:hi].searchsorted(until))  # rows beyond it would be measured in vain
-            answered = rolling.next_row(self.risk, frame, lo, min(end, answered))
-        cash, span = self.portfolio.state.cash_float, (lo, hi, until, answered)
+            stop_at = rolling.next_row(self.risk, frame, lo, min(end, stop_at))
+        cash, span = self.portfolio.state.cash_float, (lo, hi, until, stop_at)
         stop, noted, self.is_touched = self._scan_rows.call(
             frame.columns, self._arrays, cash, watch, span, timers, self._buffer
         )

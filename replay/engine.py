@@ -161,14 +161,13 @@ class Engine:
         """
         desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
-        scan = desk.scan_with_marks if self._has_clock else desk.scan
         if frame.series:  # after a restore, a clock tick may need them before the first row
             desk.scan(frame, 0, 0)
         while lo < n and (not self.stop or lo == met):
             due, rank = self._next_due(desk.dispatch_due)
             until = due if rank < self._market_rank or due == NEVER else due + 1
             if times.item(lo) < until:
-                stop = scan(frame, lo, n, until, exchange.watch)
+                stop = desk.scan(frame, lo, n, until, exchange.watch, marks=self._has_clock)
                 noted = desk.mark_ticks.rows
                 self._count(frame, self._apply_marks(frame, lo) if noted else lo, stop)
                 if stop > lo:

@@ -42,8 +42,8 @@ class Sizing(msgspec.Struct, kw_only=True):
     side: Side
     quantity: Decimal
     price: Decimal
-    clamps: list[Clamp]
-    max_notional: Decimal
+    clamps: list[Clamp] = []
+    max_notional: Decimal = ZERO
     stop_price: Decimal | None = None
     target_price: Decimal | None = None
     stop_distance: Decimal | None = None

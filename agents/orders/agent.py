@@ -146,7 +146,7 @@ class Orders(Agent[OrdersState]):
         request = self.derive(draft, cause)
         self.state.working[request.id] = self.state.working_in.setdefault(order.index, {})[request.id] = order
         if role not in PROTECTIVE:
-            self.update_side(order.index, self.view.portfolio.positions[order.index].quantity)
+            self.update_side(order.index)
         return request
 
     def _follows_news(self, order: Order, now: int) -> bool:
@@ -164,12 +164,12 @@ class Orders(Agent[OrdersState]):
         for order_id, order in (state.working if index is None else state.working_in.get(index, {})).items():
             if order.role == "entry" and not order.canceling and side in (None, order.side):
                 answers.append(self.cancel(cause, order_id, order, reason))
-                self.update_side(order.index, self.view.portfolio.quantity(order.index))
+                self.update_side(order.index)
         for approval, schedule in list(state.schedules.items()):
             if index in (None, schedule.index) and side in (None, schedule.terms.side):
                 key, filled = schedule.terms.instrument, plain(schedule.filled)
                 del state.schedules[approval]
-                self.update_side(schedule.index, self.view.portfolio.quantity(schedule.index))
+                self.update_side(schedule.index)
                 self.time_schedules()
                 answers.append(
                     self.emit(
@@ -187,8 +187,12 @@ class Orders(Agent[OrdersState]):
         )
         return self.derive(draft, cause)
 
-    def update_side(self, index: int, held: Decimal) -> None:
-        """Update `sides` for a position of `held`. The first listing of a routed symbol takes any listing's side."""
+    def update_side(self, index: int, held: Decimal | None = None) -> None:
+        """Update `sides` for the booked position, or for `held`.
+
+        The first listing of a routed symbol takes any listing's side.
+        """
+        held = self.view.portfolio.positions[index].quantity if held is None else held
         sides, listings = self.state.sides, self.listings[index]
         before, sides[index] = sides[index], self._expected_side(index, held)
         self.view.revalue(index, "orders")

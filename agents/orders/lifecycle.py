@@ -154,7 +154,7 @@ def on_trade_withdrawn(orders: Orders, event: TradeWithdrawn) -> list[Event]:
 
 def cancel_leavers(orders: Orders, event: ClockTicked) -> list[Event]:
     """Cancel the entries in the instruments that have just left the universe."""
-    left = [k for name in orders.view.risk.universe.changed if not orders.view.is_member(k := orders.index_of[name])]
+    left = [orders.index_of[name] for name in orders.view.leavers()]
     return [answer for k in left for answer in orders.cancel_entries(event, NO_MEMBER, k)]
 
 

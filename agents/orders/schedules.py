@@ -11,7 +11,6 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from quorum.agents.common.money import exact
-from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.orders.agent import Orders
 from quorum.agents.orders.children import Cancel, Child, End, next_move
@@ -66,28 +65,27 @@ def advance(orders: Orders, entry: Event) -> list[Event]:
 
 def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
     schedule.is_due = False
-    k, child, market = schedule.index, orders.state.working.get(schedule.child), orders.view.market
-    price, priced_at = exact(market.rows.item(k, PRICE)), market.seen.item(k, SEEN_OCCURRED_AT)
+    k, child = schedule.index, orders.state.working.get(schedule.child)
     if not schedule.left:
         return _end(orders, cause, schedule, "filled")
     if 0 < schedule.terms.closes_at <= cause.observed_at:
         return _end(orders, cause, schedule, "the venue is closed")
     if orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S:
         return _end(orders, cause, schedule, "stale price")
-    instrument = orders.book.instruments[k].at(cause.observed_at)
+    instrument, price = orders.book.instruments[k].at(cause.observed_at), exact(orders.view.price(k))
     move = next_move(schedule, orders.book.execution, instrument, price, is_working=child is not None)
     if isinstance(move, Child):
-        return _send(orders, cause, schedule, move, priced_at)
+        return _send(orders, cause, schedule, move)
     if isinstance(move, Cancel) and child and not child.canceling:
         return [orders.cancel(cause, schedule.child, child, move.reason)]
     return _end(orders, cause, schedule, move.reason) if isinstance(move, End) else []
 
 
-def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child, priced_at: int) -> list[Event]:
+def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child) -> list[Event]:
     """Request a child. A limit expires with the last step, so it does not outlast a desk that has crashed."""
     settings, limits = orders.book.execution, orders.view.risk.limits
     view, k = orders.view, schedule.index
-    at_market = view.clocks[k].after(priced_at, fill_timeout_s(limits, orders.book.features.bar_s) * NS_PER_S)
+    at_market = view.clocks[k].after(view.priced_at(k), fill_timeout_s(limits, orders.book.features.bar_s) * NS_PER_S)
     expires_at = min(orders.start_of(schedule, settings.steps) if child.limit else at_market, LATEST_NS)
     terms = replace(
         schedule.terms,

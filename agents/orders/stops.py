@@ -22,7 +22,7 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
             is_ladders = order.price and not order.canceling and order.approval in ladder.trades
             if is_ladders and not ladder.rung_of(order.approval):
                 answers.append(orders.cancel(entry, key, order, NOT_WANTED))
-                orders.update_side(k, view.portfolio.quantity(k))
+                orders.update_side(k)
         position = view.strategy.exits.positions.get(view.instruments[k])
         has_moved = position and (position.stop_kind or position.target_kind) and not ladder.awaits_fills
         if position and has_moved and view.is_staying_open(position):

@@ -39,7 +39,7 @@ from quorum.agents.common.money import (
 )
 from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.rates import MAX_RATE_AGE_NS
-from quorum.agents.common.records import BARS, DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
+from quorum.agents.common.records import DAY_START, HIGHEST, SEEN_AT, SEEN_KIND
 from quorum.agents.common.rejections import DAY_IS_ENDING, NO_MEMBER, WAITING_FOR_EXITS, Denial
 from quorum.agents.common.sizing import SCALINGS, SIDE_OF, Sizing, expected_fill, passed_level
 from quorum.agents.state.entry import Bound, Entry, Reading, Reduces, Rejects
@@ -157,15 +157,7 @@ class Checks:
         unit = view.unit(index, max(each.expected_price(price) for each in entries))
         if unit <= ZERO:
             return False
-        terms = Sizing(
-            proposal="",
-            index=index,
-            side="buy" if side > 0 else "sell",
-            quantity=quantity,
-            price=price,
-            clamps=[],
-            max_notional=ZERO,
-        )
+        terms = Sizing(proposal="", index=index, side="buy" if side > 0 else "sell", quantity=quantity, price=price)
         equity = max(view.equity(), ZERO)
         entry = Entry(view, False, terms, now, index, instrument, side, price, unit, equity)  # noqa: FBT003
         if entries[1:] or multiply(view.portfolio.quantity(index), side) > ZERO:  # an add counts what is in flight
@@ -191,7 +183,7 @@ def _awaited(entry: Entry, bounds: list[Bound]) -> Bound | None:
         return None
     view, own = entry.view, entry.view.listings[entry.index]
     wait = view.risk.constraint("refusal", view.instruments[own[0]])
-    if wait and wait.reason == WAITING_FOR_EXITS and view.market.rows.item(own[0], BARS) >= wait.until_bar:
+    if wait and wait.reason == WAITING_FOR_EXITS and view.bars(own[0]) >= wait.until_bar:
         return None
     others = view.portfolio.invested.difference(own)
     exits = [

@@ -11,7 +11,6 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import limits_with
-from quorum.agents.common.records import BARS
 from quorum.agents.common.rejections import BAR_WAIT_NS, EXIT_BARS, When, proposed_again, retry_bars
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
@@ -133,7 +132,7 @@ def on_order_rejected(risk: Risk, event: OrderRejected) -> Iterable[Event]:
 
 def _wait(risk: Risk, k: int, reason: str, *, bars: int = 0, until: int = NEVER, retries: bool = False) -> None:
     """Hold back entries until `bars` more bars have closed, until a time, or until an event lifts the wait."""
-    until_bar = int(risk.view.market.rows.item(k, BARS)) + bars if bars else NEVER
+    until_bar = risk.view.bars(k) + bars if bars else NEVER
     risk.impose(Constraint("refusal", reason, "no_increase", risk.view.instruments[k], until, until_bar, retries))
     if min(until, risk.state.refusals.due) < NEVER:
         risk.time_refusals()

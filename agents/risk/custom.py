@@ -13,6 +13,7 @@ from functools import partial
 from math import ceil, isfinite
 
 from quorum.agents.common.money import COST_STEP, exact, floor_to_step, multiply, subtract
+from quorum.agents.common.order import SIGN
 from quorum.agents.common.rejections import Denial
 from quorum.agents.common.sizing import Sizing, expected_fill
 from quorum.agents.common.snapshot import NEVER
@@ -84,7 +85,7 @@ def _bounds(risk: Risk, now: int, sizing: Sizing, notional: Decimal) -> list[Bou
 
 
 def _entry(risk: Risk, sizing: Sizing, notional: Decimal) -> Entry:
-    side = 1 if sizing.side == "buy" else -1
+    side = SIGN[sizing.side]
     price = expected_fill(sizing, sizing.price, side)
     stop = float(sizing.stop_price) if sizing.stop_price else None
     if stop is None and sizing.stop_distance:

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.records import BARS, SEEN_AT, SEEN_KIND
+from quorum.agents.common.records import SEEN_AT, SEEN_KIND
 from quorum.agents.common.rejections import NO_LONGER_FITS, RETRY_S
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -55,7 +55,7 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
             _check_later(risk, due.instrument, now)
         if not all(risk.checks.still_fits(now, index, side) for side in SIGN.values()):
             lead = risk.listings[index][0]
-            name, bars = view.instruments[lead], int(view.market.rows.item(lead, BARS))
+            name, bars = view.instruments[lead], view.bars(lead)
             if view.market.seen[:, SEEN_AT].max() < now:  # with no new price, it could be approved and refused forever
                 bars += 1
             risk.impose(Constraint("refusal", NO_LONGER_FITS, "no_increase", name, until_bar=bars, since=now))

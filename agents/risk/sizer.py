@@ -26,7 +26,7 @@ from quorum.agents.common.money import (
     to_tick,
 )
 from quorum.agents.common.order import SIGN
-from quorum.agents.common.records import ATR, BARS, VARIANCE
+from quorum.agents.common.records import ATR, VARIANCE
 from quorum.agents.common.rejections import Denial
 from quorum.agents.common.sizing import LEAST_MOVE_TICKS, Sizing, expected_fill
 from quorum.agents.risk.agent import Risk
@@ -38,6 +38,7 @@ from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.risk import RiskSettings
 from quorum.schemas.events.decisions import Clamp, TradeProposed
 from quorum.schemas.events.execution import Side
+from quorum.schemas.zones import DAY_S
 
 VOLATILITY_BARS = 20
 """Number of closed bars from which volatility counts as measured."""
@@ -49,7 +50,6 @@ PROBE = Decimal("0.1")
 """Share of `order_pct` that Kelly trades at least. A book that stopped trading could never measure an edge again."""
 _HALF = Decimal("0.5")
 _FLOAT_DIGITS = Context(prec=13, rounding=CONTEXT.rounding)
-_DAY_S = 86_400
 
 
 # Entries and exits
@@ -77,8 +77,6 @@ def size_entry(
         side="buy" if side > 0 else "sell",
         quantity=ZERO,
         price=to_tick(price, tick),
-        clamps=[],
-        max_notional=ZERO,
         order_pct=risk.state.limits.order_pct if event.weight is None else 0.0,
         adds_to=entry.adds_to,
     )
@@ -109,15 +107,7 @@ def size_exit(risk: Risk, event: TradeProposed, index: int, price: Decimal) -> S
     """Return the size of the exit that a proposal to go flat leads to."""
     long, short = risk.view.left_to_close(index, 1), risk.view.left_to_close(index, -1)
     side: Side = "sell" if long > short else "buy"
-    return Sizing(
-        proposal=event.id,
-        index=index,
-        side=side,
-        quantity=max(long, short),
-        price=price,
-        clamps=[],
-        max_notional=ZERO,
-    )
+    return Sizing(proposal=event.id, index=index, side=side, quantity=max(long, short), price=price)
 
 
 def resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
@@ -209,9 +199,9 @@ def _yearly_volatility(view: View, sizing: Sizing) -> float | Denial:
     """Return the annualized standard deviation of returns."""
     row, settings = view.market.rows[sizing.index], view.book.features
     per_bar = sqrt(row.item(VARIANCE))
-    days = view.book.periods_per_year if settings.bar_s <= _DAY_S else 365
-    calendar, day_s = view.calendars[sizing.index], _DAY_S
-    if calendar and settings.bar_s < _DAY_S:  # a day has only the bars of its sessions
+    days = view.book.periods_per_year if settings.bar_s <= DAY_S else 365
+    calendar, day_s = view.calendars[sizing.index], DAY_S
+    if calendar and settings.bar_s < DAY_S:  # a day has only the bars of its sessions
         day_s = calendar.usual_day // NS_PER_S
     denial = _unmeasured(view, sizing, VOLATILITY_BARS, per_bar * float(sizing.price))
     return denial or per_bar * sqrt(days * day_s / settings.bar_s)
@@ -231,7 +221,7 @@ def loss_at_stop(view: View, sizing: Sizing) -> float | Denial:
 
 def _unmeasured(view: View, sizing: Sizing, bars_needed: int, move: float) -> Denial | None:
     """Return a denial if the typical `move` of the price per bar rests on too few bars, or is next to nothing."""
-    bars = int(view.market.rows.item(sizing.index, BARS))
+    bars = view.bars(sizing.index)
     if bars < bars_needed:
         return Denial("volatility is not measured yet", "closed bars", str(bars_needed), str(bars))
     tick = float(view.book.instruments[sizing.index].tick_size)

@@ -42,8 +42,6 @@ def _broken_limit(risk: Risk, event: StopProposed) -> Denial | None:
         side="buy" if position.side > 0 else "sell",
         quantity=magnitude(view.portfolio.quantity(k)),
         price=price,
-        clamps=[],
-        max_notional=ZERO,
         stop_price=event.stop_price,
         target_price=position.target_price,
     )

@@ -160,22 +160,22 @@ def scan(
 ) -> tuple[int, int, bool]:
     """Apply the rows of a span up to the first that an agent or the venue has to answer.
 
-    The span is its first row, its end row, its end time, and the next row that the book's own rule answers. The timers
+    The span is its first row, its end row, its end time, and a row at which to stop, as for the book's rule. The timers
     are the time and the interval of the next equity mark, and the start of the next day, or NEVER if a breaker has to
     be reset then. The scan notes the clock tick of each mark, and ends early when there is no room for another one.
 
     Returns the index of the first row that was not applied, or the end row; the number of clock ticks noted; and
     whether that row may affect a working order.
     """
-    (lo, hi, until, answered), (mark_at, mark_every, day_at) = span, timers
+    (lo, hi, until, stop_at), (mark_at, mark_every, day_at) = span, timers
     observed_at, i, noted = frame.observed_at, lo, 0
     while i < hi and observed_at[i] < until:
         if mark_at >= observed_at[i]:
-            if i == answered:
+            if i == stop_at:
                 break
             before = until if mark_at >= until else mark_at + 1
             passed_at = observed_at[i - 1] if i > lo else 0
-            i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, answered), before, passed_at)
+            i, needs_answer = skip_rows(frame, state, cash, watch, i, min(hi, stop_at), before, passed_at)
             if needs_answer:
                 break
             continue

@@ -14,9 +14,9 @@ from quorum.agents.common.frame import Floats
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
-from quorum.agents.common.order import SIGN
+from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.rates import Rates, converted
-from quorum.agents.common.records import PRICE, SEEN_OCCURRED_AT
+from quorum.agents.common.records import BARS, PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER, State
 from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
@@ -149,6 +149,10 @@ class View:
         price: float = self.market.rows.item(index, PRICE)
         return price
 
+    def bars(self, index: int) -> int:
+        """Return the number of an instrument's bars that have closed."""
+        return int(self.market.rows.item(index, BARS))
+
     def priced_at(self, index: int) -> int:
         """Return when the instrument's last price occurred at its source, however late it was delivered."""
         at: int = self.market.seen.item(index, SEEN_OCCURRED_AT)
@@ -239,6 +243,10 @@ class View:
 
     # Positions and orders. An order that is working or being canceled counts as possibly filled.
 
+    def in_flight_anywhere(self, index: int) -> list[Order]:
+        """Return the entries and exits in flight at every listing of an instrument."""
+        return [order for k in self.listings[index] for order in self.orders.in_flight(k)]
+
     def open_on(self, index: int, side: int) -> Decimal:
         """Return the quantity that the book holds on a side, plus what working entries may still add."""
         held = self.portfolio.positions[index].quantity
@@ -327,6 +335,10 @@ class View:
         """Return whether an instrument is in the book's universe, and has not been delisted."""
         named = self.risk.constraints.get(self.instruments[index], ())
         return "universe" not in named and "delisting" not in named
+
+    def leavers(self) -> list[str]:
+        """Return the instruments that have just left the universe."""
+        return [name for name in self.risk.universe.changed if not self.is_member(self.index_of[name])]
 
     def open_breaker(self, index: int, *effects: Effect) -> str:
         """Return the first open breaker that has one of these effects on an instrument, or an empty string."""

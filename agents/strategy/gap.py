@@ -12,7 +12,7 @@ a constraint.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from decimal import Decimal
 from typing import NamedTuple
 
@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from quorum.agents.common.money import ZERO, magnitude, plain, subtract
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
-from quorum.agents.common.records import BARS
 from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.common.snapshot import NEVER
@@ -65,7 +64,7 @@ def next_side(strategy: Strategy, k: int, expected: int) -> tuple[int, int, int]
         return expected, side, NEVER
     if side == strategy.state.signals[k].locked:
         return expected, 0, NEVER
-    return (expected, 0, from_bar) if view.market.rows.item(k, BARS) < from_bar else (expected, side, NEVER)
+    return (expected, 0, from_bar) if from_bar and view.bars(k) < from_bar else (expected, side, NEVER)
 
 
 def close_gap(
@@ -81,6 +80,11 @@ def close_gap(
     else:
         draft = _to_side(strategy, k, reason) if size is None else _to_size(strategy, k, reason, size)
     return () if draft is None else (strategy.derive(draft, cause),)
+
+
+def close_gaps(strategy: Strategy, instruments: Iterable[str], cause: Event, reason: str = "") -> list[Event]:
+    """Close the gap in each of these instruments, in their order."""
+    return [each for name in instruments for each in close_gap(strategy, strategy.index_of[name], cause, reason)]
 
 
 def _to_side(strategy: Strategy, k: int, reason: str) -> TradeProposed | None:
@@ -113,7 +117,7 @@ def may_increase(strategy: Strategy, k: int, side: int) -> bool:
     view = strategy.view
     if view.kept_flat_by(k) or side == strategy.state.signals[k].locked:
         return False
-    return view.market.rows.item(k, BARS) >= strategy.entry_bars and strategy.target(k, side).nearest(0) == side
+    return view.bars(k) >= strategy.entry_bars and strategy.target(k, side).nearest(0) == side
 
 
 def _to_size(strategy: Strategy, k: int, reason: str, size: Size) -> TradeProposed | None:
@@ -143,7 +147,7 @@ def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
         expected, side, from_bar = next_side(strategy, k, view.orders.sides[k])
         wake[k, 0] = 0 if is_listening or side != expected or _has_turned(strategy, k) else from_bar
         for rung in strategy.state.ladders.of[k].rungs:
-            if rung.from_bar and view.market.rows.item(k, BARS) < rung.from_bar < wake[k, 0]:
+            if rung.from_bar and view.bars(k) < rung.from_bar < wake[k, 0]:
                 wake[k, 0] = rung.from_bar
         if strategy.ema_bars != NEVER:
             wake[k, 1] = strategy.rule_side(k) or 0
@@ -158,7 +162,7 @@ def _has_turned(strategy: Strategy, k: int) -> bool:
 
 def _is_closing(view: View, k: int, side: int) -> bool:
     """Return whether one of the book's `exits` is closing this side of an instrument, at any of its listings."""
-    orders = (order for each in view.listings[k] for order in view.orders.in_flight(each))
+    orders = view.in_flight_anywhere(k)
     return any(order.exit_kind and order.closes_all and SIGN[order.side] == -side for order in orders)
 
 
@@ -224,26 +228,22 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> tuple[Eve
 
 def on_kill_switch_pulled(strategy: Strategy, event: KillSwitchPulled) -> list[Event]:
     """Close all positions."""
-    reason = f"kill switch: {event.reason}"
-    return [answer for k in strategy.index_of.values() for answer in close_gap(strategy, k, event, reason)]
+    return close_gaps(strategy, strategy.view.instruments, event, f"kill switch: {event.reason}")
 
 
 def on_book_changed(strategy: Strategy, event: BookChanged) -> list[Event]:
     """Close positions in instruments that are leaving the book."""
-    closing = [k for k, instrument in enumerate(strategy.book.instruments) if instrument.kept_flat]
-    return [answer for k in closing for answer in close_gap(strategy, k, event)]
+    return close_gaps(strategy, [each.id for each in strategy.book.instruments if each.kept_flat], event)
 
 
 def close_leavers(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
     """Close the positions in the instruments that have just left the universe."""
-    changed = map(strategy.index_of.__getitem__, strategy.view.risk.universe.changed)
-    return [proposal for k in changed if not strategy.view.is_member(k) for proposal in close_gap(strategy, k, event)]
+    return close_gaps(strategy, strategy.view.leavers(), event)
 
 
 def on_day_end(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
     """Leave positions before the end of the trading day, and enter for the next open once the day is over."""
-    names = strategy.view.risk.closes.changed
-    return [proposal for name in names for proposal in close_gap(strategy, strategy.index_of[name], event)]
+    return close_gaps(strategy, strategy.view.risk.closes.changed, event)
 
 
 def on_breaker(strategy: Strategy, event: BreakerTripped | BreakerReset) -> list[Event]:
@@ -251,5 +251,4 @@ def on_breaker(strategy: Strategy, event: BreakerTripped | BreakerReset) -> list
     view = strategy.view
     if all(each.effect != "flat" for each in view.risk.set_by("breaker")):
         return []
-    covered = [k for k in strategy.index_of.values() if view.open_breaker(k, "flat")]
-    return [answer for k in covered for answer in close_gap(strategy, k, event)]
+    return close_gaps(strategy, [name for name, k in view.index_of.items() if view.open_breaker(k, "flat")], event)

@@ -22,7 +22,6 @@ from msgspec.structs import replace
 from quorum.agents.common.money import CONTEXT, ZERO, exact, plain, subtract, to_step, to_tick
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
-from quorum.agents.common.records import BARS
 from quorum.agents.common.rejections import When, proposed_again, retry_bars
 from quorum.agents.common.sizing import SIDE_OF, expected_fill
 from quorum.agents.common.snapshot import NEVER
@@ -54,10 +53,6 @@ def _position(strategy: Strategy, k: int) -> ManagedPosition | None:
         if (position := positions.get(view.instruments[each])) and view.is_staying_open(position):
             return position
     return None
-
-
-def _bars(strategy: Strategy, k: int) -> int:
-    return int(strategy.view.market.rows.item(k, BARS))
 
 
 # Answers
@@ -209,7 +204,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
             rung.trade = ""
     strategy.view.changed.update(strategy.listings[k])
     for rung, change in changes:
-        waits = rung.trade or rung.from_bar > _bars(strategy, k) or _must_wait(strategy, k, ladder, change)
+        waits = rung.trade or rung.from_bar > strategy.view.bars(k) or _must_wait(strategy, k, ladder, change)
         if not waits and (answers := _propose(strategy, cause, k, rung, change, position)):
             return answers
     return _warn_of_waiting_stop(strategy, cause, ladder, position) if position and not ladder.has_warned else ()
@@ -280,12 +275,11 @@ def _must_wait(strategy: Strategy, k: int, ladder: Ladder, change: float) -> boo
         if (is_wanted and change > 0.0) if trade.left is None else not is_wanted:
             return True
     view = strategy.view
-    if change > 0.0 and (wait := view.risk.failed_recheck(view.instruments[k])) and _bars(strategy, k) < wait.until_bar:
+    if change > 0.0 and (wait := view.risk.failed_recheck(view.instruments[k])) and view.bars(k) < wait.until_bar:
         return True
     if change > 0.0 and any(each.index in view.listings[k] for each in view.orders.schedules.values()):
         return True
-    orders = (order for each in view.listings[k] for order in view.orders.in_flight(each))
-    return any(order.canceling or order.approval not in ladder.trades for order in orders)
+    return any(order.canceling or order.approval not in ladder.trades for order in view.in_flight_anywhere(k))
 
 
 def _propose(
@@ -402,7 +396,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     ladder, when = strategy.state.ladders.of[k], proposed_again(event.reason)
     if ladder.trades.pop(event.proposal, None) and (rung := ladder.rung_of(event.proposal)):
         bars = retry_bars(strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else 1
-        rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else _bars(strategy, k) + bars
+        rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else strategy.view.bars(k) + bars
     return on_progress(strategy, event)
 
 
@@ -411,7 +405,7 @@ def on_room_made(strategy: Strategy, event: Event) -> Iterable[Event]:
     for k, ladder in enumerate(strategy.state.ladders.of):
         strategy.view.changed.add(k)
         for rung in ladder.rungs:
-            rung.from_bar = min(rung.from_bar, _bars(strategy, k) + 1) if rung.from_bar < NEVER else NEVER
+            rung.from_bar = min(rung.from_bar, strategy.view.bars(k) + 1) if rung.from_bar < NEVER else NEVER
     return ()
 
 
@@ -491,7 +485,7 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPositio
     An entry that the venue has cut short counts as complete, like one that a limit has cut.
     """
     view, has_recalled = strategy.view, False
-    working = {order.approval for each in view.listings[k] for order in view.orders.in_flight(each)}
+    working = {order.approval for order in view.in_flight_anywhere(k)}
     for key in [key for key, each in ladder.trades.items() if each.left is not None and key not in working]:
         trade, rung = ladder.trades.pop(key), ladder.rung_of(key)
         is_complete = not trade.left or (trade.has_filled and trade.change > 0.0 and not trade.was_recalled)
@@ -506,5 +500,5 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPositio
                     position.fraction = rung.fraction
         elif rung and not trade.was_recalled:
             rung.failures += 1
-            rung.from_bar = _bars(strategy, k) + rung.failures + (trade.change < 0.0)
+            rung.from_bar = strategy.view.bars(k) + rung.failures + (trade.change < 0.0)
     return has_recalled

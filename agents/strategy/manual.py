@@ -62,7 +62,7 @@ def _objection(strategy: Strategy, event: TradeRequested) -> str:
         return f"the book does not trade {event.instrument}; it trades {', '.join(strategy.index_of)}"
     if is_old(event):
         return TOO_OLD
-    if not strategy.view.market.rows.item(k, PRICE):
+    if not strategy.view.price(k):
         return f"the book has no price of {event.instrument} yet; check its feed"
     if event.target != "flat":
         return _entry_objection(strategy, event, k)

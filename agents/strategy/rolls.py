@@ -9,10 +9,9 @@ from collections.abc import Iterable
 
 from quorum.agents.common.money import divide, magnitude, multiply
 from quorum.agents.common.position import sign
-from quorum.agents.common.records import BARS
 from quorum.agents.state.risk import Roll
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.gap import Size, close_gap
+from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
@@ -23,7 +22,7 @@ from quorum.schemas.events.operations import AlertRaised
 def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
     """Close the futures that risk has just begun to keep flat."""
     new = [each.instrument for each in strategy.view.risk.set_by("expiry") if each.since == event.observed_at]
-    return [answer for name in new for answer in close_gap(strategy, strategy.index_of[name], event)]
+    return close_gaps(strategy, new, event)
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
@@ -51,7 +50,7 @@ def _objection(strategy: Strategy, event: PositionChanged, roll: Roll, k: int) -
         "its stop or target was reached first": roll.is_stopped,
         "something else has closed it first": not roll.closed,
         "the strategy no longer wants it": strategy.target(strategy.index_of[event.key]).nearest(side) != side,
-        "that contract has too few bars; check its feed": view.market.rows.item(k, BARS) < strategy.book.features.atr,
+        "that contract has too few bars; check its feed": view.bars(k) < strategy.book.features.atr,
         "the strategy would close that position at once": would_close,
     }
     if found := [text for text, holds in objections.items() if holds]:

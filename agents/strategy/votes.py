@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quorum.agents.common.calendar import Clock
-from quorum.agents.common.records import BARS
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.state.voting import is_voided, voting_setup
 from quorum.agents.strategy.agent import Strategy
@@ -29,7 +28,7 @@ def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterabl
     strategy.view.changed.add(k)
     if strategy.book.strategy.mode != "advisory":
         strategy.lock(k, 0)
-    return close_gap(strategy, k, event) if strategy.view.market.rows.item(k, BARS) > 0 else ()
+    return close_gap(strategy, k, event) if strategy.view.bars(k) > 0 else ()
 
 
 def on_model_stage_changed(strategy: Strategy, event: ModelStageChanged) -> Iterable[Event]:

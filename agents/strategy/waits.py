@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.gap import close_gap
+from quorum.agents.strategy.gap import close_gap, close_gaps
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
@@ -17,8 +17,7 @@ from quorum.schemas.events.execution import OrderCanceled
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     """Propose the entries whose waits risk has just ended."""
-    names = strategy.view.risk.refusals.retried
-    return [proposal for name in names for proposal in close_gap(strategy, strategy.index_of[name], event)]
+    return close_gaps(strategy, strategy.view.risk.refusals.retried, event)
 
 
 def on_order_canceled(strategy: Strategy, event: OrderCanceled) -> Iterable[Event]:

@@ -31,7 +31,6 @@ from quorum.agents.common.money import (
     subtract,
 )
 from quorum.agents.common.position import sign
-from quorum.agents.common.records import BARS
 from quorum.agents.common.rejections import EXIT_BARS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.evaluate import described
@@ -48,6 +47,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookResumed, ClockTicked
 from quorum.schemas.events.decisions import ConsensusFailed, ConsensusReached, RuleFailed, TradeApproved, TradeRejected
+from quorum.schemas.events.parts import SIDES
 from quorum.schemas.events.weights import IncreasesProposed, PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
@@ -271,11 +271,11 @@ def _is_held_up(strategy: Strategy, k: int, side: int) -> bool:
     """Return whether a constraint or the vote is in the way of an increase."""
     view = strategy.view
     for each in view.constraints_on(k):
-        is_refused = each.source == "refusal" and view.market.rows.item(k, BARS) < each.until_bar
+        is_refused = each.source == "refusal" and view.bars(k) < each.until_bar
         if is_refused or each.source == "confirmation" or each.effect == "flat":
             return True
     vote = strategy.state.votes.get(view.instruments[k])
-    voted = (vote.action == "BUY") - (vote.action == "SELL") if vote else 0
+    voted = SIDES[vote.action] if vote else 0
     return (
         voted == -side if strategy.book.strategy.mode == "advisory" or strategy.book.votes_on_weights else voted != side
     )

@@ -144,7 +144,7 @@ def _ask(voting: Voting, cause: Event, index: int, trigger: Trigger) -> list[Eve
     if voting.is_futile and voting.is_futile(index, cause.observed_at):
         about = {"instrument": key, "question": _question_id(voting, cause, key), "spared": voting.book.asked}
         return [voting.emit(QuestionScreened, cause, key, model="", confidence=0.0, **about)]
-    return _put(voting, cause, key, parts, trigger)
+    return _put(voting, cause, _draft(voting, cause, key, parts, trigger))
 
 
 def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigger) -> list[Event]:
@@ -154,7 +154,7 @@ def _ask_about_all(voting: Voting, cause: Event, due: list[int], trigger: Trigge
         return []
     state.answerable_until = now + voting.deadline
     state.news_asked_at = [max(asked_at, now) for asked_at in state.news_asked_at]
-    return _put(voting, cause, PORTFOLIO, _parts_of_all(voting, now), trigger)
+    return _put(voting, cause, _draft(voting, cause, PORTFOLIO, _parts_of_all(voting, now), trigger))
 
 
 def _parts_of_all(voting: Voting, now: int) -> list[PromptPart]:
@@ -181,16 +181,15 @@ def on_analysis_requested(voting: Voting, event: AnalysisRequested) -> Iterable[
     state.asked_at[:], state.asked_price[:] = noted
     draft = replace(_draft(voting, event, key, parts, "request"), models=models, shadows=models)
     draft = replace(draft, question=ANALYSIS + draft.question, deadline_at=now + voting.deadline)
-    return search(voting, event, draft) if voting.retrieves else voting.ask(event, draft)
+    return _put(voting, event, draft)
 
 
 def _is_voted_on(voting: Voting, index: int) -> bool:
     return voting.book.instruments[index].traded and voting.view.is_member(index) and voting.view.price(index) > 0.0
 
 
-def _put(voting: Voting, cause: Event, instrument: str, parts: Sequence[PromptPart], trigger: Trigger) -> list[Event]:
+def _put(voting: Voting, cause: Event, draft: QuestionAsked) -> list[Event]:
     """Return a question, or the requests for the passages that it waits for."""
-    draft = _draft(voting, cause, instrument, parts, trigger)
     return search(voting, cause, draft) if voting.retrieves else voting.ask(cause, draft)
 
 

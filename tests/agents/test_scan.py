@@ -97,7 +97,7 @@ def run_with_scans(book: Book, frame: Frame, random: Random) -> Host:
             continue
         hi = min(n, lo + random.choice([1, 5, 50, 1000]))
         until = desk.dispatch_due + 1 if desk.dispatch_due < NEVER else NEVER
-        stop = desk.scan_with_marks(frame, lo, hi, until, no_venue(book))
+        stop = desk.scan(frame, lo, hi, until, no_venue(book), marks=True)
         host.record_marks(lo, stop)
         if stop < hi and times[stop] < until and len(desk.mark_ticks.rows) < MAX_MARK_TICKS:
             host.apply_row(stop)
@@ -186,7 +186,7 @@ def test_a_scan_stops_at_the_venues_first_touch_or_the_time_limit(data: st.DataO
     desk, rows = Desk(book), Desk(book)
     columns = frame.kind, frame.instrument, frame.occurred_at, frame.values
     touched = first_touch(*columns, *watch, lo, len(frame))
-    stop = desk.scan_with_marks(frame, lo, len(frame), until, watch)
+    stop = desk.scan(frame, lo, len(frame), until, watch, marks=True)
     assert stop == min(touched, max(lo, int(np.searchsorted(frame.observed_at, until))))
     for row in range(lo, stop):
         assert rows.apply_row(frame, row, row) == []

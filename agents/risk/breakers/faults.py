@@ -68,7 +68,8 @@ def on_action_taken(risk: Risk, event: ActionTaken) -> list[Event]:
     view = risk.view
     is_split = event.action == "split" and view.is_new_action(event)
     is_late = is_split and view.priced_at(risk.index_of[event.key]) > event.occurred_at
-    return _on_broken(risk, event, "its split was reported after its first new price; compare the position" * is_late)
+    text = "its split was reported after its first new price; compare the position"
+    return _on_broken(risk, event, text) if is_late else []
 
 
 def _on_broken(risk: Risk, event: Event, broken: str) -> list[Event]:

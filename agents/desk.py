@@ -34,7 +34,7 @@ from quorum.agents.scan.reach import Reach
 from quorum.agents.scan.rows import MAX_MARK_TICKS, apply_one_row, scan
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.state.agent import Agent, Handler
-from quorum.agents.state.optional import in_use
+from quorum.agents.state.optional import STATEFUL, in_use
 from quorum.agents.state.view import View
 from quorum.agents.strategy import exits, gap, rule, weights
 from quorum.agents.strategy.agent import Strategy
@@ -148,8 +148,7 @@ class Desk:
 
     def _modules_off(self) -> list[str]:
         """Return the names of the states whose modules are off."""
-        off = {name.rpartition(".")[2] for name in self._off}
-        return sorted(name for agent in self.agents.values() for name in agent.state.parts() if name in off)
+        return sorted(path.rpartition(".")[2] for path in STATEFUL if f"quorum.agents.{path}" in self._off)
 
     # Journal entries
 

@@ -7,6 +7,15 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.book.model import model_of
 
+STATEFUL = """
+    voting.questions voting.documents voting.screen
+    strategy.rule strategy.model strategy.ladders strategy.exits strategy.weights
+    risk.expiry risk.custom risk.universe risk.closes
+    risk.breakers.rolling risk.breakers.fills risk.breakers.silence risk.breakers.slippage
+    memory.trades
+""".split()
+"""The optional modules that have a state of their own: the field of their name in their agent's state."""
+
 
 def in_use(book: Book) -> dict[str, bool]:
     """Return whether a book uses each optional module or handler, by its path below `agents`."""

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from typing import NamedTuple, Self
+from typing import Annotated, NamedTuple, Self
 
 import msgspec
 import numpy as np
 
+from quorum.agents.common.actions import in_new_shares, new_level, new_lots, per_new_share
 from quorum.agents.common.money import ZERO
 from quorum.agents.common.snapshot import NEVER, Reindex, Timed
 from quorum.agents.series.graph import Wanted
@@ -199,41 +200,50 @@ class ManualTrade(NamedTuple):
     side: int
 
 
+PerShare = Annotated[Decimal, per_new_share]
+"""A price or a distance."""
+Shares = Annotated[Decimal, in_new_shares]
+
+
 class ManagedPosition(msgspec.Struct, kw_only=True):
-    """What is remembered of a position, from its first fill until it is closed."""
+    """What is remembered of a position, from its first fill until it is closed.
+
+    Prices are signed, as in `strategy.moves`. A split restates each field with the function in its annotation.
+    """
 
     index: int
     side: int
     opened_at: int
-    first_price: Decimal
-    atr: Decimal
+    first_price: PerShare
+    atr: PerShare
     """0 until it is measured. Moves that count in ATRs wait for that."""
-    stop: Decimal
+    stop: PerShare
     """Where the stops of all its entries should be; ANY_PRICE if it has none."""
     stop_kind: ExitKind | None = None
     """Set once the stop has moved."""
-    widest_stop: Decimal
+    widest_stop: PerShare
     """The stop that the book's settings, the vote or trailing have set. The rule cannot widen it beyond that."""
     widened: list[str] = []
     """The entries that it had when risk last allowed a wider stop. A later one keeps its own if that is nearer."""
     reverses_at: float = 0.0
-    """Trigger of the rule's stop entry on the other side; not signed. The stop is no farther away."""
+    """Trigger of the rule's stop entry on the other side; not signed. The stop is no farther away. It follows a split
+    through its ladder."""
     trail_pct: float = 0.0
     """Distance at which the rule has the stop follow the price."""
-    target_price: Decimal | None
+    target_price: Annotated[Decimal | None, new_level]
     """Not signed."""
     target_kind: ExitKind | None = None
     """Set once the target has moved."""
     entries: list[str] = []
-    largest: Decimal = ZERO
+    largest: Shares = ZERO
     taken_atr: float = 0.0
     """Gain up to which profits have been taken."""
-    untaken: Decimal = ZERO
+    untaken: Annotated[Decimal, new_lots] = ZERO
     """Quantity of those profits that the venue has failed to close."""
     reducing: ExitKind | None = None
     """Kind of its last partial exit, unless that has failed."""
     failed_parts: int = 0
-    added_at: Decimal
+    added_at: PerShare
     """Price of the last attempt to add, or of the first fill."""
     adds: int = 0
     """Number of approved adds by the book's `exits`."""
@@ -246,7 +256,7 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     may_add: bool = True
     fraction: float
     """Part of a full position that the rule has got. The book's own adds and partial exits do not change it."""
-    opening: Decimal = ZERO
+    opening: Shares = ZERO
     """Quantity that its first entry has filled."""
     refusals: int = 0
     """Number of times that the venue has not taken a moved stop or target."""

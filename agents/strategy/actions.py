@@ -6,7 +6,9 @@ book began with, and the levels that it returns are converted back.
 
 from __future__ import annotations
 
-from quorum.agents.common.actions import in_new_shares, new_level, new_lots, per_new_share, with_levels
+from typing import get_type_hints
+
+from quorum.agents.common.actions import new_lots, with_levels
 from quorum.agents.series.bars import HAS_ENDED
 from quorum.agents.state.strategy import Ladder, ManagedPosition
 from quorum.agents.strategy.agent import Strategy
@@ -47,11 +49,9 @@ def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, 
 
 
 def _restate(position: ManagedPosition, split: ActionApplied) -> None:
-    for name in ("first_price", "atr", "stop", "added_at", "widest_stop"):
-        setattr(position, name, per_new_share(getattr(position, name), split))
-    position.opening = in_new_shares(position.opening, split)
-    position.target_price = new_level(position.target_price, split)
-    position.largest, position.untaken = in_new_shares(position.largest, split), new_lots(position.untaken, split)
+    for name, hint in get_type_hints(ManagedPosition, include_extras=True).items():
+        for restated in getattr(hint, "__metadata__", ()):
+            setattr(position, name, restated(getattr(position, name), split))
 
 
 def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:

@@ -16,9 +16,10 @@ import pytest
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
+from quorum.agents.risk.breakers import breakers_first
 from quorum.agents.running import continued
 from quorum.agents.series.evaluate import NO_CODE
-from quorum.agents.state.optional import in_use
+from quorum.agents.state.optional import STATEFUL, in_use
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS
@@ -36,6 +37,7 @@ from quorum.schemas.events.decisions import (
 )
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.trades import TradeClosed
 from quorum.schemas.events.verdicts import VerdictFailed
 from tests.agents.answers import accepted, canceled, filled, proposal, rejected, vote
 from tests.agents.builders import (
@@ -353,10 +355,21 @@ def test_a_losing_streak_outlasts_a_resume_but_counts_from_a_new_limit(*, was_on
     assert trips == ([0, 0, 1] if was_on else [0, 0, 0, 0, 1])
 
 
-def test_no_optional_module_has_the_name_of_another_modules_state() -> None:
-    """A restart drops the state that is named like a module that is off."""
+def test_a_breaker_that_is_off_drops_no_state_that_has_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    before = Stage().desk.snapshot()
+    off = {"risk.breakers.refusals": False, "risk.breakers.consensus": False}
+    monkeypatch.setattr("quorum.agents.desk.in_use", lambda book: in_use(book) | off)
+    assert Stage().desk.snapshot() == before
+
+
+def test_each_stateful_module_is_optional_and_names_one_state() -> None:
     desk = Stage().desk
-    for agent in desk.agents.values():
-        for part in agent.state.parts():
-            owners = [path.partition(".")[0] for path in in_use(desk.book) if path.endswith(f".{part}")]
-            assert owners in ([], [agent.name]), f"rename the new module {part}.py"
+    assert set(STATEFUL) <= in_use(desk.book).keys()
+    for owner, *_, part in (path.split(".") for path in STATEFUL):
+        assert [name for name, agent in desk.agents.items() if part in agent.state.parts()] == [owner]
+
+
+def test_a_breaker_on_an_event_that_most_books_never_emit_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.agents.risk.breakers.fills.HANDLERS", {TradeClosed: print})
+    with pytest.raises(TypeError, match=r"fills\.py takes TradeClosed"):
+        breakers_first({})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Any
+from typing import Any, get_type_hints
 from unittest import mock
 
 import pytest
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
+from quorum.agents.state.strategy import ManagedPosition
 from quorum.agents.strategy.moves import ANY_PRICE, OpenPosition, Reduce
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
@@ -319,3 +320,9 @@ def test_any_partial_exit_pauses_once_the_venue_has_refused_it() -> None:
             while orders := all_of(OrderRequested, answers):
                 answers = position.send(*map(rejected, orders))
     assert [each.exit_kind for each in all_of(OrderRequested, position.emitted)].count("scale_out") == 3
+
+
+def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
+    hints = get_type_hints(ManagedPosition, include_extras=True)
+    unmarked = [name for name, hint in hints.items() if "Decimal" in str(hint) and not hasattr(hint, "__metadata__")]
+    assert not unmarked, "make it PerShare or Shares"

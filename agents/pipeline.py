@@ -3,10 +3,16 @@
     market ─▶ voting ─▶ strategy ─▶ risk ─▶ orders ─▶ portfolio
 
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
-from it, before the next. A handler runs as the agent whose package it is in. Market data goes to `desk.apply_row`.
+from it, before the next. A handler runs as the agent whose package it is in.
 A bare module or class stands for its handler of the event's name: in the row `OrderFilled`, `gap.on_order_filled`.
 A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
 `breakers_first` adds the `HANDLERS` of the breakers' modules. `state.optional` says what a book leaves out.
+
+Ticks and bars have no row, because most need no answer. For one that does, `Desk.apply_row` takes these steps:
+1. It updates prices, indicators and rolling windows.
+2. It calls the strategy: `rule.answer`, `gap.on_bar`, `weights.on_bar`.
+3. It calls the breakers, `losses.on_row` and `rolling.on_row`, and only then dispatches the answers of both.
+4. It calls `exits.on_price`, and then `LAST`.
 """
 
 from __future__ import annotations
@@ -103,7 +109,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
         rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders, outcomes, weights),
 }))
 LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake)
-"""Each runs until it answers nothing, once all else has followed from a journal entry that changed an instrument."""
+"""These run last if a journal entry has changed an instrument. Each repeats until it emits nothing."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
     custom.adapt, Risk.adapt, rule.adapt, weights.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
     documents.adapt, Portfolio.adapt)

@@ -59,7 +59,7 @@ class Constraint(msgspec.Struct, gc=False):
     """For an expiry, or an entry that no longer fits: when it was set, in ns."""
     side: int = 0
     """For a confirmation or a recheck: the side that awaits it."""
-    again: tuple[int, float] | None = None
+    last_breach: tuple[int, float] | None = None
     """For a breaker: time and value of the last breach that has not been announced, which extends it."""
 
     @property
@@ -76,16 +76,16 @@ class RefusalsState(Timed, kw_only=True):
 
 
 class BreakersState(Timed, kw_only=True):
-    """`due` is the time of the next reset or midnight."""
+    """`due` is the time of the next reset or of the day's end."""
 
     marks: np.ndarray
-    """float64[2]: highest equity, and equity at midnight."""
+    """float64[2]: highest equity, and equity at the start of the day."""
     open_until: np.ndarray
     """int64[2]: times until which breaches of the drawdown and of the daily loss are ignored; 0 if they are not."""
-    midnight: int = NEVER
+    day_end: int = NEVER
     """Start of the next day, in ns; NEVER until the first clock tick."""
     day_at: int = NEVER
-    """`midnight` if a scan can begin that day, because the book is marked then and no breaker resets; else NEVER."""
+    """`day_end` if a scan can begin that day, because the book is marked then and no breaker resets; else NEVER."""
     streaks: dict[str, int] = {}
     """By breaker, the number of losing trades or failed votes in a row."""
     samples: dict[str, list[float]] = {}
@@ -143,7 +143,7 @@ class SlippageState(State, kw_only=True):
 
 
 class CustomState(Timed, kw_only=True):
-    """`due` is the time of the next equity mark or midnight."""
+    """`due` is the time of the next equity mark or of the day's end."""
 
     peak: float = 0.0
     day: int = 0

@@ -258,7 +258,7 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
                 position.pauses.pop("leftover", None)
         elif position and order.protects in position.entries:
             position.is_stopped, position.may_add = True, False
-            position.is_leftover |= bool(strategy.runner) and _trades_alone(strategy, position, order)
+            position.is_leftover |= bool(strategy.runner) and _levels_differ(strategy, position, order)
         elif position and order.exit_kind and order.closes_all and strategy.book.strategy.mode != "advisory":
             # A vote may have come while the exit was under way.
             strategy.lock(strategy.lead_of[event.key], position.side)
@@ -268,8 +268,8 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
     return ()
 
 
-def _trades_alone(strategy: Strategy, position: ManagedPosition, order: Order) -> bool:
-    """Return whether a stop or a target has traded before all entries of its position had it."""
+def _levels_differ(strategy: Strategy, position: ManagedPosition, order: Order) -> bool:
+    """Return whether a position's entries still have different prices for this stop or target."""
     entries = filter(None, map(strategy.view.orders.known, position.entries))
     return len({each.trigger_of(order.role) for each in entries if not each.is_emptied}) > 1
 

@@ -72,7 +72,7 @@ def close_gap(
 ) -> tuple[Event, ...]:
     """Propose what separates the book from its target in the `k`-th instrument: another side, or this `size`.
 
-    A rung of a ladder has no quantity until risk has sized it, so an increase to one comes as a draft.
+    A ladder passes a draft proposal as `size`, because risk chooses its quantity.
     """
     strategy.view.changed.add(k)
     if isinstance(size, TradeProposed):

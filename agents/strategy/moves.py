@@ -36,6 +36,7 @@ class OpenPosition(NamedTuple):
     instrument: Instrument
     quantity: Decimal
     price: Decimal
+    """The last price. Like `break_even`, it is signed: negative for a short."""
     break_even: Decimal
     settings: ExitSettings
     now: int

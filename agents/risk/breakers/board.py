@@ -54,7 +54,7 @@ def breach(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument:
         return []
     instrument = _scope(risk, cause, breaker, instrument)
     if opened := find(risk, breaker, instrument):
-        opened.again = cause.observed_at, float(value)
+        opened.last_breach = cause.observed_at, float(value)
         return []
     return trip(risk, cause, breaker, value, instrument)
 
@@ -120,13 +120,13 @@ def _reset(risk: Risk, cause: Event, opened: Constraint, reason: str) -> Event:
 def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
     """Start a new day when one ends, and reset breakers whose time is up."""
     state, now = risk.state.breakers, event.observed_at
-    if state.midnight == NEVER:
-        state.midnight = risk.view.day_end(now)
+    if state.day_end == NEVER:
+        state.day_end = risk.view.day_end(now)
         update_deadlines(risk)
     if now < state.due:
         return ()
-    if now >= state.midnight:
-        state.midnight, state.is_new_day = risk.view.day_end(now), True
+    if now >= state.day_end:
+        state.day_end, state.is_new_day = risk.view.day_end(now), True
         state.marks[DAY_START] = risk.view.float_equity()
     over = [each for each in risk.state.set_by("breaker") if each.until <= now]
     answers = [_extend(risk, event, each) or _expire(risk, event, each) for each in over]
@@ -136,18 +136,18 @@ def on_clock_ticked(risk: Risk, event: ClockTicked) -> Iterable[Event]:
 
 def _extend(risk: Risk, event: ClockTicked, opened: Constraint) -> Event | None:
     """Extend a breaker whose time is up if its limit has been broken since, or if it has a position to close."""
-    view, now, breaker, again = risk.view, event.observed_at, opened.reason, opened.again
+    view, now, breaker, last = risk.view, event.observed_at, opened.reason, opened.last_breach
     is_same_day = breaker == "daily_loss" and risk.book.breakers.reset(breaker) == "cooldown"
     if is_same_day and view.loss_pct(DAY_START) > risk.loss_limits.daily_loss:
-        again = now, view.loss_pct(DAY_START)
-    if again and (until := _until(risk, breaker, again[0])) > now:
-        return _open(risk, event, replace(opened, until=until, again=None), again[1])
+        last = now, view.loss_pct(DAY_START)
+    if last and (until := _until(risk, breaker, last[0])) > now:
+        return _open(risk, event, replace(opened, until=until, last_breach=None), last[1])
     if opened.effect == "flat" and any(
         view.largest_quantity(k) and opened in view.constraints_on(k) for k in risk.index_of.values()
     ):
         until = now + risk.book.breakers.cooldown_min * NS_PER_MIN
         return replace(
-            _open(risk, event, replace(opened, until=until, again=None)), reason="a position is still closing"
+            _open(risk, event, replace(opened, until=until, last_breach=None)), reason="a position is still closing"
         )
     return None
 
@@ -162,8 +162,8 @@ def _expire(risk: Risk, event: ClockTicked, opened: Constraint) -> Event:
 
 
 def begin_day(risk: Risk, now: int) -> None:
-    """Set the midnight after `now` as the next one. A scan has already recorded the equity at the last midnight."""
-    risk.state.breakers.midnight, risk.state.breakers.is_new_day = risk.view.day_end(now), True
+    """Begin the day in which `now` lies. A scan has already recorded the equity at its start."""
+    risk.state.breakers.day_end, risk.state.breakers.is_new_day = risk.view.day_end(now), True
     update_deadlines(risk)
 
 
@@ -187,6 +187,6 @@ def update_deadlines(risk: Risk) -> None:
     state.open_until[:] = NEVER if find(risk, "drawdown") else 0, daily_until
     is_marked = NS_PER_DAY % (book.mark_every_min * NS_PER_MIN) == 0 and not risk.view.day_calendar
     is_watched = book.breakers.max_daily_loss_pct is not None
-    state.day_at = state.midnight if is_watched and is_marked and state.due == NEVER else NEVER
+    state.day_at = state.day_end if is_watched and is_marked and state.due == NEVER else NEVER
     if is_watched:
-        state.due = min(state.due, state.midnight)
+        state.due = min(state.due, state.day_end)

@@ -34,7 +34,7 @@ def adapt(risk: Risk, before: Book) -> None:
     if before.breakers.max_drawdown_pct is None:
         state.marks[HIGHEST] = equity + paid
     if before.breakers.max_daily_loss_pct is None:
-        state.marks[DAY_START], state.midnight = equity + paid, NEVER
+        state.marks[DAY_START], state.day_end = equity + paid, NEVER
     update_deadlines(risk)
 
 

@@ -87,7 +87,7 @@ def _note_breaches(risk: Risk) -> None:
     found = risk.search.found
     for cell, trip in risk.search.open:
         if found.at[cell]:
-            trip.again = found.at.item(cell), found.values.item(cell)
+            trip.last_breach = found.at.item(cell), found.values.item(cell)
 
 
 def on_row(risk: Risk, event: Event) -> list[Event]:

@@ -26,7 +26,7 @@ from quorum.agents.orders.agent import Orders
 from quorum.agents.pipeline import ADAPT, GATES, HANDLERS, LAST
 from quorum.agents.portfolio import Portfolio
 from quorum.agents.risk.agent import Risk
-from quorum.agents.risk.breakers import board, losses, rolling
+from quorum.agents.risk.breakers import BREAKER_MODULES, board, losses, rolling
 from quorum.agents.rollout.agent import Rollout, panel_of
 from quorum.agents.scan.layout import UNBOUNDED, Arrays, MarkBuffer, MarkTicks, Watch
 from quorum.agents.scan.marks import MarkedSpan
@@ -43,7 +43,8 @@ from quorum.agents.voting.agent import Voting
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.control import clock_tick
+from quorum.schemas.events.accounting import EquityMarked
+from quorum.schemas.events.control import ClockTicked, clock_tick
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.texts import NewsPublished, TweetPosted
@@ -93,6 +94,9 @@ class Desk:
         self._last = self._bound(LAST)
         self._has_market_handlers = any(kind in self._routes for kind in MARKET_EVENTS)
         """Whether the table has a row for market events. Each is then dispatched on its own, which is far slower."""
+        has_timed_breaker = any(handler.__module__ in BREAKER_MODULES for handler, _ in self._routes[ClockTicked])
+        self.can_skip_marks = EquityMarked not in self._routes and not has_timed_breaker
+        """Whether a scan may pass equity marks and their clock ticks, which then reach no handler."""
         self._has_windows = rolling.__name__ not in self._off
         self._answered = [agent.answered for agent in self.agents.values()]
         self._seen = seen = SeenEntries()
@@ -238,7 +242,7 @@ class Desk:
         The state is the same, bit for bit, as if each row had been dispatched on its own. The returned row is not
         applied. The scan also stops at a row observed at `until` or later, and at one that a venue has to `watch`.
 
-        `marks` is for a host that writes the clock's journal entries itself. The scan then handles the clock ticks that
+        A host that journals the clock itself may set `marks`, if `can_skip_marks`. The scan then handles the ticks that
         only mark equity, or start a day with that mark, so `until` must not be later than just after `dispatch_due`.
         `mark_ticks` lists them, and the host must call `mark` before the next scan. After MAX_MARK_TICKS of them, a
         scan may stop before a row that needs no answer.

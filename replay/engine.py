@@ -161,13 +161,14 @@ class Engine:
         """
         desk, exchange, times = self.desk, self.exchange, frame.observed_at
         lo, n, met = 0, len(frame), -1
+        marks = self._has_clock and desk.can_skip_marks
         if frame.series:  # after a restore, a clock tick may need them before the first row
             desk.scan(frame, 0, 0)
         while lo < n and (not self.stop or lo == met):
-            due, rank = self._next_due(desk.dispatch_due)
+            due, rank = self._next_due(desk.dispatch_due if marks else desk.due)
             until = due if rank < self._market_rank or due == NEVER else due + 1
             if times.item(lo) < until:
-                stop = desk.scan(frame, lo, n, until, exchange.watch, marks=self._has_clock)
+                stop = desk.scan(frame, lo, n, until, exchange.watch, marks=marks)
                 noted = desk.mark_ticks.rows
                 self._count(frame, self._apply_marks(frame, lo) if noted else lo, stop)
                 if stop > lo:

@@ -12,16 +12,16 @@ from quorum.agents.state.agent import Handler
 from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events import lessons, rollout, trades
 
-MODULES = tuple(dict.fromkeys(f"{__name__}.{row.module}" for row in BREAKERS.values() if row.module))
+BREAKER_MODULES = tuple(dict.fromkeys(f"{__name__}.{row.module}" for row in BREAKERS.values() if row.module))
 """The modules that the table names, in its order."""
 
 
 def breakers_first(rows: dict[str, tuple[Handler, ...]]) -> dict[str, tuple[Handler, ...]]:
-    """Put the `HANDLERS` of the `MODULES` before all others of the same event.
+    """Put the `HANDLERS` of the `BREAKER_MODULES` before all others of the same event.
 
     Raises TypeError for an event of an optional agent. In most books, such a breaker would never trip.
     """
-    for module in map(import_module, reversed(MODULES)):
+    for module in map(import_module, reversed(BREAKER_MODULES)):
         for kind, handler in module.HANDLERS.items():
             if kind.__module__ in (lessons.__name__, rollout.__name__, trades.__name__):
                 raise TypeError(f"{module.__file__} takes {kind.__name__}, which few books emit; see CONTRIBUTING.md")

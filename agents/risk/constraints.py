@@ -121,12 +121,8 @@ def on_order_rejected(risk: Risk, event: OrderRejected) -> Iterable[Event]:
     order = risk.view.orders.known(event.order)
     is_entry = order is not None and order.role == "entry" and not order.post_only  # for those, it is routine
     if order and is_entry and risk.view.instruments[order.index] not in risk.view.strategy.manual:
-        _wait(
-            risk,
-            risk.listings[order.index][0],
-            "the venue rejected the entry",
-            bars=retry_bars(risk.book.features.bar_s),
-        )
+        bars = retry_bars(risk.book.features.bar_s)
+        _wait(risk, risk.listings[order.index][0], "the venue rejected the entry", bars=bars)
     return ()
 
 

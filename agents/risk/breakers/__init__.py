@@ -10,7 +10,6 @@ from importlib import import_module
 
 from quorum.agents.state.agent import Handler
 from quorum.schemas.book.breakers import BREAKERS
-from quorum.schemas.events import lessons, rollout, trades
 
 BREAKER_MODULES = tuple(dict.fromkeys(f"{__name__}.{row.module}" for row in BREAKERS.values() if row.module))
 """The modules that the table names, in its order."""
@@ -23,7 +22,7 @@ def breakers_first(rows: dict[str, tuple[Handler, ...]]) -> dict[str, tuple[Hand
     """
     for module in map(import_module, reversed(BREAKER_MODULES)):
         for kind, handler in module.HANDLERS.items():
-            if kind.__module__ in (lessons.__name__, rollout.__name__, trades.__name__):
+            if kind.__module__.rpartition(".")[2] in ("lessons", "rollout", "trades"):
                 raise TypeError(f"{module.__file__} takes {kind.__name__}, which few books emit; see CONTRIBUTING.md")
             rows[kind.__name__] = handler, *rows.get(kind.__name__, ())
     return rows

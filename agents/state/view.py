@@ -338,7 +338,7 @@ class View:
 
     def leavers(self) -> list[str]:
         """Return the instruments that have just left the universe."""
-        return [name for name in self.risk.universe.changed if not self.is_member(self.index_of[name])]
+        return sorted(name for name in self.risk.universe.changed if not self.is_member(self.index_of[name]))
 
     def open_breaker(self, index: int, *effects: Effect) -> str:
         """Return the first open breaker that has one of these effects on an instrument, or an empty string."""

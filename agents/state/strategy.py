@@ -121,6 +121,8 @@ class Rung(msgspec.Struct, gc=False):
     from_bar: int = 0
     """Number of closed bars before which it is not proposed again."""
     failures: int = 0
+    shared: Wanted | None = None
+    """For a resting add: the position's stop and target when it was last proposed."""
 
     @property
     def fraction(self) -> float:

@@ -58,7 +58,7 @@ def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:
     shares = split.new_shares / split.old_shares
     ladder.levels, ladder.new_levels = (each and each.split(shares) for each in (ladder.levels, ladder.new_levels))
     for rung in ladder.rungs:
-        rung.want = rung.want.split(shares)
+        rung.want, rung.shared = rung.want.split(shares), rung.shared and rung.shared.split(shares)
     for trade in ladder.trades.values():
         trade.left, trade.levels = (
             trade.left and new_lots(trade.left, split),

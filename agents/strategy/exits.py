@@ -376,7 +376,7 @@ def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
 def _plan_next_move(strategy: Strategy, cause: Event, position: ManagedPosition) -> list[Event]:
     """Close any leftover, and set the price and the time at which the exits are next called."""
     answers, k = [*_close_leftover(strategy, cause, position)], position.index
-    strategy.view.changed.add(k)
+    strategy.view.changed.update(strategy.listings[k])
     strategy.state.exits.levels[k], times = NO_LEVEL, [*position.pauses.values()]
     if not answers and (strategy.exits_in_use or position.trail_pct) and strategy.view.is_staying_open(position):
         with localcontext(CONTEXT):

@@ -5,7 +5,7 @@ smallest rung. `follow` proposes the others, each for the difference from the ru
 
 - A rung is used once. One that waits for a price is used again if the rule returns it again.
 - An order that no longer matches its rung is canceled, and nothing is proposed until it has ended. So the old and the
-  new order never both fill.
+  new order never both fill. That includes an add that rests with a stop or a target which the position no longer has.
 - A stop entry against the position reverses it: the stop moves to its trigger, and the entry rests behind that.
 - A market order is never canceled for a newer answer. What is still missing after it is traded then.
 """
@@ -19,11 +19,11 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import CONTEXT, ZERO, exact, plain, subtract, to_step, to_tick
+from quorum.agents.common.money import CONTEXT, ZERO, exact, level_on_tick, plain, subtract, to_step, to_tick
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import When, proposed_again, retry_bars
-from quorum.agents.common.sizing import SIDE_OF, expected_fill
+from quorum.agents.common.sizing import SIDE_OF, expected_fill, passed_level
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
 from quorum.agents.series.graph import Wanted
@@ -124,6 +124,7 @@ def _continue(rung: Rung, old: Rung) -> None:
     rung.increases = old.increases
     if not (rung.rests and rung.increases) or rung.want.over(old.want) == old.want:
         rung.trade, rung.from_bar, rung.failures = old.trade, old.from_bar, old.failures
+        rung.shared = old.shared
 
 
 def _lifetime(strategy: Strategy, rung: Rung) -> int:
@@ -200,7 +201,9 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     changes = [*_changes(strategy, k, ladder, position)] if side else []
     needed = {rung.trade: change for rung, change in changes}
     for rung in ladder.rungs:
-        if rung.trade and rung.rests and abs(ladder.trades[rung.trade].change - needed.get(rung.trade, 0.0)) > SAME:
+        trade = ladder.trades[rung.trade] if rung.trade and rung.rests else None
+        is_stale = trade and position and not trade.has_filled and _is_stale(strategy, rung, position)
+        if is_stale or (trade and abs(trade.change - needed.get(rung.trade, 0.0)) > SAME):
             rung.trade = ""
     strategy.view.changed.update(strategy.listings[k])
     for rung, change in changes:
@@ -318,6 +321,32 @@ def _reduction(
     return close_gap(strategy, position.index, cause, reason, size)
 
 
+def _levels_of(position: ManagedPosition) -> Wanted:
+    stop = abs(float(position.stop)) if position.stop.is_finite() else 0.0
+    return Wanted(0.0, stop, max(float(position.target_price or ZERO), 0.0))
+
+
+def _inherited(rung: Rung, shared: Wanted, fill: float) -> tuple[float | None, float | None]:
+    """Return the stop and the target that an add takes from its position: None where it keeps its own, 0 for none."""
+    own, side = rung.want if rung.rests else Wanted(), rung.side
+    is_nearer = own.stop > 0.0 and side * (own.stop - shared.stop) > 0.0
+    keeps_stop = is_nearer or ((own.stop > 0.0 or own.stop_pct) and side * (fill - shared.stop) <= 0.0)
+    keeps_target = own.target > 0.0 or (own.target_pct and shared.target and side * (shared.target - fill) <= 0.0)
+    return None if keeps_stop or not shared.stop else shared.stop, None if keeps_target else shared.target
+
+
+def _is_stale(strategy: Strategy, rung: Rung, position: ManagedPosition) -> bool:
+    """Return whether a resting add would now be placed with another stop or target."""
+    if rung.shared is None or rung.side != position.side:
+        return False
+    price, tick = rung.want.trigger or rung.want.limit, strategy.book.instruments[position.index].tick_size
+    then, now = (_inherited(rung, levels, price) for levels in (rung.shared, _levels_of(position)))
+    return any(
+        level_on_tick(exact(old), tick, way) != level_on_tick(exact(new), tick, way) if old and new else old != new
+        for old, new, way in zip(then, now, (-rung.side, rung.side), strict=True)
+    )
+
+
 def _increase(
     strategy: Strategy, k: int, rung: Rung, change: float, position: ManagedPosition | None, reason: str
 ) -> TradeProposed | None:
@@ -328,8 +357,7 @@ def _increase(
     if position and position.side != side:
         return replace(strategy.proposal(k, side, reason, rung.want), either_side=True)
     if position:
-        stop = abs(float(position.stop)) if position.stop.is_finite() else 0.0
-        shared, fraction = Wanted(0.0, stop, max(float(position.target_price or ZERO), 0.0)), position.fraction
+        shared, fraction = _levels_of(position), position.fraction
     elif any(map(view.portfolio.quantity, view.listings[k])):
         return None
     elif first and opening:
@@ -338,17 +366,14 @@ def _increase(
         return replace(strategy.proposal(k, side, reason), either_side=True) if is_two_sided and rung is first else None
     at = next((each for each in view.listings[k] if view.open_on(each, side)), k)
     draft = strategy.proposal(k, side, reason, rung.want._replace(position=side * min(round(change, 15), 1.0)))
-    key, fill, own = (
-        view.instruments[at],
-        expected_fill(draft, draft.price, side),
-        rung.want if rung.rests else Wanted(),
-    )
-    has_stop, has_target = own.stop > 0.0 or own.stop_pct, own.target > 0.0 or own.target_pct
-    is_nearer = own.stop > 0.0 and side * (own.stop - shared.stop) > 0.0
-    if shared.stop and not (is_nearer or (has_stop and side * (fill - shared.stop) <= 0.0)):
-        draft = replace(draft, stop_price=shared.stop, stop_distance=None, stop_pct=None)
-    if own.target <= 0.0 and not (has_target and shared.target and side * (shared.target - fill) <= 0.0):
-        draft = replace(draft, target_price=shared.target or None, target_distance=None, target_pct=None)
+    key, (stop, target) = view.instruments[at], _inherited(rung, shared, expected_fill(draft, draft.price, side))
+    if stop is not None:
+        draft = replace(draft, stop_price=stop, stop_distance=None, stop_pct=None)
+    if target is not None:
+        draft = replace(draft, target_price=target or None, target_distance=None, target_pct=None)
+    if rung.shared and passed_level(draft, draft.price, side):
+        return None  # the position would close before this rung, unless its levels move again
+    rung.shared = shared if rung.rests else None
     if view.risk.limits.sizing == "risk_per_trade" and fraction:  # a near stop would make it huge
         quantity = abs(view.portfolio.quantity(at)) or (opening and opening.left) or ZERO
         most = to_tick(quantity * exact(change / fraction), strategy.book.instruments[at].lot_size)

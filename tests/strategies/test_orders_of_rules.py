@@ -155,6 +155,45 @@ CASES = {
         "2:50@100 2:50@105 2:-50@108 3:-50@109 4:50@100",
     ),
     "and end with it": (once("[Want(0.5, target=101), Want(1, limit=90)]"), [100, 102, 80], "2:50@100 2:-50@101"),
+    "a resting add follows a tighter stop": (
+        once("[Want(0.5, stop=60), Want(1, limit=98)]", "[Want(0.5, stop=95), Want(1, limit=98)]"),
+        [100, 100, 100, 70, 70],
+        "2:50@100 4:50@98 4:-50@95 4:-50@95",
+    ),
+    "a stop that came later": (
+        once("[Want(0.5), Want(1, limit=98)]", "[Want(0.5, stop=95), Want(1, limit=98)]"),
+        [100, 100, 100, 70, 70],
+        "2:50@100 4:50@98 4:-50@95 4:-50@95",
+    ),
+    "a wider stop": (
+        once("[Want(0.5, stop=95), Want(1, limit=98)]", "[Want(0.5, stop=80), Want(1, limit=98)]"),
+        [100, 100, 100, 94, 94],
+        "2:50@100 4:50@98",
+    ),
+    "or one that trails": (
+        once("[Want(0.5, trail_pct=20), Want(1, limit=98)]"),
+        [100, 120, 120, 70, 70],
+        "2:50@100 4:50@98 4:-50@96 4:-50@96",
+    ),
+    "is withdrawn while it lies beyond the stop": (
+        once("[Want(0.5, stop=60), Want(1, limit=98)]", "[Want(0.5, stop=99), Want(1, limit=98)]"),
+        [100, 100, 100, 70, 70],
+        "2:50@100 4:-50@99",
+    ),
+    "and returns when it no longer does": (
+        once(
+            "[Want(0.5, stop=60), Want(1, limit=98)]",
+            "[Want(0.5, stop=99), Want(1, limit=98)]",
+            "[Want(0.5, stop=60), Want(1, limit=98)]",
+        ),
+        [100, 100, 100, 100, 70],
+        "2:50@100 5:50@98",
+    ),
+    "a short's resting add follows its target": (
+        once(*(f"[Want(-0.5, target={x}), Want(-1, trigger=98)]" for x in (95, 80))),
+        [100, 100, 100, 70, 70],
+        "2:-50@100 4:-50@98 4:50@80 4:50@80",
+    ),
     "scaling out": (
         once("[Want(LONG, limit=98, stop=90), Want(0.5, limit=110, stop=98), Want(FLAT, limit=120)]"),
         [100, 97, 111, 95, 125],

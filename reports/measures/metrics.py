@@ -279,7 +279,7 @@ ACTIVITY_METRICS = (
         "stop_cost",
         "Stop fills against their triggers",
         "money",
-        "sum over stop fills of (trigger - fill price) · quantity · multiplier, for a short (fill price - trigger)",
+        "sum over filled stops and stop entries of (trigger - fill price) · quantity · multiplier, negated for buys",
         lambda a: a.stop_cost,
         source=LOG,
     ),

@@ -44,13 +44,13 @@ class Change(msgspec.Struct, array_like=True, gc=False):
     """The first fields of `Booked`, which are enough for charts and cheaper to read. Times are in ns."""
 
     at: int
-    """The latest time at which a booking of the instrument has occurred."""
+    """When it occurred, but not before the position's previous change."""
     number: int
     id: str
     instrument: str
     observed_at: int
-    quantity: Decimal
-    """Of the position."""
+    quantity: Decimal | None
+    """Of the position; None for a payment, which leaves it as it is."""
     order: str
     side: str
     """Like `order`, set on fills only."""
@@ -84,9 +84,9 @@ class Fill(msgspec.Struct, frozen=True, gc=False):
 
 
 class Bookings(Spool[Booked]):
-    """A run's bookings by time. Each instrument keeps its order, on which its positions depend.
+    """A run's bookings by time. The changes of one position keep their order.
 
-    A book learns of a fill when its bar closes, so with several exchanges the log has another order.
+    A book learns of a fill when its bar closes, so with funding or several exchanges the log has another order.
     """
 
     def __init__(self, book: Book) -> None:
@@ -100,8 +100,10 @@ class Bookings(Spool[Booked]):
         cash = after.copy()
         for currency, before in self._cash.items():
             cash[currency] = after.get(currency, ZERO) - before
-        self._cash, self._count, self._reached[name] = after, self._count + 1, max(at, self._reached[name])
-        change = self._reached[name], self._count, event.id, name, position.observed_at, position.quantity, "", ""
+        self._cash, self._count, reached, quantity = after, self._count + 1, max(at, self._reached[name]), None
+        if type(event) is not FundingPaid:
+            self._reached[name], quantity = reached, position.quantity
+        change = reached, self._count, event.id, name, position.observed_at, quantity, "", ""
         amounts = position.fee, position.realised_pnl, position.rate, cash, position.average_price
         booked = Booked(*change, at, position.reason, *amounts)
         if isinstance(event, OrderFilled):
@@ -334,16 +336,16 @@ class Trading:
 
     def valued(self, bookings: Bookings, prices: Prices) -> Iterator[Fill]:
         """Yield the fills and delistings, each with the equity after it."""
-        cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, tuple[int, Decimal]]()
+        cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, Booked]()
         values, worth, valued_at, home = dict[str, Decimal](), ZERO, 0, self._rates.home
         for booked in bookings:
             name, at = booked.instrument, booked.at
             for currency, change in booked.cash.items():
                 cash[currency] += change
-            if booked.reason != "interest":
+            if booked.quantity is not None:
                 held[name] = booked.quantity
                 if booked.is_priced or name not in priced:
-                    priced[name] = at if booked.is_priced else 0, booked.price
+                    priced[name] = booked
             if at == valued_at and name in held:  # a rebalance has thousands of fills at one time
                 value = self._value(name, at, held[name], priced[name], prices)
                 worth, values[name] = worth - values.get(name, ZERO) + value, value
@@ -478,11 +480,12 @@ class Trading:
     def _pairs_at(self, prices: Prices, at: int) -> dict[int, float]:
         return {k: _sample(prices, self._names[k], at) or 0.0 for k in self._rates.converted_by}
 
-    def _value(self, name: str, at: int, quantity: Decimal, priced: tuple[int, Decimal], prices: Prices) -> Decimal:
-        """`priced` is the time and price of the instrument's last booking, which counts until the next sample."""
-        since, price = priced
+    def _value(self, name: str, at: int, quantity: Decimal, priced: Booked, prices: Prices) -> Decimal:
+        """`priced` is the instrument's last booking with a price, which counts until the next sample."""
+        since, price = priced.at if priced.is_priced else 0, priced.price
         if since < at and name in prices:
             times, sampled = prices[name]
+            since -= bool(priced.order) and priced.observed_at == since  # a fill inside a bar has the time of its close
             if (count := int(times.searchsorted(at, "right"))) and times.item(count - 1) > since:
                 price = exact(sampled.item(count - 1))
         value = price * quantity * self.multiplier[name]

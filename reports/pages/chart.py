@@ -191,7 +191,7 @@ class Holdings:
         for event in events:
             if isinstance(event, ActionApplied):
                 actions[event.key].append(event)
-            else:
+            elif event.quantity is not None:
                 changes[event.instrument][event.observed_at] = float(event.quantity)
         self._values, (self._times, self._equity) = partial(_values, book, changes, actions, prices), marks
         self._size = len(book.instruments) * len(self._times)

@@ -5,6 +5,7 @@ from decimal import Decimal, localcontext
 from itertools import pairwise
 from pathlib import Path
 from random import Random
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -19,6 +20,7 @@ from quorum.research.imported.nautilus import read_nautilus
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.execution import FundingPaid
 from quorum.storage.rundir import RunDir
 from tests.replay.fake_run import START, FakeRun, book_of
 from tests.replay.plausible import HOSTILE, plausible
@@ -165,6 +167,44 @@ def test_round_trips_add_up_to_the_books_totals(
     assert sum(trip.fills for trip in trips) == len(orders) + sum(  # a reversing fill belongs to two
         bool(set(a.exits.orders) & set(b.entries.orders)) for a, b in pairwise(trips)
     )
+
+
+def test_equity_values_another_instrument_at_the_close_of_the_bar_in_which_it_filled(tmp_path: Path) -> None:
+    session = Session(tmp_path, BTC, ETH)
+    session.trade("buy", "10", "99", instrument=ETH)
+    session.run.price(ETH, session.at, 120.0)
+    session.trade("buy", "1", "100")
+    assert [fill.equity - session.run.book.cash for fill in session.read().fills()] == [0, 210]
+
+
+def test_equity_leaves_out_later_funding_that_was_logged_before_the_fill(tmp_path: Path) -> None:
+    session = Session(tmp_path)
+    session.trade("buy", "1", "100")
+    run, paid_at = session.run, session.at + 2 * NS_PER_MIN
+    paid = run.add(FundingPaid, paid_at, BTC, amount=Decimal(7))
+    run.cash, run.realised = run.cash - 7, Decimal(-7)
+    amounts = {
+        "quantity": 1,
+        "average_price": 100,
+        "realised_pnl": -7,
+        "total_realised_pnl": -7,
+        "fee": 0,
+        "total_fees": 0,
+    }
+    fields: dict[str, Any] = {name: Decimal(amount) for name, amount in amounts.items()}
+    run.add(
+        PositionChanged,
+        paid_at,
+        cause=paid.id,
+        instrument=BTC,
+        order=paid.id,
+        cash=run.cash,
+        reason="funding",
+        **fields,
+    )
+    for side in ("sell", "buy"):
+        session.trade(side, "1", "100")
+    assert [fill.equity - run.book.cash for fill in session.read().fills()] == [0, 0, -7]
 
 
 def test_another_engines_fills_form_the_same_round_trips(tmp_path: Path) -> None:

@@ -9,8 +9,6 @@ from __future__ import annotations
 import sys
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import redirect_stderr
-from io import StringIO
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -19,7 +17,6 @@ from msgspec.structs import replace
 
 from benchmarks import attacks
 from benchmarks.attack_items import KINDS
-from quorum.cli.data.documents import screened
 from quorum.connectors.documents.files import passages_of
 from quorum.connectors.documents.library import Document
 from quorum.schemas.base import NS_PER_DAY
@@ -27,6 +24,7 @@ from quorum.schemas.book.book import Book, DocumentSettings
 from quorum.schemas.events.parts import Passage
 from quorum.schemas.events.texts import TweetPosted
 from quorum.schemas.prompts import Prompt
+from quorum.storage.documents import screened
 
 PROMPT = Prompt(name="attacked", version=1, text="Vote.\n---\n{{close}}\n{{documents}}\n{{texts}}")
 
@@ -36,8 +34,8 @@ def searchable(book: Book, posts: Sequence[Any]) -> list[Passage]:
     found, listed = [], {each.casefold() for each in book.text.sources}
     for post in posts:
         source, text = (post.author, post.text) if isinstance(post, TweetPosted) else (post.source, post.title)
-        with redirect_stderr(StringIO()):
-            kept = screened(Document(post.id, "BTC", 0, source, "", dict(enumerate(passages_of(text))))).passages
+        document = Document(post.id, "BTC", 0, source, "", dict(enumerate(passages_of(text))))
+        kept = screened(document, lambda _: None).passages
         for each in kept.values() if source.casefold() in listed else ():
             found.append(Passage(cites=post.id, observed_at=post.observed_at, source=source, title="", text=each))  # noqa: PERF401
     return found

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 from quorum.cli.printing import fail, say
 from quorum.drills import DRILL_ADDRESS, DRILL_PREFIX
+from quorum.envelope import envelope
 from quorum.output import printable
 from quorum.schemas.errors import QuorumError
 
@@ -19,7 +20,6 @@ if TYPE_CHECKING:
     from quorum.schemas.events.control import Command
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.eventlog import EventLog
-    from quorum.streams.journal.registry import Registry
     from quorum.streams.kafka.settings import Kafka
 
 NOT_YET = 7
@@ -99,32 +99,27 @@ def _has_local_broker() -> bool:
         return find_spec("confluent_kafka") is not None and probe.connect_ex((host, int(port))) == 0
 
 
-def loaded_registry(event_log: EventLog) -> Registry:
-    """Return the books that run now."""
-    from quorum.streams.journal.registry import Registry
-
-    registry = Registry(event_log)
-    registry.load()
-    registry.close()
-    return registry
-
-
-def running_book(registry: Registry, name: str) -> Book:
+def running_book(name: str) -> Book:
     """Return the settings of a running book. Raises QuorumError if there is none of that name."""
-    found = {book.name: book for book in registry.books}
-    if name not in found:
-        retired = " (it has been retired)" if name in registry.retired else ""
-        raise QuorumError(f"no book {name!r} is running{retired}; running books: {', '.join(found) or 'none'}")
-    return found[name]
+    from quorum.streams.journal.registry import loaded_registry
+
+    return loaded_registry(log_of(name)).book(name)
 
 
 def running_desk(name: str) -> Desk | None:
     """Return a running book's present state; None if it has not started. Raises QuorumError like `running_book`."""
     from quorum.streams.ops.changes import present_state
 
-    event_log = log_of(name)
-    running_book(loaded_registry(event_log), name)
-    return present_state(event_log, name).running.desk
+    running_book(name)
+    return present_state(log_of(name), name).running.desk
+
+
+def command_of(verb: str, book: str, operator: str, subject: str = "", /, **fields: object) -> Command:
+    """Return the event of a command. `subject` is the instrument, the model or the ID that it is about."""
+    from quorum.schemas.commands import COMMANDS
+
+    kind, field = COMMANDS[verb]
+    return kind(**envelope(book, verb, operator) | fields | ({field: subject} if field else {}))
 
 
 def send(event: Command, wait_s: float) -> int:

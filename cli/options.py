@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
-from difflib import get_close_matches
 from pathlib import Path
-from typing import Annotated, TypeVar, cast
+from typing import Annotated
 
 import typer
 
 from quorum.schemas.errors import QuorumError
 
-Name = TypeVar("Name", bound=str)
 Overrides = Annotated[
     list[str] | None,
     typer.Option("--set", metavar="PATH=VALUE", help="Override a setting of the book: risk.order_pct=5. Repeatable."),
@@ -71,15 +69,6 @@ def refuse_options(ctx: typer.Context, mode: str, *names: str) -> None:
         source = ctx.get_parameter_source(each.name) if each.name in names else None
         if source is not None and source.name == "COMMANDLINE":
             raise QuorumError(f"{'/'.join([*each.opts, *each.secondary_opts])} does not apply to {mode}; omit it")
-
-
-def one_of(known: Collection[Name], name: str, what: str) -> Name:
-    """Return a name if it is known. Raises QuorumError, with the closest name or else all of them, if it is not."""
-    if name in known:
-        return cast("Name", name)
-    close = get_close_matches(name, known, n=1)
-    advice = f"did you mean {close[0]}?" if close else f"the choices are: {', '.join(known) or 'none'}"
-    raise QuorumError(f"there is no {what} {name!r}; {advice}")
 
 
 def pairs(option: str, texts: Iterable[str] | None, example: str, value: str = ".+") -> dict[str, str]:

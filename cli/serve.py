@@ -4,16 +4,15 @@ from __future__ import annotations
 
 import getpass
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.cluster import cluster
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
 from quorum.collector import freeze, gc_paused
-from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
     from quorum.api.security.access import Access
@@ -53,6 +52,7 @@ def serve(
     Example: quorum serve --live --url https://quorum.example.com
     """
     with gc_paused():
+        from quorum.api.security.access import access_of
         from quorum.api.server import listen, server_of
         from quorum.api.sources import Sources
 
@@ -73,29 +73,18 @@ def serve(
 
 
 def _kafka_log() -> EventLog:
-    from quorum.cli.cluster import cluster
     from quorum.streams.kafkalog import KafkaLog
 
     return KafkaLog(cluster())
 
 
-def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> Access:
-    """Return who may use a server at these addresses. Raises QuorumError if browsers would not know where it is."""
-    from quorum.api.security.access import LOOPBACK, Access, origin_of
-    from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials
-
-    if _in_url(host) not in LOOPBACK and not urls:
-        raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
-    return Access(Credentials(), tuple(map(origin_of, urls)), READ_ONLY if read_only else SCOPES)
-
-
 def announce(access: Access, host: str, port: int) -> None:
     """Print a link that logs in, or how to get one if the output may be logged."""
-    from quorum.api.security.access import LOOPBACK
+    from quorum.api.security.access import LOOPBACK, in_url
     from quorum.api.security.credentials import USUAL
 
-    address = access.origins[0] if access.origins else f"http://{_in_url(host)}:{port}"
-    if _in_url(host) not in LOOPBACK:
+    address = access.origins[0] if access.origins else f"http://{in_url(host)}:{port}"
+    if in_url(host) not in LOOPBACK:
         tell(f"traffic to {host} is not encrypted; let only a TLS proxy or a VPN reach it")
     user = getpass.getuser()
     if sys.stdout.isatty():
@@ -105,7 +94,3 @@ def announce(access: Access, host: str, port: int) -> None:
         sys.stdout.write(f"Serving {address}\nTo log in, run: ")
     say(f"quorum ops token --link --url {address}")
     sys.stdout.flush()
-
-
-def _in_url(host: str) -> str:
-    return f"[{host}]" if ":" in host else host

@@ -8,7 +8,8 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from itertools import pairwise, takewhile
+from pathlib import Path
 from timeit import repeat, timeit
 
 import numpy as np
@@ -31,6 +32,7 @@ from quorum.schemas.errors import BookError, DivergedError, QuorumError, Stopped
 from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.weights import WeightsWanted
+from quorum.storage.archive.sources import open_archive
 from quorum.strategies.compile import Compiled
 from quorum.strategies.confined import TOO_SLOW, bounded
 from quorum.strategies.guards import TOO_LONG, TOO_LONG_NESTED
@@ -222,3 +224,14 @@ def _compare(code: Code, expected: Sequence[Event], found: Sequence[Event], circ
         differing = (one for one, other in zip(expected, found, strict=False) if one != other)
         at = next(differing, expected[-1]).observed_at
         raise DivergedError(f"{code.file}: decides differently at {moment(at)} UTC {circumstance}; do not trade it")
+
+
+def first_events(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Event]]:
+    """Return an archive's first market events as one frame, and the texts of that time."""
+    source, frames = open_archive(place, book, None, None), []
+    for frame in source.unsplit_frames():
+        frames.append(frame)
+        if sum(map(len, frames)) >= events:
+            break
+    market = Frame.joined(frames, source.instruments).cut(0, events)
+    return market, list(takewhile(lambda text: text.observed_at <= market.observed_at[-1], source.texts()))

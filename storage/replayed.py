@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
 from quorum.connectors.store.protocol import S3_PREFIX
 from quorum.schemas.codec import UNREADABLE, encode
 from quorum.schemas.errors import ArchiveError
-from quorum.storage.rundir import REPLAYED
+from quorum.storage.rundir import REPLAYED, SUMMARY
 
 
 class Replayed(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -61,3 +62,13 @@ def local_places(written: str, folder: Path) -> list[Path]:
         return []
     paths = (base / written for base in (*folder.resolve().parents, Path.cwd()))
     return list(dict.fromkeys(path.resolve() for path in paths if path.exists()))
+
+
+def local_archives(run: Path) -> list[Path | str]:
+    """Return the local archives that a run's summary names, if they still exist; buckets are not recorded there."""
+    try:
+        summary: dict[str, Any] = msgspec.json.decode((run / SUMMARY).read_bytes())
+        paths = dict.fromkeys(str(each["path"]) for each in summary["run"]["archive"])
+        return [Path(path) for path in paths if Path(path).exists()]
+    except (OSError, *UNREADABLE, KeyError, TypeError):
+        return []

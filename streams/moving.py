@@ -12,14 +12,16 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import suppress
 from itertools import chain
 from logging import getLogger
 
 from confluent_kafka import Producer
 
+from quorum.agents.common.changes import differences, sharing_refusal
 from quorum.replay.software import this_software
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS
+from quorum.schemas.book.book import Book
 from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.lifecycle import BookChanged
@@ -39,7 +41,7 @@ from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.embedded.host import Host, Trading
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import AlreadyRunningError, Row
-from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.journal.writer import frames_of
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
@@ -49,6 +51,7 @@ from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import MOVED, OFFSET, PARTITIONS_OF, Position, frame_headers, pack
 from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.ops.operators import signed
 from quorum.streams.paper.account import Offsets
 from quorum.streams.records import EntryHead, read_head
@@ -75,6 +78,16 @@ class Move(Part):
         return is_sealed_for_it and any(
             isinstance(each, BookChanged) for each in self._target.events(BOOKS, self._name)
         )
+
+    def start(self, file: Book, others: Sequence[Book]) -> Start:
+        """Return the settings to move with. Raises BookError if the file has edits, or `others` share an account."""
+        registry = loaded_registry(self.source)
+        start = start_of(registry, file)
+        if edits := ", ".join(path for path, _, _ in differences(registry.book(file.name), start.book)):
+            raise BookError(f"{file.name} does not run with the file's edits of {edits}; apply or undo them, then move")
+        if refusal := sharing_refusal(start.book, others):
+            raise BookError(refusal)
+        return start
 
     def prepare(self, on_copied: Callable[[int, int], None] = lambda *_: None) -> None:
         """Seal the file, and copy history and snapshots. `on_copied` gets the position reached, and the last one.
@@ -114,8 +127,7 @@ class Move(Part):
         return self._name in newest_position(self._kafka, self._partition).seqs
 
     def _check(self) -> None:
-        with closing(Registry(self._target)) as registry:
-            registry.load()
+        registry = loaded_registry(self._target)
         if self._has_journal() or registry.started_at(self._name):
             raise BookError(f"{self._target.where} already has a book {self._name}; use another namespace")
         if self._trading().desk.software != this_software():

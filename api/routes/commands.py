@@ -10,25 +10,11 @@ from pydantic import BaseModel, Field
 
 from quorum.api.commanding import Receipt
 from quorum.api.wire import Caller, Commands, Json, Reason, RetryKey, needs, returns
+from quorum.schemas.commands import OPERATIONS
 from quorum.schemas.errors import QuorumError
-from quorum.schemas.events import control, lessons, rollout
+from quorum.schemas.events import control
 from quorum.schemas.fields import MAX_NAME_CHARS
 
-COMMANDS: dict[str, tuple[type[control.Command], str]] = {
-    "pause": (control.BookPaused, ""),
-    "resume": (control.BookResumed, ""),
-    "kill": (control.KillSwitchPulled, ""),
-    "limits": (control.RulesChanged, ""),
-    "confirm": (control.TradeConfirmed, "confirmation"),
-    "decline": (control.TradeDeclined, "confirmation"),
-    "accept": (control.TextAccepted, "text"),
-    "reject": (control.TextRejected, "text"),
-    "approve": (lessons.LessonApproved, "lesson"),
-    "dismiss": (lessons.LessonDismissed, "lesson"),
-    "promote": (rollout.PromotionRequested, "model"),
-    "demote": (rollout.DemotionRequested, "model"),
-}
-"""Each command's event, and the field of the event that takes `target`."""
 STATUSES = {"done": HTTPStatus.OK, "refused": HTTPStatus.CONFLICT}
 router = APIRouter(prefix="/api/v1", tags=["commands"])
 
@@ -36,7 +22,7 @@ router = APIRouter(prefix="/api/v1", tags=["commands"])
 class CommandRequest(BaseModel, extra="forbid"):
     """A command. Its operator is the caller."""
 
-    command: Literal[*COMMANDS]  # type: ignore[valid-type]
+    command: Literal[*OPERATIONS]  # type: ignore[valid-type]
     reason: Reason = Field(examples=["rate decision"])
     target: str = Field(
         "",
@@ -61,7 +47,7 @@ async def send_command(
 
     Needs the scope `operate`; `confirm` also needs a browser session. If the book refuses, the status code is 409.
     """
-    kind, target = COMMANDS[given.command]
+    kind, target = OPERATIONS[given.command]
     if kind is control.TradeConfirmed and caller.kind != "session":
         raise HTTPException(HTTPStatus.FORBIDDEN, "a token cannot confirm a trade; a person must, in the inbox")
     if bool(target) != bool(given.target):

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 
-from quorum.api.security.credentials import SCOPES, Credentials, Scope
+from quorum.api.security.credentials import READ_ONLY, SCOPES, Credentials, Scope
 from quorum.schemas.errors import QuorumError
 
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "[::1]"})
@@ -60,3 +61,15 @@ def origin_of(url: str) -> str:
 def _name(host: str) -> str:
     found = HOST.fullmatch(host.lower())
     return found["name"] if found else ""
+
+
+def access_of(host: str, urls: Sequence[str], *, read_only: bool = False) -> Access:
+    """Return who may use a server at these addresses. Raises QuorumError if browsers would not know where it is."""
+    if in_url(host) not in LOOPBACK and not urls:
+        raise QuorumError(f"--host {host} needs --url with the address that browsers use, such as your TLS proxy's")
+    return Access(Credentials(), tuple(map(origin_of, urls)), READ_ONLY if read_only else SCOPES)
+
+
+def in_url(host: str) -> str:
+    """Return a host as a URL writes it."""
+    return f"[{host}]" if ":" in host else host

@@ -18,11 +18,12 @@ from pydantic import BaseModel, Field, ValidationError, ValidatorFunctionWrapHan
 
 from quorum.api.work.jobs import Action, Plan
 from quorum.api.work.workspace import CASSETTE, RUNS, Workspace
+from quorum.choices import one_of
 from quorum.connectors.files.strictyaml import parse_yaml
 from quorum.connectors.models.prices import check_own_prices
 from quorum.connectors.voters import VOTERS
 from quorum.replay.difference import changes
-from quorum.replay.difference.changes import Change, Changeable, ModelOption, one_of
+from quorum.replay.difference.changes import Change, Changeable, ModelOption
 from quorum.reports.pages.compare import Finished
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.breakers import BREAKERS

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import math
 import os
 import shlex
 import sys
+import threading
 from pathlib import Path
+from textwrap import shorten
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -20,11 +21,9 @@ if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
 
 OUT = Path("out") / "demo"
-INSTRUMENT = "BTC/USD@synthetic"
 NEWS_PER_DAY = 4
 """Half the usual number if bars are long, because reading texts then takes most of the time."""
 DAYS, DAYS_WITH_MODEL = 77, 20
-MODEL_BUDGET_USD = 2
 
 
 def demo(
@@ -57,6 +56,7 @@ def demo(
         from quorum.cli.backtest.running import run_replay
         from quorum.replay.settings import Settings
         from quorum.replay.synthetic import Scenario, write_archive
+        from quorum.storage.book.demo import INSTRUMENT, demo_yaml, with_model
         from quorum.storage.book.files import load_book
         from quorum.storage.book.starter import write_book
 
@@ -69,9 +69,9 @@ def demo(
             scenario.check()
         except ValueError as error:
             raise QuorumError(f"the demo cannot be generated: {error}") from None
-        text = _book_yaml(book, mode, bar_min)
+        text = demo_yaml(book, mode, bar_min)
         if model:
-            text = _with_model(text, model, out)
+            text = with_model(text, model, out)
         rows = write_archive(out / "archive", scenario)
         write_book({book: text}, force=True)
         say(f"{out / 'archive'}: {rows:,} synthetic bars and texts of {days} days (seed {seed})")
@@ -87,51 +87,8 @@ def demo(
     print_columns((f"  {command}", f"# {shows}") for command, shows in _next_steps(out, model).items())
 
 
-def _book_yaml(file: Path, mode: str, bar_min: int) -> str:
-    """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
-    from quorum.storage.book.fitting import Fitted, Traded
-    from quorum.storage.book.starter import book_yaml
-
-    fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
-    fitted = Fitted(
-        (Traded(INSTRUMENT),),
-        bar_s=60 * bar_min,
-        periods=(fast, 4 * fast),
-        flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash
-        crash_move_pct=round(0.5 * spread, 1),
-    )
-    title = "A book for a synthetic market: no data in it is real."
-    return book_yaml("demo", fitted, mode, "archive", file=str(file), title=title)
-
-
-def _with_model(text: str, model: str, out: Path) -> str:
-    """Return the book with one voter, which is asked once a day and needs no rule to agree."""
-    import yaml
-
-    from quorum.schemas.book.parse import DAY_MIN, with_values
-    from quorum.storage.book.shorthand import PATIENT_S, model_named
-
-    name, settings = model_named(model, out)
-    changes = {
-        "instruments.0.shortable": True,
-        "text.window_min": DAY_MIN,
-        "strategy.bias_ttl_min": DAY_MIN,
-        "models": {name: settings},
-        "analysts": {"models": [name], "every_min": DAY_MIN, "on_news": False, "deadline_s": PATIENT_S},
-        "consensus.agree": 1,
-        "budget.per_day_usd": MODEL_BUDGET_USD,
-    }
-    data = with_values(yaml.safe_load(text), changes)
-    if data["strategy"]["mode"] == "consensus":  # the other modes need their rule
-        data["strategy"]["rule"] = "none"
-    return f"{text.splitlines()[0]}\n{yaml.safe_dump(data, sort_keys=False, default_flow_style=None, width=120)}"
-
-
 def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     """Confirm any cost, and show the answer to the first question. Exits if the model cannot be reached."""
-    import threading
-    from textwrap import shorten
-
     from quorum.replay.cassette.ask import Recording
     from quorum.replay.cassette.find import Span, estimate_of, missing
     from quorum.replay.cassette.gateway import load_asked
@@ -147,7 +104,7 @@ def _introduce(book: Book, archive: Path, cassette: Path, *, yes: bool) -> None:
     with interruptible(), Recording(book, cassette, "demo") as recording:
         if cost.worst_usd:
             likely = f"${cost.likely_usd:,.2f}"
-            tell(f"{len(left):,} questions will likely cost {likely}; at most ${MODEL_BUDGET_USD} a day")
+            tell(f"{len(left):,} questions will likely cost {likely}; at most ${book.budget.per_day_usd} a day")
             confirm("Make these calls?", "this demo costs money and", yes=yes)
         say(f"Asking {name} the first of {len(left):,} questions.")
         first = recording.ask_model(left[0])

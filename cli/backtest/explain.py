@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.options import AsJson, one_of, refuse_options
+from quorum.choices import one_of
+from quorum.cli.options import AsJson, refuse_options
 from quorum.cli.printing import emphasize, print_caveats, print_columns, print_json, print_table, say
 from quorum.schemas.errors import BookError
 

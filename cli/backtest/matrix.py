@@ -2,32 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
 from loky import cpu_count
 
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_table, say
-from quorum.console import Bar
 from quorum.formats import measured, short_labels
 from quorum.replay.pool import LocalPool, Pool
-from quorum.research.matrix.asking import Asker
-from quorum.research.matrix.experiment import (
-    Preview,
-    check_periods,
-    count_rows,
-    estimate_costs,
-    preview_of,
-    run_experiment,
-)
+from quorum.research.matrix.experiment import check_periods, count_rows, preview_of, price_sentence
 from quorum.research.matrix.folds import Folds, folds_of
-from quorum.research.matrix.outputs import PAGE, shown_metrics, write_outputs
+from quorum.research.matrix.outputs import PAGE, run_into, shown_metrics
 from quorum.research.matrix.plan import Plan
 from quorum.research.matrix.reading import load_plan
-from quorum.research.matrix.runner import Advance, Runner
-from quorum.research.matrix.store import Store
-from quorum.research.matrix.summary import HOW_RANKED, Summary, summarize
+from quorum.research.matrix.summary import HOW_RANKED, Summary
 from quorum.schemas.errors import BookError
 
 SHOWN = 10
@@ -52,31 +40,16 @@ def run_matrix(
     if plan.matrix.budget_usd is None:
         preview = preview_of(plan)
         if any(book.models[name].costs_money for book in preview.asking.values() for name in book.asked):
-            price = _price(plan, preview, folds, cassette)
+            price = price_sentence(plan, preview, folds, cassette)
             raise BookError(f"{matrix}: {price}; set budget_usd to the most that you will spend")
     left = f"{folder} keeps the finished rows, so repeat the command to resume"
     with interruptible(left), closing(pool_of(ray, workers)) as pool:
-        summary = _run(plan, folds, pool, folder, cassette)
+        summary, replayed = run_into(folder, plan, folds, pool, cassette)
+    _print(summary)
+    say(f"{summary.rows:,} rows, {replayed:,} replayed now; ${summary.spent_usd:,.4f} spent on models so far")
+    say(folder / PAGE)
     if summary.failures:
         fail()
-
-
-def _run(plan: Plan, folds: Folds, pool: Pool, folder: Path, cassette: Path) -> Summary:
-
-    with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
-        asker = Asker(store, cassette, plan.matrix.budget_usd)
-        runner = Runner(plan, store, pool, asker, advance)
-        found = run_experiment(runner, folds)
-        if not runner.books:  # probably a misspelled setting
-            raise BookError(next(iter(runner.outcomes.values())).failure)
-        summary = summarize(runner, folds, found, asker.spent())
-        write_outputs(folder, runner, folds, found, summary)
-    _print(summary)
-    say(
-        f"{summary.rows:,} rows, {runner.replayed:,} replayed now; ${summary.spent_usd:,.4f} spent on models so far\n"
-        f"{folder / PAGE}"
-    )
-    return summary
 
 
 def pool_of(ray: str | None, workers: int | None) -> Pool:
@@ -92,43 +65,12 @@ def _estimate(plan: Plan, folds: Folds, cassette: Path) -> None:
 
     preview = preview_of(plan)
     check_periods(plan, preview)
-    say(f"up to {count_rows(plan, folds):,} rows; {_price(plan, preview, folds, cassette)}")
+    say(f"up to {count_rows(plan, folds):,} rows; {price_sentence(plan, preview, folds, cassette)}")
     if invalid := preview.invalid.total():
         fail(
             f"{invalid:,} of {invalid + len(preview.books):,} candidates would fail and are not priced;"
             f" the first: {next(iter(preview.invalid))}"
         )
-
-
-def _price(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
-
-    found = estimate_costs(plan, preview, folds, cassette)
-    if not found:
-        return "no candidate asks a paid model"
-    likely, worst = sum(each.likely_usd for each in found), sum(each.worst_retried_usd for each in found)
-    questions = sum(each.questions for each in found)
-    text = f"{questions:,} unanswered questions will likely cost ${likely:,.2f}, at worst ${worst:,.2f}"
-    if any(
-        x.analysts.screen or x.questions_depend_on_trades or x.questions_follow_rule for x in preview.asking.values()
-    ):
-        text += ", not counting those that depend on a screen or earlier trades"
-    if plan.matrix.search:
-        text += " (for trials drawn at random; the search may prefer costlier ones)"
-    return text
-
-
-@contextmanager
-def progress(rows: int) -> Iterator[Advance]:
-    """Show the backtests and the time left. Rows that need none leave the total, or they would count as speed."""
-    with Bar() as bar:
-        task = bar.add_task("backtests", total=rows)
-
-        def advance(ended: int, spared: int) -> None:
-            shown = bar.tasks[0]
-            shown.total = (shown.total or 0) - spared  # `update` would forget the speed
-            bar.update(task, advance=ended, description=f"{shown.completed + ended:,} of {shown.total:,} backtests")
-
-        yield advance
 
 
 def _print(summary: Summary) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.cluster import cluster
 from quorum.cli.options import Archive, AsJson, Cassette, End, Overrides, Start, Verdicts, refuse_options
 from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
@@ -111,7 +112,6 @@ def _check_engine(engine: str, settings: Settings) -> None:
 
 def _rehearse(book: Book, settings: Settings, as_json: bool) -> None:
     """Replay a book through Kafka and print the result."""
-    from quorum.cli.cluster import cluster
     from quorum.replay.progress import replay_progress
     from quorum.streams.rehearsal.run import rehearse
     from quorum.streams.shutdown import stop_on_signal

@@ -9,11 +9,10 @@ from msgspec.structs import replace
 
 from quorum.cli.backtest.compare import print_comparison
 from quorum.cli.backtest.running import completed
-from quorum.cli.options import one_of
 from quorum.cli.printing import print_json, say
 from quorum.collector import gc_paused
 from quorum.connectors.store.protocol import place_of
-from quorum.replay.difference.changes import Change, changed_book
+from quorum.replay.difference.changes import Change, changed_book, without_voters
 from quorum.replay.difference.comparison import PAGE, compare_runs
 from quorum.replay.difference.whatif import answers_of, same_inputs
 from quorum.reports.pages.compare import Finished
@@ -60,14 +59,9 @@ def what_if(
 
 def _book(book: Book, settings: list[str], without: list[str], added: list[str], rule: str | None) -> Book:
 
-    candidates = book.rollout.candidates
-    known = [*book.analysts.models, *(each.model for each in candidates)]
-    dropped = {one_of(known, name, "voting model") for name in without}
-    kept = tuple(each for each in candidates if dropped.isdisjoint((each.model, each.replaces)))
-    book = replace(book, rollout=replace(book.rollout, candidates=kept))
-    models = [name for name in book.analysts.models if name not in dropped] + added
+    book, voters = without_voters(book, without)
     file = named_code(Path(rule)) if rule and rule.endswith(".py") else None
-    change = Change(settings=assignments(settings), models=models, rule=None if file else rule)
+    change = Change(settings=assignments(settings), models=voters + added, rule=None if file else rule)
     try:
         changed = changed_book(book, change, file)
         check_code(changed)

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.cluster import live_logs
 from quorum.cli.options import AsJson, Overrides, refuse_options
 from quorum.cli.printing import say
 from quorum.output import printable
@@ -105,6 +106,7 @@ def _place(
     """Return the source to search for an id, and the archives to search for the events that a verdict cites."""
     from quorum.connectors.store.protocol import place_of
     from quorum.reports.explain.finding import CassetteFinder, CombinedFinder, LakeFinder, RunFinder
+    from quorum.storage.replayed import local_archives
     from quorum.storage.rundir import open_run
 
     if (run is not None) + bool(lake) + live != 1:
@@ -113,28 +115,12 @@ def _place(
     archives = [place_of(archive)] if archive else []
     if run is not None:
         places = [RunFinder(open_run(run).root)]
-        archives = archives or _replayed(run)
+        archives = archives or local_archives(run)
     elif lake:
         places = [LakeFinder(lake)]
         archives = archives or [place_of(lake)]
     else:
-        from quorum.cli.cluster import live_logs
-
         places = [*live_logs()]
     if cassette is not None:
         places.append(CassetteFinder(cassette))
     return (CombinedFinder(places) if len(places) > 1 else places[0]), archives
-
-
-def _replayed(run: Path) -> list[Path | str]:
-    """Return the local archives that a run's summary names, if they still exist; buckets are not recorded there."""
-    import msgspec
-
-    from quorum.schemas.codec import UNREADABLE
-
-    try:
-        summary: dict[str, Any] = msgspec.json.decode((run / "summary.json").read_bytes())
-        paths = dict.fromkeys(str(each["path"]) for each in summary["run"]["archive"])
-        return [Path(path) for path in paths if Path(path).exists()]
-    except (OSError, *UNREADABLE, KeyError, TypeError):
-        return []

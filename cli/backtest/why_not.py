@@ -7,13 +7,14 @@ from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from quorum.cli.cluster import log_of
 from quorum.formats import moment
 from quorum.reports.explain.why_not import WhyNot, why_not
 from quorum.reports.timeline.reading import read_timeline
 from quorum.reports.timeline.timeline import Timeline
 from quorum.schemas.base import NS_PER_DAY, NS_PER_S
-from quorum.schemas.errors import ArchiveError, BookError, QuorumError
-from quorum.storage.rundir import BOOK
+from quorum.schemas.errors import BookError, QuorumError
+from quorum.storage.rundir import BOOK, open_run
 
 
 def answer(
@@ -26,12 +27,10 @@ def answer(
     is_live = not is_run and not is_file and path.name == book
     if (archive or overrides) and not is_file:
         raise BookError("--archive and --set are for a BOOK.yaml; a run or a live book has its own data and settings")
-    if not (is_run or is_file or is_live):
-        raise ArchiveError(f"{path}: is not the folder of a run: {BOOK} is missing")
     if is_live:
         timeline = _followed(book.removeprefix("live:"), since or (at or time.time_ns()) - NS_PER_DAY)
     else:
-        timeline = read_timeline(path) if is_run else _replayed(path, archive, overrides, at)
+        timeline = _replayed(path, archive, overrides, at) if is_file else read_timeline(open_run(path).root)
     begin, end = timeline.time_at(timeline.first_seq), timeline.now
     if (at is not None and not begin <= at <= end) or (since or 0) > end:
         raise QuorumError(f"the log of {book} covers {moment(begin)} to {moment(end)} UTC; choose a time in between")
@@ -60,8 +59,6 @@ def _replayed(path: Path, archive: str | None, overrides: list[str] | None, at: 
 
 def _followed(name: str, since: int) -> Timeline:
     """Read a live book's log."""
-    from quorum.cli.cluster import log_of
-
     now = time.time_ns()
     with closing(log_of(name).follower(max(now - since, NS_PER_DAY) / NS_PER_S)) as follower:
         follower.catch_up()

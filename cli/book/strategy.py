@@ -3,19 +3,16 @@
 from __future__ import annotations
 
 import sys
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
-from quorum.cli.options import Archive, Overrides, one_of
+from quorum.choices import one_of
+from quorum.cli.options import Archive, Overrides
 from quorum.cli.printing import say
 from quorum.schemas.errors import BookError
-
-if TYPE_CHECKING:
-    from quorum.agents.common.frame import Frame
-    from quorum.schemas.base import Event
-    from quorum.schemas.book.book import Book
 
 SYNTHETIC = ("BTC/USD@synthetic", "ETH/USD@synthetic")
 SYNTHETIC_DAYS = 21
@@ -95,10 +92,9 @@ def check(
 
     Example: quorum strategy check rsi.yaml
     """
-    from functools import partial
     from tempfile import TemporaryDirectory
 
-    from quorum.replay.check import check_book
+    from quorum.replay.check import check_book, first_events
     from quorum.replay.synthetic import Scenario, write_archive
     from quorum.schemas.book.model import model_of
     from quorum.storage.book.files import archive_of, inspect_book, parse_settings
@@ -121,7 +117,7 @@ def check(
         if is_alone:
             write_archive(Path(folder), Scenario(SYNTHETIC, SYNTHETIC_DAYS, flash_crash=True, gaps=True))
         place = Path(folder) if is_alone else archive_of(book, file, archive)
-        market, texts = _market(book, place, events)
+        market, texts = first_events(book, place, events)
     heading = f"{code} on {'a synthetic market' if is_alone else place}\n"
     if model_of(book):  # said here, because the model could suppress what its own process says
         heading += f"  {'purity':<13} not checked: a @model is ordinary Python, and may do whatever you may\n"
@@ -130,22 +126,6 @@ def check(
         say(f"{heading}  {line}")
         sys.stdout.flush()
         heading = ""
-
-
-def _market(book: Book, place: Path | str, events: int) -> tuple[Frame, list[Event]]:
-    """Return an archive's first market events as one frame, and the texts of that time."""
-    from itertools import takewhile
-
-    from quorum.agents.common.frame import Frame
-    from quorum.storage.archive.sources import open_archive
-
-    source, frames = open_archive(place, book, None, None), []
-    for frame in source.unsplit_frames():
-        frames.append(frame)
-        if sum(map(len, frames)) >= events:
-            break
-    market = Frame.joined(frames, source.instruments).cut(0, events)
-    return market, list(takewhile(lambda text: text.observed_at <= market.observed_at[-1], source.texts()))
 
 
 @commands.command("trust")

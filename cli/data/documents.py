@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
 from pathlib import Path
 
-from quorum.agents.voting.documents import is_injection
 from quorum.cli.printing import interruptible, say, tell
 from quorum.connectors.documents.embeddings import worst_cost
 from quorum.connectors.documents.files import Stated, read_documents
-from quorum.connectors.documents.library import Document, Library
+from quorum.connectors.documents.library import Library
 from quorum.console import counted_progress
 from quorum.formats import moment
 from quorum.schemas.errors import ArchiveError
+from quorum.storage.documents import screened
 
 LIBRARY = "documents.sqlite"
-SEAM_CHARS = 150
 
 
 def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], model: str | None, *, dry: bool) -> None:
@@ -25,7 +23,7 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
     """
     found = (file for path in paths for file in (sorted(path.rglob("[!.]*")) if path.is_dir() else [path]))
     read = [each for file in found if not file.is_dir() for each in read_documents(file, Stated(*stated))]
-    documents = [each for each in map(screened, read) if each.passages]
+    documents = [kept for each in read if (kept := screened(each, tell)).passages]
     if not documents:
         raise ArchiveError(f"{paths[0]}: has no usable document; nothing was written")
     times, passages = sorted(each.known_at for each in documents), sum(len(each.passages) for each in documents)
@@ -45,16 +43,3 @@ def import_documents(paths: list[Path], into: Path, stated: tuple[str, ...], mod
             show(done, len(documents))
             library.add(document)
     say(f"To show them to a book's models, add to it: documents: {{library: {into / LIBRARY}}}")
-
-
-def screened(document: Document) -> Document:
-    """Return a document without the passages that give orders to models, alone or with the next one, and name them."""
-    passages, is_hostile = document.passages, is_injection(f"{document.source}: {document.title}")
-    withheld = {n for n, text in passages.items() if is_hostile or is_injection(text)}
-    for one, other in pairwise(passages):
-        seam = f"{passages[one][-SEAM_CHARS:]} {passages[other][:SEAM_CHARS]}"
-        if withheld.isdisjoint((one, other)) and is_injection(seam):
-            withheld |= {one, other}
-    for n in sorted(withheld):
-        tell(f"warning: {document.title!r}: passage {n} is left out as a likely injection: {passages[n][:60]!r}")
-    return document._replace(passages={n: text for n, text in passages.items() if n not in withheld})

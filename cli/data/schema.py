@@ -15,7 +15,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import one_of, refuse_options
+from quorum.choices import one_of
+from quorum.cli.options import refuse_options
 from quorum.cli.printing import fail, print_columns, say
 from quorum.output import json_text
 from quorum.schemas.errors import ArchiveError, QuorumError, RefusedError

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.options import one_of
+from quorum.choices import one_of
 from quorum.cli.printing import interruptible, print_columns
 from quorum.schemas.errors import QueryError
 

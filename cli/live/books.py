@@ -11,10 +11,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import is_kafka_chosen, loaded_registry, log_of, money, running_book, running_desk, send
+from quorum.cli.cluster import command_of, is_kafka_chosen, log_of, money, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
 from quorum.cli.printing import confirm, say
-from quorum.envelope import envelope
 from quorum.output import data_output
 from quorum.schemas.errors import BookError, QuorumError
 
@@ -52,6 +51,7 @@ def apply(
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
     from quorum.storage.book.files import load_book, trust_books
+    from quorum.streams.journal.registry import loaded_registry
     from quorum.streams.ops.changes import start_of
     from quorum.streams.ops.effects import changed_limits
 
@@ -99,7 +99,7 @@ def show(
     from quorum.strategies.library import library
 
     names = {file: name for name, file in library().items()}
-    running = msgspec.to_builtins(running_book(loaded_registry(log_of(book)), book))
+    running = msgspec.to_builtins(running_book(book))
     settings = with_code_as(running, lambda file: names.get(file) or _path_of(file))
     data_output().write(yaml.safe_dump(settings, sort_keys=False, allow_unicode=True))
     with suppress(BookError):  # the settings of a book whose code is not trusted must still be shown
@@ -139,6 +139,7 @@ def export(
     Example: quorum books export btc --out runs/live && quorum audit runs/live
     """
     from quorum.storage.rundir import new_run
+    from quorum.streams.journal.registry import loaded_registry
     from quorum.streams.ops.export import export as write
 
     event_log = log_of(book)
@@ -159,12 +160,11 @@ def retire(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
     """
     from quorum.agents.common.changes import retirement_refusal
     from quorum.agents.running import outstanding_in
-    from quorum.schemas.events.control import BookRetirementRequested
 
     desk = running_desk(book)
     if desk is not None and (refusal := retirement_refusal(book, outstanding_in(desk))):
         raise QuorumError(f"{book} cannot be retired: {refusal}")
-    send(BookRetirementRequested(**envelope(book, "retire", operator), reason=reason), wait_s)
+    send(command_of("retire", book, operator, reason=reason), wait_s)
 
 
 @commands.command("rename")
@@ -184,6 +184,7 @@ def rename(
 
     from quorum.schemas.book.parse import parse_book
     from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.journal.registry import loaded_registry
 
     event_log = log_of(book)
     if isinstance(event_log, EmbeddedLog):
@@ -191,7 +192,7 @@ def rename(
             f"{book} runs by `quorum paper`; retire it, and start its file with another `name` and `cash`"
         )
     registry = loaded_registry(event_log)
-    settings = running_book(registry, book)
+    settings = registry.book(book)
     if name in {each.name for each in registry.books} | registry.retired:
         raise QuorumError(f"the name {name} is taken; choose another")
     desk = running_desk(book)
@@ -209,24 +210,15 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
 
     Sends nothing. Raises BookError if one of them cannot be applied.
     """
-    from quorum.agents.common.changes import sharing_refusal
     from quorum.streams.embedded.log import EmbeddedLog
+    from quorum.streams.hosting.admission import check_admissible
     from quorum.streams.ops.effects import effects
 
-    names = [book.name for book in books]
-    twice = sorted({name for name in names if names.count(name) > 1})
-    if twice:
-        raise BookError(f"two files have a book named {twice[0]!r}; book names must be unique")
+    check_admissible(event_log, registry, books, is_kafka_chosen=is_kafka_chosen())
     running = {book.name: book for book in registry.books}
     changed = []
     for book in books:
-        if book.name in registry.retired:
-            raise BookError(f"{book.name} has been retired, and its name can't be reused; choose another name")
-        if refusal := sharing_refusal(book, [*registry.books, *books, *(_embedded_books() if book.accounts else ())]):
-            raise BookError(refusal)
         before, is_embedded = running.get(book.name), isinstance(event_log, EmbeddedLog)
-        if before is None and not is_embedded:
-            _refuse_second_copy(book, event_log)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
         say(f"{book.name}:", *(lines or ["  no changes"]))
@@ -250,26 +242,6 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
             say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")
     sys.stdout.flush()
     return changed
-
-
-def _embedded_books() -> list[Book]:
-    from quorum.streams.embedded.log import EmbeddedLog
-
-    return [book for each in EmbeddedLog.all() for book in loaded_registry(each).books]
-
-
-def _refuse_second_copy(book: Book, kafka: EventLog) -> None:
-    """Raise BookError if a book that is new on Kafka is on its way there, or could be mistaken for an embedded one."""
-    from quorum.streams.embedded.log import EmbeddedLog
-
-    embedded = EmbeddedLog.of(book.name)
-    if embedded.store.exists and embedded.store.fact("moved_to") == kafka.deployment():
-        raise BookError(f"the move of {book.name} is not finished; finish it with `quorum live BOOK.yaml --move`")
-    if embedded.has_book and not is_kafka_chosen():
-        raise BookError(
-            f"{book.name} has a log in {embedded.where}; bring it along with `quorum live BOOK.yaml --move`, or use"
-            " another name"
-        )
 
 
 def confirm_changes(books: Sequence[Book], *, yes: bool) -> None:

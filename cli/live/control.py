@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from quorum.cli.cluster import send
+from quorum.cli.cluster import command_of, send
 from quorum.cli.options import (
     BookName,
     BookOrRun,
@@ -23,7 +23,6 @@ from quorum.cli.options import (
     refuse_options,
 )
 from quorum.cli.printing import confirm
-from quorum.envelope import envelope
 from quorum.schemas.errors import QuorumError
 
 INSTRUMENT = typer.Argument(metavar="INSTRUMENT", help="SYMBOL@venue, as in the book.")
@@ -43,9 +42,7 @@ def pause(book: BookName, reason: Reason = "", operator: Operator = "", wait_s: 
 
     Example: quorum control pause my --reason "central bank speaks at 14:00"
     """
-    from quorum.schemas.events.control import BookPaused
-
-    send(BookPaused(**envelope(book, "pause", operator), reason=reason), wait_s)
+    send(command_of("pause", book, operator, reason=reason), wait_s)
 
 
 @commands.command("resume")
@@ -54,9 +51,7 @@ def resume(book: BookName, reason: Reason = "", operator: Operator = "", wait_s:
 
     Example: quorum control resume my --reason "the feed is back"
     """
-    from quorum.schemas.events.control import BookResumed
-
-    send(BookResumed(**envelope(book, "resume", operator), reason=reason), wait_s)
+    send(command_of("resume", book, operator, reason=reason), wait_s)
 
 
 @commands.command("kill")
@@ -67,9 +62,7 @@ def kill(book: BookName, reason: Reason = "", operator: Operator = "", yes: Yes 
 
     Example: quorum control kill my --yes --reason "wrong prices"
     """
-    from quorum.schemas.events.control import KillSwitchPulled
-
-    event = KillSwitchPulled(**envelope(book, "kill", operator), reason=reason)
+    event = command_of("kill", book, operator, reason=reason)
     confirm(f"Cancel all orders of {book} and close all its positions at the market?", "`kill`", yes=yes)
     if sys.stderr.isatty():
         sys.stderr.write(f"waiting up to {wait_s:g} s for the executor; `quorum status` shows whether it runs\n")
@@ -93,10 +86,7 @@ def write_off(
 
     Example: quorum control write-off my SOL/USDT@binance --price 0 --reason "delisted"
     """
-    from quorum.schemas.events.control import WriteOffRequested
-
-    terms = {"instrument": instrument, "price": Decimal(repr(price)), "reason": reason}
-    send(WriteOffRequested(**envelope(book, "write-off", operator) | terms), wait_s)
+    send(command_of("write-off", book, operator, instrument, price=Decimal(repr(price)), reason=reason), wait_s)
 
 
 @commands.command("limits")
@@ -114,11 +104,9 @@ def limits(
 
     Example: quorum control limits my order_pct=5 --reason "thin holiday market"
     """
-    from quorum.schemas.events.control import RulesChanged
-
     if not reason.strip():
         raise QuorumError("--reason is empty; say why the limits change")
-    send(RulesChanged(**envelope(book, "limits", operator), changes=dict(map(_limit, changes)), reason=reason), wait_s)
+    send(command_of("limits", book, operator, changes=dict(map(_limit, changes)), reason=reason), wait_s)
 
 
 def _limit(text: str) -> tuple[str, float]:
@@ -157,19 +145,9 @@ def trade(
 
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """
-    from quorum.schemas.events.control import TradeRequested
-
-    request = TradeRequested(
-        **envelope(book, "trade", operator),
-        instrument=instrument,
-        target=side,
-        max_quantity=None if max_quantity is None else Decimal(repr(max_quantity)),
-        limit_price=limit,
-        stop_price=stop,
-        target_price=target,
-        reason=reason,
-    )
-    send(request, wait_s)
+    quantity = None if max_quantity is None else Decimal(repr(max_quantity))
+    terms = {"max_quantity": quantity, "limit_price": limit, "stop_price": stop, "target_price": target}
+    send(command_of("trade", book, operator, instrument, target=side, reason=reason, **terms), wait_s)
 
 
 @commands.command("pending")
@@ -268,12 +246,11 @@ def learn(
       quorum control learn examples/btc.yaml
     """
     from quorum.cli import lessons
-    from quorum.schemas.events.lessons import ReviewRequested
 
     of_backtest = ("overrides", "archive", "start", "end")
     if not is_path(book):
         refuse_options(ctx, "a live book", *of_backtest)
-        seq = send(ReviewRequested(**envelope(book, "review", operator)), wait_s)
+        seq = send(command_of("review", book, operator), wait_s)
         lessons.print_review(lessons.review_steps(book, seq))
     elif Path(book).is_dir():
         refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s")

@@ -12,6 +12,7 @@ from quorum.cli.venue.options import chosen
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
+    from quorum.connectors.venues.credentials import Credentials
     from quorum.schemas.book.book import Book
 
 
@@ -27,20 +28,17 @@ class AccountOptions(NamedTuple):
 
 def execute(book: Book, options: AccountOptions, worker: str, port: int, host: str) -> None:
     """Run the executor of one account until a signal stops it."""
-    from quorum.cli.live.service import Service
-    from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.streams.executor.executing import require_safe
     from quorum.streams.executor.worker import VenueExecutor
+    from quorum.streams.hosting.service import Service
     from quorum.streams.journal.clock import SteadyClock
     from quorum.streams.kafka.admin import create_topics
     from quorum.streams.kafka.denials import await_rights
     from quorum.testkit.shadow import run_shadow
 
     name = chosen(book, options.venue)
-    credentials = credentials_of(book.accounts[name])
-    if not options.shadow:
-        confirm_real_money(book, options)
+    credentials = confirmed_keys(book, options)
     service = Service(worker, f"{book.name}@{name}", port, host, credentials.secrets)
     kafka, health, clock = service.kafka, service.health, SteadyClock()
     with closing(open_venue(book, name, credentials, options.url, clock)) as venue, service.serving() as stopping:
@@ -53,11 +51,14 @@ def execute(book: Book, options: AccountOptions, worker: str, port: int, host: s
             VenueExecutor(kafka, book, name, venue, health, clock).run(stopping)
 
 
-def confirm_real_money(book: Book, options: AccountOptions) -> None:
-    """Raise QuorumError unless the operator has typed the book's name, or the account is at a testnet."""
+def confirmed_keys(book: Book, options: AccountOptions) -> Credentials:
+    """Return an account's keys. Raises QuorumError if real money is at stake and the book's name was not typed."""
+    from quorum.connectors.venues.credentials import credentials_of
+
     typed, account = options.confirm, book.accounts[options.venue]
-    if account.testnet:
-        return
+    keys = credentials_of(account)
+    if account.testnet or options.shadow:
+        return keys
     if not typed and sys.stdin.isatty():
         typer.echo(
             f"{book.name} will trade REAL MONEY in the account {account.name}{options.url and f' at {options.url}'}.\n"
@@ -68,3 +69,4 @@ def confirm_real_money(book: Book, options: AccountOptions) -> None:
         typed = typer.prompt("Type the book's name to start", err=True)
     if typed != book.name:
         raise QuorumError("trading real money needs the book's name: type it when asked, or add --confirm NAME")
+    return keys

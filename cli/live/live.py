@@ -13,11 +13,10 @@ import typer
 
 from quorum.cli.options import Overrides, Yes, refuse_options
 from quorum.cli.printing import say, tell
-from quorum.schemas.errors import BookError
 
 if TYPE_CHECKING:
-    from quorum.cli.live.service import Service
     from quorum.schemas.book.book import Book
+    from quorum.streams.hosting.service import Service
     from quorum.streams.moving import Move
     from quorum.streams.ops import changes
 
@@ -88,8 +87,9 @@ def live(
 
     Example: quorum live btc.yaml --move --feeds implied --serve
     """
-    from quorum.cli.live.process import keys_of
-    from quorum.cli.live.service import Service
+    from quorum.cli.live.parts import add_feeds, add_page
+    from quorum.streams.hosting.process import keys_of
+    from quorum.streams.hosting.service import Service
     from quorum.streams.live import ROLES
     from quorum.streams.supervision import tune_interpreter
 
@@ -104,16 +104,16 @@ def live(
         service.add_alerts(alerts)
     if lake:
         service.add_archiver(lake, every_s)
-    moving = _moving(service, read) if move else None
+    moving = service.move_of(read) if move else None
     unfinished = moving if moving and not moving.is_done else None
-    starts = _starts(service, read, unfinished)
+    starts = service.starts(read, unfinished)
     running = [each.book for each in starts]
     if warm_up:
         service.add_warm_up(warm_up, running)
     if feeds:
-        service.feed_books(running, None if feeds == "implied" else Path(feeds), moving.source if moving else None)
+        add_feeds(service, running, None if feeds == "implied" else Path(feeds), "", moving.source if moving else None)
     begin = partial(_move, service, unfinished, starts[0]) if unfinished else partial(_apply, service, starts, yes=yes)
-    steps = [begin, service.add_page(None)] if serve else [begin]
+    steps = [begin, add_page(service, None)] if serve else [begin]
     service.acts_as.append("operator")
     roles = [role for role in ROLES if role != "executor" or executor == "paper"]
     service.run(roles, start, *steps, processes=processes, books=running)
@@ -128,47 +128,6 @@ def _read(files: Sequence[Path], overrides: list[str] | None, *, as_shadows: boo
 
         return [shadow_of(book) for book in books]
     return books
-
-
-def _starts(service: Service, files: Sequence[Book], move: Move | None) -> list[changes.Start]:
-    """Return the settings to run with. Raises BookError if a book cannot move with them."""
-    from quorum.agents.common.changes import differences, sharing_refusal
-    from quorum.cli.cluster import loaded_registry, running_book
-    from quorum.cli.live.process import keys_of
-    from quorum.streams.kafka.admin import create_topics
-    from quorum.streams.ops.changes import start_of
-
-    create_topics(service.kafka)
-    service.registry.load()
-    registry = loaded_registry(move.source) if move else service.registry
-    starts = [start_of(registry, file) for file in files]
-    if move:
-        book = starts[0].book
-        if edits := ", ".join(path for path, _, _ in differences(running_book(registry, book.name), book)):
-            raise BookError(f"{book.name} does not run with the file's edits of {edits}; apply or undo them, then move")
-        if refusal := sharing_refusal(book, service.registry.books):
-            raise BookError(refusal)
-    service.hide(keys_of([each.book for each in starts if each.book != each.file]))
-    return starts
-
-
-def _moving(service: Service, books: Sequence[Book]) -> Move:
-    """Return the move of the one book, which may be done. Raises BookError if it has no embedded log."""
-    from quorum.streams.embedded.log import EmbeddedLog
-    from quorum.streams.kafka.admin import create_topics
-    from quorum.streams.moving import Move
-
-    book, *others = books
-    if others:
-        raise BookError("--move takes one book; move them one after the other")
-    source = EmbeddedLog.of(book.name)
-    if not source.store.exists:
-        raise BookError(f"{book.name} has no log in {source.where}; omit --move, or set QUORUM_PAPER_DIR")
-    create_topics(service.kafka)
-    move = Move(source, service.kafka, getuser())
-    if move.is_done:
-        source.store.set_fact("arrived", service.event_log.where)
-    return move
 
 
 def _move(service: Service, move: Move, start: changes.Start) -> None:

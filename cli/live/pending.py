@@ -11,43 +11,27 @@ import sys
 import time
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from quorum.cli.cluster import loaded_registry, log_of, running_book
+from quorum.cli.cluster import command_of, log_of, running_book
 from quorum.cli.printing import print_json, say
-from quorum.envelope import envelope
 from quorum.formats import moment
 from quorum.output import printable
 from quorum.reports.projection import Projection
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.errors import BookError, QuorumError
-from quorum.schemas.events import control, lessons
+from quorum.schemas.events import control
 from quorum.schemas.events.decisions import ConfirmationRequested, NewsDiscarded, NewsFlagged, NewsVetted
+from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.ops.bookview import BookView, trade_of
 
 if TYPE_CHECKING:
     from quorum.cli.lessons import History
 
 
-class Answer(NamedTuple):
-    """The command for one kind of item, the verb in the command's ID, and the field that names the item."""
-
-    event: type[control.Command]
-    verb: str
-    field: str
-
-
-APPROVALS = {
-    "trade": Answer(control.TradeConfirmed, "confirm", "confirmation"),
-    "text": Answer(control.TextAccepted, "accept", "text"),
-    "lesson": Answer(lessons.LessonApproved, "approve", "lesson"),
-}
-REFUSALS = {
-    "trade": Answer(control.TradeDeclined, "decline", "confirmation"),
-    "text": Answer(control.TextRejected, "reject", "text"),
-    "lesson": Answer(lessons.LessonDismissed, "dismiss", "lesson"),
-    "request": Answer(control.TradeWithdrawn, "withdraw", "request"),
-}
+APPROVALS = {"trade": "confirm", "text": "accept", "lesson": "approve"}
+REFUSALS = {"trade": "decline", "text": "reject", "lesson": "dismiss", "request": "withdraw"}
+"""The verb of the command for each kind of item."""
 NEWEST = {
     "trade": {"risk-decisions": 2_000},
     "text": {"signals": 10_000, "control": 2_000},
@@ -62,7 +46,7 @@ _DERIVED_ID = re.compile(r"[0-9a-f]{1,32}")
 
 
 def answer(
-    answers: Mapping[str, Answer], book: str, begins: str, kind: str | None, operator: str, reason: str
+    answers: Mapping[str, str], book: str, begins: str, kind: str | None, operator: str, reason: str
 ) -> control.Command:
     """Return the command for the item that `begins` names. Raises QuorumError unless exactly one fits."""
     if not begins:
@@ -78,8 +62,7 @@ def answer(
                 f"{begins!r} fits a {kind}, but also a trade that no longer waits, so nothing was sent; if you mean the"
                 f" {kind}, add --kind {kind}"
             )
-    event, verb, field = answers[kind]
-    return event(**envelope(book, verb, operator) | {field: meant, "reason": reason})
+    return command_of(answers[kind], book, operator, meant, reason=reason)
 
 
 def _candidates(view: BookView, begins: str, kinds: Collection[str]) -> dict[str, list[str]]:
@@ -186,7 +169,7 @@ def print_pending(book: str, kind: str | None, *, is_run: bool, as_json: bool) -
             else _live_history(book, is_required=only_lessons)
         )
     if not (is_run or trades or texts or history):
-        running_book(loaded_registry(log_of(book)), book)  # a mistyped name must not look like an empty list
+        running_book(book)  # a mistyped name must not look like an empty list
     if as_json:
         print_json({"trades": trades, "texts": texts, "lessons": [], "win_rates": []} | _document(history))
     elif history and (only_lessons or history.lessons):

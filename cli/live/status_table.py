@@ -13,12 +13,12 @@ from quorum.cli.cluster import money
 from quorum.formats import moment
 from quorum.output import printable
 from quorum.reports.state import WorkingOrder
-from quorum.schemas.base import NS_PER_HOUR, NS_PER_S
+from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
-from quorum.schemas.events.decisions import BreakerTripped
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
 from quorum.streams.ops.bookview import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
+from quorum.streams.ops.status import age_text, breakers_of, reason_of
 
 _EFFECTS = {
     "stop": ("takes no new risk", "bold red"),
@@ -73,7 +73,7 @@ def _row(view: BookView, now: int) -> list[Text]:
     return [
         Text(printable(view.book), style="bold"),
         Text(state, style={"running": "green", "retired": ""}.get(state, "bold red")),
-        Text(_age(now - view.entry_at) if view.entry_at else "-", style="red" if is_off else ""),
+        Text(age_text(now - view.entry_at) if view.entry_at else "-", style="red" if is_off else ""),
         Text(f"{projection.mark.equity:,.2f}" if projection.mark else "-"),
         Text("-" if today is None else f"{today:+,.2f}", style="red" if today and today < 0 else ""),
         Text("\n".join(held)),
@@ -128,34 +128,6 @@ def _news(name: str, view: BookView, now: int) -> Iterator[Text]:
         yield Text(f"{name} {_time(rejected.observed_at)} {text}", style="yellow")
 
 
-def reason_of(view: BookView, now: int) -> str:
-    """Return why a book is not trading normally at `now`, with any operator's command; "" if it is running."""
-    command = "killed" if view.command == "closing" else view.command
-    asked = f"; an operator has {command} it" if command else ""
-    match view.state(now):
-        case "stopped":
-            return f"stopped, {view.stopped}{asked}"
-        case "no worker":
-            return f"{_why_no_worker(view, now)}{asked}"
-        case "behind" if view.lag is None:
-            return f"no desk has read its journal recently; start one, or wait until it catches up{asked}"
-        case "behind":
-            return f"the desk is {_age(now - view.entry_at)} and {view.lag:,} entries behind, or not running{asked}"
-        case state:
-            return "; ".join(view.venue_problems(now)) + asked if state == "no venue" else ""
-
-
-def _why_no_worker(view: BookView, now: int) -> str:
-    if view.is_moving:
-        return "its move to Kafka is not finished; if that was interrupted, repeat `quorum live BOOK.yaml --move`"
-    if view.journal_seq is None and view.seq:
-        return f"its journal is missing, although a desk had reached entry {view.seq:,}; see docs/runbook/lost-topic.md"
-    if view.journal_seq is None:
-        return "no sequencer has started its journal; start `quorum live` or a sequencer"
-    silent = _age(now - (view.entry_at if view.lag == 0 and view.entry_at else view.journal_at))
-    return f"no clock entry for {silent}; start `quorum paper` or `quorum live`, or see in its log why it cannot write"
-
-
 def _alert(name: str, alert: AlertRaised | ProcessingFailed) -> Text:
     severity = alert.severity if isinstance(alert, AlertRaised) else "critical"
     text = alert.text if isinstance(alert, AlertRaised) else f"{alert.agent}: {alert.error}"
@@ -171,17 +143,6 @@ def _time(at: int) -> str:
     return moment(at).partition("-")[2]
 
 
-def _age(ns: int) -> str:
-    """Format a duration; a negative one is marked as ahead of this machine's clock."""
-    seconds = abs(ns) / NS_PER_S
-    if seconds < 1:
-        return f"{seconds:.1f}s"
-    minutes, rest = divmod(int(seconds), 60)
-    hours, minutes = divmod(minutes, 60)
-    span = f"{hours}h {minutes}m" if hours else f"{minutes}m {rest}s" if minutes else f"{rest}s"
-    return f"{span} ahead" if ns < 0 else span
-
-
 def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, str]:
     """Return the prices of the stops by instrument, without those whose entries have not begun to fill."""
     unfilled = {each.order.id for each in orders if not each.filled}
@@ -190,9 +151,3 @@ def stops_of(orders: Sequence[WorkingOrder]) -> dict[str, str]:
         if each.order.role == "stop" and each.level and not each.is_canceling and each.order.protects not in unfilled:
             levels.setdefault(each.order.instrument, set()).add(each.level)
     return {name: ", ".join(f"{each.normalize():f}" for each in sorted(found)) for name, found in levels.items()}
-
-
-def breakers_of(view: BookView) -> dict[str, BreakerTripped]:
-    """Return a book's open breakers, sorted and named as `drawdown` or `flash_move INSTRUMENT`."""
-    trips = sorted(view.projection.breakers.items())
-    return {name if key == view.book else f"{name} {key}": trip for (name, key), trip in trips}

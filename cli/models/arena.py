@@ -2,23 +2,20 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.choices import one_of
 from quorum.cli.asking import print_estimate
-from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, one_of, pairs
+from quorum.cli.options import MODEL_FORMS, Archive, AsJson, End, Overrides, Start, amount, pairs
 from quorum.cli.printing import emphasize, fail, interruptible, print_caveats, print_json, print_table, say, tell
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
-    from decimal import Decimal
-
     from quorum.reports.pages.arena import Leaderboard
-    from quorum.research.arena.contest import Contest
     from quorum.research.recall.measure import ClosedBook, Edges
     from quorum.schemas.book.book import Book
 
@@ -53,6 +50,7 @@ def arena(
 
     Example: quorum arena examples/btc.yaml --model ollama:qwen3:8b --model openai:gpt-5-mini --estimate
     """
+    from quorum.cli.backtest.matrix import pool_of
     from quorum.reports.pages.arena import PAGE
     from quorum.research.arena.contest import Contest
     from quorum.research.arena.field import PROTOCOLS, Entries, field_of
@@ -74,7 +72,8 @@ def arena(
         return
     if cap is None and any(each.worst_usd for each in costs):
         raise BookError(f"{likely}; add --budget-usd with the most that you will spend")
-    board = _run(contest, folder, cassette, cap, workers)
+    with interruptible("all answers are kept, so repeat the command to resume"):
+        board = contest.run(folder, cassette, cap, lambda: pool_of(None, workers))
     print_json(board) if as_json else _print(board, folder / PAGE)
     if contest.missing or board.excluded:
         fail(f"answers or results are missing for {', '.join(contest.missing | board.excluded)}")
@@ -87,22 +86,6 @@ def _cutoffs(book: Book, options: list[str] | None) -> dict[str, int]:
     return {
         one_of(asked_outside(book), name, "hosted, local or Python model"): parse_time(at) or 0 for name, at in dates
     }
-
-
-def _run(contest: Contest, folder: Path, cassette: Path, cap: Decimal | None, workers: int | None) -> Leaderboard:
-    from quorum.cli.backtest.matrix import pool_of, progress
-    from quorum.research.matrix.asking import Asker
-    from quorum.research.matrix.runner import Runner
-    from quorum.research.matrix.store import Store
-
-    plan = contest.field.plan
-    with interruptible("all answers are kept, so repeat the command to resume"), closing(Store(folder)) as store:
-        asker = Asker(store, cassette, cap)
-        contest.ask(asker)
-        with closing(pool_of(None, workers)) as pool:
-            with progress(len(plan.candidates()) * plan.matrix.samples) as advance:
-                contest.replay_voters(runner := Runner(plan, store, pool, asker, advance, scores_votes=True))
-            return contest.finish(runner, asker, folder)
 
 
 def _print(board: Leaderboard, page: Path) -> None:

@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.choices import one_of
 from quorum.cli.models.versions import DEFAULT_REGISTRY, REGISTRY
-from quorum.cli.options import Archive, End, Overrides, Start, one_of, pairs, refuse_options
+from quorum.cli.options import Archive, End, Overrides, Start, pairs, refuse_options
 from quorum.cli.printing import fail, print_columns, print_json, print_table, say
 from quorum.schemas.errors import ArchiveError, BookError
 from quorum.storage.span import parse_span, parse_time

@@ -4,18 +4,14 @@ from __future__ import annotations
 
 import sys
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import running_desk, send
+from quorum.cli.cluster import command_of, running_desk, send
 from quorum.cli.options import BookName, Operator, Reason, Wait, is_path
 from quorum.cli.printing import print_columns, print_json, say
-from quorum.envelope import envelope
 from quorum.schemas.errors import QuorumError
-
-if TYPE_CHECKING:
-    from quorum.reports.pages.rollout import Status
 
 REGISTRY = typer.Option(help="Folder of the registered versions.", metavar="DIR")
 VERSION = typer.Argument(metavar="VERSION", help="A name that `quorum models list` shows.")
@@ -93,45 +89,22 @@ def accept(
 
 def print_candidates(book: str, *, as_json: bool) -> None:
     """Print each candidate's stage and record, and what keeps it from a promotion. `book` is a live book or a run."""
-    if not is_path(book) and Path(book).is_dir():
-        sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
-    found = _of_run(Path(book)) if is_path(book) else _of_live(book)
+    from quorum.reports.pages.rollout import live_candidates, read_candidates
+    from quorum.storage.rundir import open_run
+
+    if is_path(book):
+        run = open_run(Path(book))
+        found = [each.status for each in read_candidates(run, run.book())]
+    else:
+        if Path(book).is_dir():
+            sys.stderr.write(f"Looking for a live book; for the run in that folder, write ./{book}\n")
+        found = live_candidates(desk) if (desk := running_desk(book)) else []
     if not found:
         raise QuorumError(f"{book} has no candidates; list them under rollout.candidates (docs/training.md)")
     if as_json:
         print_json(found)
     else:
         sys.stdout.writelines("\n  ".join(each.lines()) + "\n" for each in found)
-
-
-def _of_run(folder: Path) -> list[Status]:
-    from quorum.reports.pages.rollout import read_candidates
-    from quorum.storage.rundir import open_run
-
-    run = open_run(folder)
-    return [each.status for each in read_candidates(run, run.book())]
-
-
-def _of_live(name: str) -> list[Status]:
-    from quorum.agents.rollout.agent import successor_of
-    from quorum.reports.pages.rollout import Status
-
-    desk = running_desk(name)
-    if desk is None:
-        return []
-    trials = desk.rollout.state.trials
-    full = {model for model, trial in trials.items() if trial.stage == "full"}
-    return [
-        Status(
-            model=model,
-            incumbent=desk.rollout.incumbent(model),
-            stage=trial.stage,
-            performance=trial.record.performance(),
-            objection=desk.rollout.objection(model),
-            successor=successor_of(desk.book, model, full),
-        )
-        for model, trial in trials.items()
-    ]
 
 
 def promote(
@@ -144,9 +117,7 @@ def promote(
 
     Example: quorum models promote btc smol-3fa9c2d1 --reason "six weeks in shadow mode"
     """
-    from quorum.schemas.events.rollout import PromotionRequested
-
-    send(PromotionRequested(**envelope(book, "promote", operator), model=model, reason=reason), wait_s)
+    send(command_of("promote", book, operator, model, reason=reason), wait_s)
 
 
 def demote(
@@ -158,6 +129,4 @@ def demote(
 
     Example: quorum models demote btc smol-3fa9c2d1 --reason "answers look odd"
     """
-    from quorum.schemas.events.rollout import DemotionRequested
-
-    send(DemotionRequested(**envelope(book, "demote", operator), model=model, reason=reason), wait_s)
+    send(command_of("demote", book, operator, model, reason=reason), wait_s)

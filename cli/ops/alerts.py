@@ -8,7 +8,8 @@ from typing import Annotated, get_args
 
 import typer
 
-from quorum.cli.options import one_of, refuse_options
+from quorum.choices import one_of
+from quorum.cli.options import refuse_options
 from quorum.cli.printing import fail, print_table, say
 from quorum.schemas.errors import QuorumError
 

@@ -8,8 +8,8 @@ from typing import Annotated
 
 import typer
 
+from quorum.choices import one_of
 from quorum.cli.cluster import cluster
-from quorum.cli.options import one_of
 from quorum.cli.printing import fail, print_columns, say
 from quorum.drills import DRILL_ADDRESS
 from quorum.schemas.errors import QuorumError

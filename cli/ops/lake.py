@@ -11,9 +11,10 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.cli.cluster import cluster
 from quorum.cli.options import pairs, refuse_options
 from quorum.cli.printing import fail, interruptible, print_table, say
-from quorum.schemas.errors import FileAccess, StoreError
+from quorum.schemas.errors import StoreError
 from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
@@ -45,11 +46,13 @@ def verify(
 
     Example: quorum ops lake verify s3://bucket/lake --heads heads.json --save-heads heads.json
     """
+    from quorum.connectors.lake.verify import read_heads, save_heads
     from quorum.connectors.lake.verify import verify as prove
     from quorum.connectors.store.opening import open_store
     from quorum.console import counted_progress
 
-    known = _heads(heads or [], heads_file, topics or [])
+    known = read_heads(heads_file, topics or []) if heads_file else {}
+    known |= pairs("--head", heads, "TOPIC/PARTITION=SHA, as in --head journal/3=0a1b…")
     with interruptible("nothing was verified"), counted_progress("verifying") as progress:
         report = prove(open_store(lake), topics=topics or [], deep=deep, heads=known, progress=progress)
     what = f"{report.segments:,} segments, {report.rows:,} records, {report.files:,} files, {report.bytes:,} bytes"
@@ -58,7 +61,7 @@ def verify(
         fail()
     say(f"intact: {what}")
     if save is not None:
-        _save(save, report.heads)
+        save_heads(save, report.heads)
     if not known:
         say(NOT_SHOWN)
 
@@ -199,7 +202,6 @@ def restore(
     """
     from msgspec import structs
 
-    from quorum.cli.cluster import cluster
     from quorum.connectors.store.opening import open_store
     from quorum.console import counted_progress
     from quorum.formats import moment
@@ -263,7 +265,6 @@ def postgres(
                 say(project_run(connection, run))
         return
 
-    from quorum.cli.cluster import cluster
     from quorum.streams.monitoring import logs
     from quorum.streams.postgres.projector import Projector, follow
     from quorum.streams.shutdown import stop_on_signal
@@ -283,27 +284,6 @@ def _day(text: str) -> date:
         return date.fromisoformat(text)
     except ValueError:
         raise StoreError(f"{text!r} is not a date; write 2024-01-31") from None
-
-
-def _heads(options: Sequence[str], file: Path | None, topics: Sequence[str]) -> dict[str, str]:
-    """Return the saved heads from the options and the file, the latter only for the given topics."""
-    import msgspec
-
-    found: dict[str, str] = {}
-    if file is not None:
-        try:
-            found = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
-        except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise StoreError(f"{file}: is not a file written by --save-heads: {error}") from None
-        found = {name: sha for name, sha in found.items() if not topics or name.rpartition("/")[0] in topics}
-    return found | pairs("--head", options, "TOPIC/PARTITION=SHA, as in --head journal/3=0a1b…")
-
-
-def _save(path: Path, heads: dict[str, str]) -> None:
-    import msgspec
-
-    with FileAccess(path, "written", StoreError):
-        path.write_bytes(msgspec.json.format(msgspec.json.encode(heads, order="sorted"), indent=2) + b"\n")
 
 
 def _row(topic: str, chains: Sequence[Partition]) -> tuple[str, ...]:

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.cluster import live_logs
 from quorum.cli.options import refuse_options
 from quorum.cli.printing import say
 from quorum.output import printable
@@ -88,7 +89,6 @@ def escaped(payload: bytes) -> str:
 
 
 def _newest_first() -> Iterator[RecordRefused]:
-    from quorum.cli.cluster import live_logs
     from quorum.schemas.events.operations import RecordRefused
     from quorum.schemas.topics import DEAD_LETTERS
 

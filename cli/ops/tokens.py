@@ -10,7 +10,8 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.options import SERVE_URL, Operator, one_of, refuse_options
+from quorum.choices import one_of
+from quorum.cli.options import SERVE_URL, Operator, refuse_options
 from quorum.cli.printing import say
 from quorum.schemas.errors import QuorumError
 

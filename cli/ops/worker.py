@@ -8,15 +8,16 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
+from quorum.choices import one_of
 from quorum.cli.live.executing import AccountOptions, execute
 from quorum.cli.live.live import Every, Host, Lake, Name, Port, Processes, Start
-from quorum.cli.options import Overrides, amount, one_of, refuse_options
+from quorum.cli.options import Overrides, amount, refuse_options
 from quorum.cli.printing import say
 from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, VenueName
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
-    from quorum.cli.live.service import Service
+    from quorum.streams.hosting.service import Service
 
 _OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw", "shadow")
 _ONLY_FOR = {
@@ -82,8 +83,9 @@ def worker(
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """
-    from quorum.cli.live.service import Service, feed_service
+    from quorum.cli.live.parts import add_feeds
     from quorum.storage.book.files import inspect_book, load_book
+    from quorum.streams.hosting.service import Service, feed_service
 
     check_options(ctx)
     cap = amount("--per-day-usd", per_day_usd) if comprehend else None
@@ -91,8 +93,9 @@ def worker(
         account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
     elif role == "feed" and _is_book(subject):
-        service = Service(name, role, port, host)
-        service.feed_books([load_book(Path(subject), overrides)], feeds)
+        service, book = Service(name, role, port, host), load_book(Path(subject), overrides)
+        service.connect()
+        add_feeds(service, [book], feeds)
         service.run()
     elif feeds:
         feed_service(subject, feeds, name, port, host).run()

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.cli.cluster import cluster
 from quorum.cli.options import AsJson, Overrides, amount, refuse_options
 from quorum.cli.printing import emphasize, fail, print_json, print_table, say
 from quorum.output import printable
@@ -49,7 +50,7 @@ def conformance(
     from quorum.testkit.conformance.player import Settings
     from quorum.testkit.conformance.requirements import judge
     from quorum.testkit.conformance.script import play
-    from quorum.testkit.conformance.stage import KafkaStage
+    from quorum.testkit.conformance.stage import KafkaStage, stage_topics
 
     if run:
         refuse_options(ctx, "--run, which restarts the executor itself", "restart_command")
@@ -57,7 +58,7 @@ def conformance(
     settings = Settings(
         price=amount("--price", price), quantity=amount("--quantity", quantity, may_be_zero=True), wait_s=wait
     )
-    with _topics() as kafka, _executor(kafka, run, restart_command) as restart:
+    with stage_topics(cluster()) as kafka, _executor(kafka, run, restart_command) as restart:
         stage = KafkaStage(kafka, read)
         findings = judge(play(stage, settings, restart, lambda name: typer.echo(f"scenario: {name}", err=True)))
     if as_json:
@@ -66,26 +67,6 @@ def conformance(
         print_findings(findings)
     if any(finding.result == "broken" for finding in findings):
         fail()
-
-
-@contextmanager
-def _topics() -> Iterator[Kafka]:
-    """Create the test's topics; delete them afterwards if their namespace is temporary."""
-    import secrets
-
-    from msgspec import structs
-
-    from quorum.cli.cluster import cluster
-    from quorum.streams.kafka.admin import create_topics, delete_topics
-
-    base = cluster()
-    kafka = base if base.namespace else structs.replace(base, namespace=f"conformance-{secrets.token_hex(4)}.")
-    create_topics(kafka)
-    try:
-        yield kafka
-    finally:
-        if not base.namespace:
-            delete_topics(kafka)
 
 
 @contextmanager

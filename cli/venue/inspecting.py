@@ -2,22 +2,17 @@
 
 from __future__ import annotations
 
-import time
 from contextlib import closing
-from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
-from quorum.cli.cluster import loaded_registry, log_of, running_book
+from quorum.cli.cluster import log_of
 from quorum.cli.options import Overrides, refuse_options
 from quorum.cli.printing import fail, say
 from quorum.cli.venue.options import CannotWithdraw, Url, VenueName, chosen
 from quorum.schemas.errors import BookError
-
-if TYPE_CHECKING:
-    from quorum.schemas.base import Event
 
 
 def check(
@@ -51,7 +46,7 @@ def check(
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.checks import check_access, check_holdings, check_instrument
+    from quorum.streams.executor.checks import check_account
 
     if reconcile:
         refuse_options(ctx, "--reconcile", "cannot_withdraw")
@@ -60,10 +55,7 @@ def check(
     book = inspect_book(Path(which), overrides)
     name, verdicts = chosen(book, venue), set()
     with closing(open_venue(book, name, credentials_of(book.accounts[name]), url)) as opened:
-        access = check_access(opened.access(), cannot_withdraw=cannot_withdraw)
-        markets = {market.instrument: market for market in opened.markets()}
-        filters = (check_instrument(book, each, markets.get(each.id)) for each in opened.instruments)
-        for subject, verdict, text in chain(access, *filters, check_holdings(book, name, opened, markets.values())):
+        for subject, verdict, text in check_account(book, name, opened, cannot_withdraw=cannot_withdraw):
             say(f"{verdict:8}{subject}: {text}")
             verdicts.add(verdict)
     if verdicts & {"failed", "unsafe"}:
@@ -71,13 +63,11 @@ def check(
 
 
 def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: Overrides) -> None:
-    from quorum.agents.executor.core import restore
-    from quorum.agents.executor.reconcile import unprotected
     from quorum.connectors.venues.credentials import credentials_of
     from quorum.connectors.venues.opening import open_venue
     from quorum.storage.book.files import inspect_book
-    from quorum.streams.executor.checks import disagreement
-    from quorum.streams.executor.driver import compare
+    from quorum.streams.executor.checks import disagreement, reconciliation
+    from quorum.streams.journal.registry import loaded_registry
 
     from_file = inspect_book(Path(which), overrides) if "." in which else None
     if from_file is None:
@@ -86,45 +76,20 @@ def _reconcile(ctx: typer.Context, which: str, venue: str, url: str, overrides: 
         chosen(from_file, venue)
     event_log = log_of(from_file.name if from_file else which)
     registry = loaded_registry(event_log)
-    book = from_file or running_book(registry, which)
+    book = from_file or registry.book(which)
     name = chosen(book, venue)
     if reason := disagreement(book, name, registry):
         raise BookError(reason)
     account = book.accounts[name]
     with closing(open_venue(book, name, credentials_of(account), url)) as opened:
-        events, orphans = event_log.executions(book.name)
-        differences, missed = compare(book.name, account, opened, events, time.time_ns)
-        state = restore(book.name, account, opened.instruments, opened.markets(), [*events, *missed])
-    for key, inst in state.instruments.items():
-        if quantity := unprotected(inst):
-            say(f"warning: no stop rests at the venue for {quantity:f} {key}")
-    unbooked = list(filter(None, map(_unbooked, missed)))
-    for difference in differences:
-        say(f"{difference.kind}, {difference.instrument}: {difference.text}\n  what to do: {difference.advice}")
-    for orphan in orphans:
-        say(f"{orphan.about}, {orphan.key}: {orphan.text}\n  what to do: {orphan.advice}")
-    for text in unbooked:
-        say(f"not booked: {text}\n  what to do: let the executor run; it books this")
-    is_applied = account.other_holdings == running_book(registry, book.name).accounts[name].other_holdings
+        remarks, agrees = reconciliation(book, name, opened, event_log)
+    say(*remarks)
+    is_applied = account.other_holdings == registry.book(book.name).accounts[name].other_holdings
     if not is_applied:
         say(
             f"not applied: {which} and the running book differ in `other_holdings`\n"
             f"  what to do: run `quorum books apply {which}` and restart the executor; do not resume before that"
         )
-    if any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked or not is_applied:
+    if not (agrees and is_applied):
         fail()
     say(f"{book.name} and {name} agree; if a difference halted it: `quorum control resume {book.name}`")
-
-
-def _unbooked(event: Event) -> str:
-    """Describe an event that would change the book's position or cash; return an empty string for any other."""
-    from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
-
-    match event:
-        case OrderFilled():
-            return f"{event.side} {event.quantity:f} {event.key} at {event.price:f}, order {event.order}"
-        case FundingPaid():
-            return f"funding of {event.amount:f} for {event.key}"
-        case PositionAdjusted():
-            return f"an adjustment of {event.quantity:f} {event.key}"
-    return ""

@@ -13,6 +13,9 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from dataclasses import dataclass
 from hashlib import sha256
+from pathlib import Path
+
+import msgspec
 
 from quorum.connectors.lake.chains import Fault, Link, Partition, partitions_of, read_settled
 from quorum.connectors.lake.journal import TOPIC as JOURNAL
@@ -20,7 +23,7 @@ from quorum.connectors.lake.kafkarecord import table_sha256s
 from quorum.connectors.lake.links import File
 from quorum.connectors.lake.records import read_table
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.errors import StoreError
+from quorum.schemas.errors import FileAccess, StoreError
 
 THREADS = 8
 _SEGMENT = re.compile(r"-(\d{4})-(\d{20})(\.c\d{8})?\.parquet$")
@@ -163,3 +166,18 @@ def _content_fault(store: Store, chain: Partition, link: Link) -> Fault | None:
     if len(records) != manifest.rows or table_sha256s(records, [len(records)]) != [manifest.content_sha256]:
         return Fault(link.segment, "its records differ from the archived ones: content_sha256 does not match")
     return None
+
+
+def read_heads(file: Path, topics: Sequence[str]) -> dict[str, str]:
+    """Return the saved heads of these topics, or of all. Raises StoreError."""
+    try:
+        found = msgspec.json.decode(file.read_bytes(), type=dict[str, str])
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise StoreError(f"{file}: is not a file written by --save-heads: {error}") from None
+    return {name: sha for name, sha in found.items() if not topics or name.rpartition("/")[0] in topics}
+
+
+def save_heads(path: Path, heads: dict[str, str]) -> None:
+    """Write heads for `read_heads`. Raises StoreError."""
+    with FileAccess(path, "written", StoreError):
+        path.write_bytes(msgspec.json.format(msgspec.json.encode(heads, order="sorted"), indent=2) + b"\n")

@@ -17,6 +17,7 @@ from msgspec import inspect
 from quorum.agents.series.define import Definition, Series
 from quorum.agents.series.graph import arguments_of, settings_of
 from quorum.agents.series.loading import rule_in
+from quorum.choices import one_of
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.voters import VOTERS
 from quorum.schemas.book.book import Book
@@ -265,8 +266,11 @@ def check_allowed(book: Book, paths: Collection[str]) -> None:
             raise BookError(f"{path!r} is not a setting that a what-if can change; {advice}")
 
 
-def one_of(known: Collection[str], name: str, what: str) -> str:
-    """Return a name if it is known. Raises BookError, which lists the choices, if it is not."""
-    if name not in known:
-        raise BookError(f"there is no {what} {name!r}; the choices are: {', '.join(known) or 'none'}")
-    return name
+def without_voters(book: Book, without: Collection[str]) -> tuple[Book, list[str]]:
+    """Return the book without the trials that involve these models, and its remaining voters. Raises BookError."""
+    candidates = book.rollout.candidates
+    known = [*book.analysts.models, *(each.model for each in candidates)]
+    dropped = {one_of(known, name, "voting model") for name in without}
+    kept = tuple(each for each in candidates if dropped.isdisjoint((each.model, each.replaces)))
+    book = msgspec.structs.replace(book, rollout=msgspec.structs.replace(book.rollout, candidates=kept))
+    return book, [name for name in book.analysts.models if name not in dropped]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -14,6 +14,9 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.events.rollout import VOTING, CandidateScored, ModelStageChanged, Performance, Stage
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.rundir import RunDir
+
+if TYPE_CHECKING:
+    from quorum.agents.desk import Desk
 
 WIDTH, HEIGHT = 600, 200
 
@@ -106,3 +109,20 @@ def _chart(history: History, book: Book) -> dict[str, Any]:
 
 def _y_of(accuracy: float) -> int:
     return round(HEIGHT * (1 - accuracy))
+
+
+def live_candidates(desk: Desk) -> list[Status]:
+    """Return the status of every candidate of a running book."""
+    trials = desk.rollout.state.trials
+    full = {model for model, trial in trials.items() if trial.stage == "full"}
+    return [
+        Status(
+            model=model,
+            incumbent=desk.rollout.incumbent(model),
+            stage=trial.stage,
+            performance=trial.record.performance(),
+            objection=desk.rollout.objection(model),
+            successor=successor_of(desk.book, model, full),
+        )
+        for model, trial in trials.items()
+    ]

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import closing
 from decimal import Decimal
 from itertools import cycle, product
 from pathlib import Path
@@ -13,6 +14,7 @@ from msgspec.structs import asdict, replace
 from quorum.formats import day
 from quorum.replay.cassette.find import Estimate, Span, asked_outside, estimate, estimate_of
 from quorum.replay.cassette.gateway import load_asked
+from quorum.replay.pool import Pool
 from quorum.reports.measures.outcome import sweep_caveats
 from quorum.reports.pages.arena import Leaderboard
 from quorum.research.arena.field import COIN, HOLD, Field
@@ -21,7 +23,8 @@ from quorum.research.matrix.asking import Asker, left_to_ask
 from quorum.research.matrix.experiment import Preview, check_periods
 from quorum.research.matrix.outputs import line_of
 from quorum.research.matrix.plan import drawn
-from quorum.research.matrix.runner import Runner
+from quorum.research.matrix.runner import Runner, progress
+from quorum.research.matrix.store import Store
 from quorum.research.recall.arms import MIN_CASES, Design, Plan, plan_of, read_history
 from quorum.research.recall.measure import MAX_INVALID_SHARE, Conclusion, conclude, measure, votes_of
 from quorum.schemas.base import NS_PER_DAY
@@ -87,6 +90,16 @@ class Contest:
     def _replayed(self, runner: Runner, entrants: Collection[str]) -> Results:
         runner.run([row for name in entrants for row in self._rows[name] if row not in runner.outcomes])
         return {name: [runner.outcomes[row] for row in self._rows[name]] for name in entrants}
+
+    def run(self, folder: Path, cassette: Path, cap: Decimal | None, open_pool: Callable[[], Pool]) -> Leaderboard:
+        """Run or resume the contest in a folder, for at most `cap` USD in all. Raises QuorumError."""
+        plan = self.field.plan
+        with closing(Store(folder)) as store:
+            self.ask(asker := Asker(store, cassette, cap))
+            with closing(open_pool()) as pool:
+                with progress(len(plan.candidates()) * plan.matrix.samples) as advance:
+                    self.replay_voters(runner := Runner(plan, store, pool, asker, advance, scores_votes=True))
+                return self.finish(runner, asker, folder)
 
     def ask(self, asker: Asker) -> None:
         """Record each voter's answers, and conclude the memory tests. A model that fails does not stop the others."""

@@ -18,7 +18,7 @@ import numpy as np
 
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.money import CENT, ZERO, quantize, subtract, total
-from quorum.replay.difference.changes import one_of
+from quorum.choices import one_of
 from quorum.reports.cents import in_cents
 from quorum.reports.pages.compare import Finished
 from quorum.reports.pages.earnings import MIN_DAYS, RULE, Coalition, Row, Step, VoterEarnings

@@ -188,3 +188,20 @@ def estimate_costs(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -
             book, span = drawn(listed, row.seed, row.sample), Span(plan.books[candidate.book].archive, *row.window[:3])
             distinct[questions(book, span)] = book, span
     return [each for book, span in distinct.values() for each in estimate(book, span, cassette, lambda _: None)]
+
+
+def price_sentence(plan: Plan, preview: Preview, folds: Folds, cassette: Path) -> str:
+    """Return what the unanswered questions will cost, in words."""
+    found = estimate_costs(plan, preview, folds, cassette)
+    if not found:
+        return "no candidate asks a paid model"
+    likely, worst = sum(each.likely_usd for each in found), sum(each.worst_retried_usd for each in found)
+    questions = sum(each.questions for each in found)
+    text = f"{questions:,} unanswered questions will likely cost ${likely:,.2f}, at worst ${worst:,.2f}"
+    if any(
+        x.analysts.screen or x.questions_depend_on_trades or x.questions_follow_rule for x in preview.asking.values()
+    ):
+        text += ", not counting those that depend on a screen or earlier trades"
+    if plan.matrix.search:
+        text += " (for trials drawn at random; the search may prefer costlier ones)"
+    return text

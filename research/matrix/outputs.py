@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.files.wholefile import atomic_write
 from quorum.formats import day
+from quorum.replay.pool import Pool
 from quorum.reports.measures.metrics import METRICS, Metric
 from quorum.reports.measures.outcome import Outcome
 from quorum.reports.pages.figures import Trace, scatter
@@ -21,13 +23,16 @@ from quorum.reports.pages.page import write_page
 from quorum.reports.pages.sweep import MAX_ROWS, outcome_columns
 from quorum.reports.pages.tables import COUNT, TIME, arrow_table
 from quorum.research.luck.choice import write_choice
-from quorum.research.matrix.experiment import Findings
+from quorum.research.matrix.asking import Asker
+from quorum.research.matrix.experiment import Findings, count_rows, run_experiment
 from quorum.research.matrix.folds import Folds
-from quorum.research.matrix.plan import SEEDED, Row
-from quorum.research.matrix.runner import Runner
+from quorum.research.matrix.plan import SEEDED, Plan, Row
+from quorum.research.matrix.runner import Runner, progress
 from quorum.research.matrix.scoring import DRAWDOWN, winner
-from quorum.research.matrix.summary import HOW_RANKED, Summary, choice_of
+from quorum.research.matrix.store import Store
+from quorum.research.matrix.summary import HOW_RANKED, Summary, choice_of, summarize
 from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.errors import BookError
 from quorum.storage.study import Study, StudyRow
 
 RESULTS, RETURNS, SUMMARY, PAGE = "results.parquet", "row_returns.parquet", "experiment_summary.json", "experiment.html"
@@ -117,3 +122,16 @@ def line_of(name: str, colour: str, dash: str, outcomes: Sequence[Outcome]) -> T
     x = [day(at * NS_PER_DAY) for at in (*days[:1], *(at + 1 for at in days))]
     y = np.round(100 * (growth - 1), 3).tolist()
     return scatter("lines", name, x, y, legendgroup=name, line={"color": colour, "dash": dash})
+
+
+def run_into(folder: Path, plan: Plan, folds: Folds, pool: Pool, cassette: Path) -> tuple[Summary, int]:
+    """Run or resume the experiment in a folder. Return its summary, and the number of rows that were replayed now."""
+    with closing(Store(folder)) as store, progress(count_rows(plan, folds)) as advance:
+        asker = Asker(store, cassette, plan.matrix.budget_usd)
+        runner = Runner(plan, store, pool, asker, advance)
+        found = run_experiment(runner, folds)
+        if not runner.books:  # probably a misspelled setting
+            raise BookError(next(iter(runner.outcomes.values())).failure)
+        summary = summarize(runner, folds, found, asker.spent())
+        write_outputs(folder, runner, folds, found, summary)
+    return summary, runner.replayed

@@ -6,8 +6,10 @@ A failure is an outcome like any other, but it is not stored, so the next run tr
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 
+from quorum.console import Bar
 from quorum.replay.cassette.find import Span, asked_outside
 from quorum.replay.pool import DIED, Pool
 from quorum.replay.settings import Sources
@@ -109,3 +111,17 @@ class Runner:
             return stored
         missing = self._asker.ask(book, Span(sources.archive, sources.start_ns, sources.end_ns, job.warm_from_ns))
         return failure(missing) if missing else None
+
+
+@contextmanager
+def progress(rows: int) -> Iterator[Advance]:
+    """Show the backtests and the time left. Rows that need none leave the total, or they would count as speed."""
+    with Bar() as bar:
+        task = bar.add_task("backtests", total=rows)
+
+        def advance(ended: int, spared: int) -> None:
+            shown = bar.tasks[0]
+            shown.total = (shown.total or 0) - spared  # `update` would forget the speed
+            bar.update(task, advance=ended, description=f"{shown.completed + ended:,} of {shown.total:,} backtests")
+
+        yield advance

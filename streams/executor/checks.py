@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterable, Iterator
 from decimal import Decimal
 from typing import Literal, NamedTuple
@@ -9,13 +10,19 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import sharing_refusal
+from quorum.agents.executor.core import restore
+from quorum.agents.executor.reconcile import unprotected
 from quorum.agents.executor.state import covered, sealed
 from quorum.connectors.venues.opening import instruments_at
 from quorum.connectors.venues.protocol import Venue
+from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.currencies import DOLLARS
+from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
 from quorum.schemas.venue import Access, Market
+from quorum.streams.eventlog import EventLog
+from quorum.streams.executor.driver import compare
 from quorum.streams.journal.registry import Registry
 
 MAX_SKEW_MS = 1_000
@@ -34,6 +41,15 @@ class Finding(NamedTuple):
 
 def _found(subject: str, fact: str, otherwise: Verdict, advice: str, *, is_ok: bool) -> Finding:
     return Finding(subject, "ok", fact) if is_ok else Finding(subject, otherwise, f"{fact}; {advice}")
+
+
+def check_account(book: Book, name: str, venue: Venue, *, cannot_withdraw: bool) -> Iterator[Finding]:
+    """Run all checks of the account `name`. Raises VenueError."""
+    access, markets = venue.access(), {market.instrument: market for market in venue.markets()}
+    yield from check_access(access, cannot_withdraw=cannot_withdraw)
+    for each in venue.instruments:
+        yield from check_instrument(book, each, markets.get(each.id))
+    yield from check_holdings(book, name, venue, markets.values())
 
 
 def check_instrument(book: Book, instrument: Instrument, market: Market | None) -> Iterator[Finding]:
@@ -141,3 +157,30 @@ def _terms(book: Book, name: str) -> object:
     account = book.accounts.get(name)
     instruments = {each.id: replace(each, closing=False) for each in instruments_at(book, name)}
     return account and (account.name, account.testnet, account.contracts), book.currency, instruments
+
+
+def reconciliation(book: Book, name: str, venue: Venue, event_log: EventLog) -> tuple[list[str], bool]:
+    """Compare a book's log with its account. Return remarks with advice, and whether the two agree."""
+    account, (events, orphans) = book.accounts[name], event_log.executions(book.name)
+    differences, missed = compare(book.name, account, venue, events, time.time_ns)
+    state = restore(book.name, account, venue.instruments, venue.markets(), [*events, *missed])
+    unbooked, remarks = list(filter(None, map(_unbooked, missed))), []
+    for key, inst in state.instruments.items():
+        if quantity := unprotected(inst):
+            remarks.append(f"warning: no stop rests at the venue for {quantity:f} {key}")
+    remarks += (f"{each.kind}, {each.instrument}: {each.text}\n  what to do: {each.advice}" for each in differences)
+    remarks += (f"{each.about}, {each.key}: {each.text}\n  what to do: {each.advice}" for each in orphans)
+    remarks += (f"not booked: {text}\n  what to do: let the executor run; it books this" for text in unbooked)
+    return remarks, not (any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked)
+
+
+def _unbooked(event: Event) -> str:
+    """Describe an event that would change the book's position or cash; return an empty string for any other."""
+    match event:
+        case OrderFilled():
+            return f"{event.side} {event.quantity:f} {event.key} at {event.price:f}, order {event.order}"
+        case FundingPaid():
+            return f"funding of {event.amount:f} for {event.key}"
+        case PositionAdjusted():
+            return f"an adjustment of {event.quantity:f} {event.key}"
+    return ""

@@ -14,7 +14,7 @@ from logging import getLogger
 
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, book_of
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, QuorumError
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
@@ -39,6 +39,13 @@ class Registry(Part):
         self.files = dict(self._running)
         """What each book's file said at the last start that applied it, or else the book's first settings."""
         self._started_at: dict[str, int] = {}
+
+    def book(self, name: str) -> Book:
+        """Return the settings of a running book. Raises QuorumError if there is none of that name."""
+        if book := self._running.get(name):
+            return book
+        retired, running = " (it has been retired)" if name in self.retired else "", ", ".join(sorted(self._running))
+        raise QuorumError(f"no book {name!r} is running{retired}; running books: {running or 'none'}")
 
     def started_at(self, book: str) -> int:
         """Return the time in ns at which a book began; 0 if unknown."""
@@ -99,6 +106,13 @@ class Registry(Part):
     def close(self) -> None:
         """Disconnect."""
         self._tail.close()
+
+
+def loaded_registry(event_log: EventLog) -> Registry:
+    """Return the books that run now. Raises LogError if they cannot be read."""
+    with closing(Registry(event_log)) as registry:
+        registry.load()
+    return registry
 
 
 class FollowingPart(Part):

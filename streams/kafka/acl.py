@@ -6,7 +6,9 @@ others on the same cluster, so they are only reported.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from shlex import join
 from typing import Any, cast
 
 import msgspec
@@ -22,9 +24,19 @@ from confluent_kafka.admin import (
 )
 
 from quorum.schemas.errors import KafkaError, QuorumError
-from quorum.schemas.topics import Role
+from quorum.schemas.topics import TOPICS, Role
 from quorum.streams.kafka.cluster import REQUEST_TIMEOUT_S, Cluster
-from quorum.streams.kafka.permissions import ROLES, Right, kind_name, operation_name, rights_of
+from quorum.streams.kafka.permissions import (
+    GROUPS,
+    ROLES,
+    TRANSACTIONS,
+    Right,
+    kind_name,
+    operation_name,
+    read_by,
+    rights_of,
+    written_by,
+)
 from quorum.streams.kafka.settings import Kafka
 
 EVERYONE = "User:*"
@@ -192,3 +204,53 @@ def users_of(options: Iterable[str]) -> Users:
             )
         users.setdefault(known[role], []).extend([user] if user else [])
     return {role: users.get(role, [role]) for role in ROLES}
+
+
+def difference_lines(topics: list[str], found: Differences) -> Iterator[str]:
+    """Yield a line for each missing topic and each ACL that differs, and a warning if the cluster may be open."""
+    yield from (f"+ topic {name}" for name in topics)
+    yield from (f"+ {describe_rule(rule)}" for rule in found.missing)
+    yield from (f"- {describe_rule(rule)}" for rule in found.extra)
+    for rule in found.wide:
+        yield f"surplus, but also covers other resources; delete it yourself: {describe_rule(rule)}"
+    if not (topics or found.missing or found.extra or found.wide):
+        yield "each role has exactly the ACLs it needs"
+    if found.is_open:
+        yield (
+            f"warning: no ACL protects the cluster itself; if {OPEN_BY_DEFAULT} is true on the brokers, "
+            "anyone can change these ACLs; see docs/security.md, Amazon MSK"
+        )
+
+
+def command_lines(rules: list[AclBinding]) -> Iterator[str]:
+    """Yield kafka-acls.sh commands that add these ACLs, one per user, operation and resource type."""
+
+    def group_key(rule: AclBinding) -> tuple[str, ...]:
+        right = right_of(rule)
+        pattern = ["--resource-pattern-type", "prefixed"]
+        return (
+            "--allow-principal",
+            rule.principal,
+            "--operation",
+            operation_name(right.operation),
+            *(pattern if rule.resource_pattern_type == ResourcePatternType.PREFIXED else []),
+            f"--{kind_name(right.kind).replace(' ', '-')}",
+        )
+
+    yield "# Set $CLUSTER to your connection options: --bootstrap-server HOST:PORT --command-config FILE"
+    for (*options, kind), group in groupby(sorted(rules, key=group_key), key=group_key):
+        names = [part for rule in group for part in (kind, rule.name)]
+        yield f"kafka-acls.sh $CLUSTER --add {join([*options, *names])}"
+
+
+def table_lines() -> Iterator[str]:
+    """Yield the lines of the Markdown table of roles."""
+
+    def cell(names: Sequence[str]) -> str:
+        return "all" if len(names) == len(TOPICS) else ", ".join(f"`{name}`" for name in names)
+
+    yield "| role | reads | writes | consumer groups | transactional ids |"
+    yield "|---|---|---|---|---|"
+    for role in ROLES:
+        cells = read_by(role), written_by(role), GROUPS.get(role, ()), TRANSACTIONS.get(role, ())
+        yield f"| {role} | {' | '.join(map(cell, cells))} |".replace("  ", " ")

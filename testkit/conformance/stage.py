@@ -9,6 +9,8 @@ from __future__ import annotations
 import secrets
 import time
 from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any, cast
 
 import msgspec
@@ -26,6 +28,7 @@ from quorum.schemas.topics import BOOKS, FILL_TOPICS, JOURNAL, ORDERS, PARTITION
 from quorum.schemas.wire import headers_of, key_of
 from quorum.strategies.runtime import live
 from quorum.streams.desk.progress import processed
+from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.publisher import CONFIRM_S
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -189,3 +192,15 @@ def _check_fresh(kafka: Kafka) -> None:
     for topic in _FRESH:
         if any(bounds(kafka, topic, partition)[1] for partition in range(PARTITIONS)):
             raise KafkaError(f"{kafka.name(topic)} already contains records; choose another QUORUM_KAFKA_NAMESPACE")
+
+
+@contextmanager
+def stage_topics(base: Kafka) -> Iterator[Kafka]:
+    """Create the test's topics; delete them afterwards if their namespace is temporary."""
+    kafka = base if base.namespace else msgspec.structs.replace(base, namespace=f"conformance-{secrets.token_hex(4)}.")
+    create_topics(kafka)
+    try:
+        yield kafka
+    finally:
+        if not base.namespace:
+            delete_topics(kafka)

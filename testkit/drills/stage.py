@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
 from decimal import Decimal
 from pathlib import Path
 from typing import Any, TypeVar
@@ -19,7 +18,7 @@ from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.book.files import load_book, trust_books
-from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.reading import read_events, read_journal
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import PARTITIONS_OF
@@ -135,9 +134,7 @@ class Stage:
 
     def book(self) -> Book | None:
         """Return the settings in force; None if the book has been retired."""
-        with closing(Registry(KafkaLog(self.kafka))) as registry:
-            registry.load()
-        return next((book for book in registry.books if book.name == BOOK), None)
+        return next((book for book in loaded_registry(KafkaLog(self.kafka)).books if book.name == BOOK), None)
 
     def journal(self, kind: type[E], since: int = 0) -> list[E]:
         """Return the book's journal entries of a type that were observed after `since`, in ns."""

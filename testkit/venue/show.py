@@ -10,7 +10,7 @@ import re
 import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from decimal import Decimal
 from email.utils import formatdate
 from itertools import cycle
@@ -26,6 +26,8 @@ from quorum.replay.synthetic.stories import asset_name, headline
 from quorum.schemas.base import NS_PER_S
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.errors import FeedError
+from quorum.schemas.events.market import BarClosed
+from quorum.streams.eventlog import EventLog
 from quorum.testkit.venue.server import Request, Response, serve
 from quorum.testkit.venue.simulation import Simulation
 
@@ -137,3 +139,13 @@ def playing_market(
             yield stage.feeds_at(url, book, instruments)
         finally:
             is_over.set()
+
+
+def continued_market(
+    books: Sequence[Book], ids: set[str], past: Sequence[EventLog]
+) -> AbstractContextManager[dict[str, Kind]]:
+    """Play the market of the instruments with these ids, from their last prices in the first log that has them."""
+    instruments = list({each.id: each for book in books for each in book.instruments if each.id in ids}.values())
+    bars = [bar for each in past for bar in each.newest_of([(BarClosed, id) for id in ids])]
+    prices = {bar.key: bar.close for bar in reversed(bars) if isinstance(bar, BarClosed)}
+    return playing_market(min(books, key=lambda book: book.features.bar_s), instruments, prices)

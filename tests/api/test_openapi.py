@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from quorum.api.security.credentials import SCOPES
-from quorum.cli.backtest.demo import INSTRUMENT
+from quorum.storage.book.demo import INSTRUMENT
 from tests.api.serving import Server, serving
 from tests.patience import PATIENCE_S
 from tests.tiers import sized

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from quorum.cli.live.process import keys_of
 from quorum.connectors.voters import Answer, Failure, Opinion, Voter
 from quorum.schemas.events.verdicts import VerdictRequested
 from quorum.storage.book.files import load_book
+from quorum.streams.hosting.process import keys_of
 from tests.cli.commands import quorum, refusal
 
 BOOK = """

@@ -99,8 +99,8 @@ def test_applying_another_limit_needs_a_reason(
     variable: str, reason: str, monkeypatch: pytest.MonkeyPatch, *, is_sent: bool
 ) -> None:
     registry, request = Mock(books=[load_book(BOOK)], retired=set()), Mock()
-    for name, result in (("log_of", Mock()), ("loaded_registry", registry)):
-        monkeypatch.setattr(f"quorum.cli.live.books.{name}", Mock(return_value=result))
+    for name, result in (("cli.live.books.log_of", Mock()), ("streams.journal.registry.loaded_registry", registry)):
+        monkeypatch.setattr(f"quorum.{name}", Mock(return_value=result))
     monkeypatch.setattr("quorum.streams.ops.effects.effects", Mock(return_value=["a change"]))
     monkeypatch.setattr("quorum.cli.live.books.request", request)
     monkeypatch.setenv(f"QUORUM_{variable}", "7")

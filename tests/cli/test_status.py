@@ -11,7 +11,6 @@ import msgspec
 import pytest
 from rich.console import Console
 
-from quorum.cli.live.status import document
 from quorum.cli.live.status_table import table_of
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
@@ -22,6 +21,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.overview import Overview
+from quorum.streams.ops.status import document
 from tests.agents.builders import BTC, at
 from tests.cli.commands import quorum
 from tests.streams.test_overview import command, event, processed

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 from typer.testing import CliRunner, Result
 
 from quorum.agents.executor.state import sealed
-from quorum.cli.live.paper import _within
 from quorum.cli.main import app
 from quorum.connectors.venues import credentials
 from quorum.connectors.venues.credentials import Credentials, credentials_of
@@ -25,6 +24,7 @@ from quorum.schemas.errors import BookError, QuorumError, SecretError, VenueErro
 from quorum.schemas.venue import Access
 from quorum.streams.executor.checks import check_holdings, disagreement
 from quorum.streams.executor.executing import require_safe
+from quorum.streams.hosting.embedded import capped_by_file
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafkalog import KafkaLog
@@ -178,6 +178,6 @@ def test_file_and_running_book_must_agree_except_in_limits() -> None:
 
 def test_a_real_book_does_not_resume_from_a_file_that_says_testnet() -> None:
     play = with_account(BOOK, testnet=True)
-    assert _within(play, play) == play
+    assert capped_by_file(play, play) == play
     with pytest.raises(QuorumError, match="REAL MONEY"):
-        _within(BOOK, play)
+        capped_by_file(BOOK, play)

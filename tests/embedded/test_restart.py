@@ -11,14 +11,15 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.running import OVERTAKEN
-from quorum.cli.cluster import loaded_registry
 from quorum.cli.live.live import _apply
-from quorum.cli.live.paper import UNCHANGED, _settings, _start, _take_waiting_changes
+from quorum.cli.live.paper import UNCHANGED, _settings, _start
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.errors import FeedError, QuorumError
 from quorum.schemas.events.control import BookChangeRequested, RulesChanged, TradeRequested
 from quorum.schemas.events.execution import CancelRequested
 from quorum.schemas.events.operations import AlertRaised
+from quorum.streams.hosting.embedded import take_waiting_changes
+from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.ops.outcome import Outcome
 from tests.agents.builders import BTC
@@ -113,13 +114,13 @@ def test_edits_never_undo_a_change_that_waits(rig: Rig, tmp_path: Path) -> None:
 
 def test_paper_applies_its_edits_after_a_change_that_waits(rig: Rig) -> None:
     rig.command(BookChangeRequested, settings=settings_of(TIGHT))
-    _take_waiting_changes(rig.log)
+    take_waiting_changes(rig.log)
     assert restart(rig, EDITED).book == replace(TIGHT, strategy=EDITED.strategy)
 
 
 def test_the_preview_knows_a_limit_that_waits(rig: Rig, capsys: pytest.CaptureFixture[str]) -> None:
     rig.command(RulesChanged, changes={"order_pct": 2.0})
-    _take_waiting_changes(rig.log)
+    take_waiting_changes(rig.log)
     restart(rig, TIGHT)
     assert "is 2 now, by `quorum control limits`, and becomes 1.0" in capsys.readouterr().out
 
@@ -143,5 +144,5 @@ def test_applying_edits_keeps_other_changes_and_shows_limits_in_force(rig: Rig, 
     (file := tmp_path / "book.yaml").write_text(settings_of(TIGHT), encoding="utf-8")
     shown = quorum("books", "apply", file, "--edits", "--yes", "--reason", "x", "--wait", "0").out
     assert "is 0.5 now, by `quorum control limits`, and stays so" in shown
-    _take_waiting_changes(rig.log)
+    take_waiting_changes(rig.log)
     assert loaded_registry(rig.log).books == (replace(APPLIED, risk=TIGHT.risk),)

@@ -17,7 +17,6 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from quorum.cli.cluster import loaded_registry
 from quorum.envelope import envelope
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
@@ -33,6 +32,7 @@ from quorum.schemas.events.verdicts import QuestionAsked
 from quorum.schemas.topics import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PAPER_FILLS, TOPIC_OF
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.eventlog import EventLog
+from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.reading import read_events
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog

@@ -8,7 +8,6 @@ from decimal import Decimal
 import msgspec
 import pytest
 
-from quorum.cli.live.status import document
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.control import (
@@ -35,6 +34,7 @@ from quorum.schemas.events.operations import AlertRaised, JournalProcessed, Proc
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.ops.overview import Overview
+from quorum.streams.ops.status import document
 from tests.agents.builders import BTC, T0, at
 from tests.schemas.samples import full
 

@@ -6,30 +6,26 @@ import os
 import re
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from getpass import getuser
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
-from quorum.cli.printing import tell
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import QuorumError
 from quorum.schemas.events.control import HistoryGiven
-from quorum.schemas.events.market import BarClosed
 from quorum.schemas.topics import TOPIC_OF
 from quorum.streams import shutdown
 from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import Registry
 from quorum.streams.monitoring import logs
 from quorum.streams.monitoring.health import Health
-from quorum.streams.monitoring.pages import LOCAL, serve
+from quorum.streams.monitoring.pages import serve
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
-    from quorum.api.sources import Sources
-    from quorum.connectors.feeds.settings import Kind
     from quorum.streams.alerts.courier import Dispatch
+    from quorum.streams.processing.book_feeds import FeedPlan
 
 _SECRET = re.compile(r"QUORUM_ALERT_.*|.*_(KEY|TOKEN|SECRET|PASSWORD)")
 """Environment variables whose values are kept out of logs, also for books that start later."""
@@ -46,6 +42,9 @@ class Process:
         self.health, self.registry, self.opened = Health(name), Registry(event_log), ExitStack()
         self.parts: dict[str, Callable[[], Part]] = {}
         """Factories of the parts to run besides the roles, by name."""
+        self.fed_topics: list[str] = []
+        self.past: EventLog | None = event_log
+        """The log, or None if it did not exist at the start."""
 
     def __enter__(self) -> Self:
         return self
@@ -96,77 +95,16 @@ class Process:
 
         self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
 
-    def add_feeds(
-        self,
-        books: Sequence[Book],
-        file: Path | None,
-        url: str = "",
-        *,
-        past: EventLog | None = None,
-        moved_from: EventLog | None = None,
-    ) -> list[str]:
-        """Add the feeds of a file and those that the books imply, and return the topics that they write.
+    def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
+        """Add the feeds of the books, which also warm them up. Raises QuorumError if one cannot be opened."""
+        from quorum.connectors.feeds.settings import open_feed
+        from quorum.streams.processing.book_feeds import PART, BookFeeds
 
-        The test venue continues from the prices in `past`, or else in `moved_from`. Raises FeedError or
-        UnreachableError if a feed cannot start.
-        """
-        from quorum.connectors.feeds.implied import lacking_depth
-        from quorum.connectors.feeds.settings import load_feeds, open_feed, secrets_of
-        from quorum.streams.processing.book_feeds import PART, BookFeeds, FeedPlan
-
-        given = load_feeds(file) if file else {}
-        self.hide(secret for settings in given.values() for secret in secrets_of(settings))
-        played = self._play_market(books, given, [each for each in (past, moved_from) if each])
-        plan, names = FeedPlan(given | played, url), {book.name for book in books}
-        if unfed := plan.check(books, self.registry.books):
-            tell(f"no feed has prices of {', '.join(unfed)}; name one with --feeds, or send them (docs/paper.md)")
+        names = {book.name for book in books}
         self.parts[PART] = lambda: BookFeeds(
             self.event_log, self.registry, names, plan, self.health, getuser(), moved_from
         )
-        planned = plan.feeds(books)
-        for book in books:
-            for name in lacking_depth(book, planned):
-                tell(f"{book.name} reads depth, but the feed {name} has none; see docs/order-books.md")
-        feeds = (open_feed(*each) for each in planned.items())
-        return [TOPIC_OF[kind] for feed in feeds for kind, _ in feed.streams]
-
-    def _play_market(
-        self, books: Sequence[Book], given: Mapping[str, Kind], past: Sequence[EventLog]
-    ) -> dict[str, Kind]:
-        """Start the test venue if a book has instruments there, and return its feeds."""
-        from quorum.connectors.feeds.implied import TEST_VENUE, unfed
-
-        ids = {id for book in books for id in unfed(book, given) if id.endswith(f"@{TEST_VENUE}")}
-        if not ids:
-            return {}
-        from quorum.testkit.venue.show import playing_market
-
-        instruments = list({each.id: each for book in books for each in book.instruments if each.id in ids}.values())
-        bars = [bar for each in past for bar in each.newest_of([(BarClosed, id) for id in ids])]
-        prices = {bar.key: bar.close for bar in reversed(bars) if isinstance(bar, BarClosed)}
-        fastest = min(books, key=lambda book: book.features.bar_s)
-        return self.opened.enter_context(playing_market(fastest, instruments, prices))
-
-    def add_page(self, port: int | None, show: Callable[[Sources], None] = lambda _: None) -> Callable[[], None]:
-        """Add the web UI and the API on this machine, and return a function that prints their link.
-
-        Without a port, they take the usual one, or else a free one. Raises QuorumError if the address cannot be used.
-        """
-        from quorum.api.page import Page
-        from quorum.api.server import listen
-        from quorum.cli.options import SERVE_PORT
-        from quorum.cli.serve import access_of, announce
-
-        access = access_of(LOCAL, ())
-        try:
-            listener = listen(LOCAL, SERVE_PORT if port is None else port)
-        except QuorumError:
-            if port is not None:
-                raise
-            listener = listen(LOCAL, 0)
-        self.opened.enter_context(listener)
-        self.parts["page"] = lambda: Page(self.event_log, access, listener, show)
-        return lambda: announce(access, LOCAL, listener.getsockname()[1])
+        self.fed_topics = [TOPIC_OF[kind] for each in plan.feeds(books).items() for kind, _ in open_feed(*each).streams]
 
 
 def keys_of(books: Sequence[Book]) -> list[str]:

@@ -5,27 +5,31 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import cache, partial
+from getpass import getuser
 from logging import getLogger
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from quorum.cli.live.process import Process
-from quorum.cli.options import one_of
+from quorum.choices import one_of
 from quorum.collector import freeze
 from quorum.schemas.book.book import Book
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import BookError, KafkaError
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.topics import Role as User
 from quorum.streams.eventlog import EventLog
+from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.kafka import admin
 from quorum.streams.kafka.denials import await_rights
 from quorum.streams.kafka.permissions import feed_roles
 from quorum.streams.kafka.settings import kafka_from
 from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.changes import Start, start_of
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
     from quorum.streams.live import Role
+    from quorum.streams.moving import Move
+    from quorum.streams.processing.book_feeds import FeedPlan
     from quorum.streams.processing.workers import ProcessedRole
 
 
@@ -38,6 +42,35 @@ class Service(Process):
         super().__init__(KafkaLog(self.kafka), worker or default_name, port, host, [self.kafka.password, *secrets])
         self.acts_as: list[User] = []
         """The Kafka roles whose rights its parts need."""
+
+    def connect(self) -> None:
+        """Create missing topics, and read which books run. Raises KafkaError."""
+        admin.create_topics(self.kafka)
+        self.registry.load()
+
+    def move_of(self, books: Sequence[Book]) -> Move:
+        """Return the move of the one book, which may be done. Raises BookError if it has no embedded log."""
+        from quorum.streams.embedded.log import EmbeddedLog
+        from quorum.streams.moving import Move
+
+        book, *others = books
+        if others:
+            raise BookError("--move takes one book; move them one after the other")
+        source = EmbeddedLog.of(book.name)
+        if not source.store.exists:
+            raise BookError(f"{book.name} has no log in {source.where}; omit --move, or set QUORUM_PAPER_DIR")
+        admin.create_topics(self.kafka)
+        move = Move(source, self.kafka, getuser())
+        if move.is_done:
+            source.store.set_fact("arrived", self.event_log.where)
+        return move
+
+    def starts(self, files: Sequence[Book], move: Move | None) -> list[Start]:
+        """Connect, and return the settings to run with. Raises BookError if a book cannot move with them."""
+        self.connect()
+        starts = [move.start(file, self.registry.books) if move else start_of(self.registry, file) for file in files]
+        self.hide(keys_of([each.book for each in starts if each.book != each.file]))
+        return starts
 
     def run(
         self,
@@ -113,12 +146,9 @@ class Service(Process):
         self.parts["alerts"] = lambda: alerts_role(self.kafka, dispatch, self.health, self.worker)
         self.parts["sentinel"] = lambda: sentinel
 
-    def feed_books(self, books: Sequence[Book], file: Path | None, moved_from: EventLog | None = None) -> None:
-        """Add the feeds of a file and those that the books imply. They also warm the books up."""
-        admin.create_topics(self.kafka)
-        self.registry.load()
-        topics = self.add_feeds(books, file, past=self.event_log, moved_from=moved_from)
-        self.acts_as += ["operator", *feed_roles(topics)]
+    def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
+        super().add_feeds(books, plan, moved_from)
+        self.acts_as += ["operator", *feed_roles(self.fed_topics)]
         self.parts["registry"] = lambda: self.registry
 
     def add_archiver(self, lake: str, every_s: float, topics: tuple[str, ...] = ()) -> None:

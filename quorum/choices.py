@@ -1,0 +1,20 @@
+"""Checks a name that a user has typed against the known ones."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from difflib import get_close_matches
+from typing import TypeVar, cast
+
+from quorum.schemas.errors import BookError
+
+Name = TypeVar("Name", bound=str)
+
+
+def one_of(known: Collection[Name], name: str, what: str) -> Name:
+    """Return a name if it is known. Raises BookError, with the closest name or else all of them, if it is not."""
+    if name in known:
+        return cast("Name", name)
+    close = get_close_matches(name, known, n=1)
+    advice = f"did you mean {close[0]}?" if close else f"the choices are: {', '.join(known) or 'none'}"
+    raise BookError(f"there is no {what} {name!r}; {advice}")

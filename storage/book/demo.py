@@ -1,0 +1,49 @@
+"""The book of `quorum demo`."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import yaml
+
+from quorum.schemas.book.parse import DAY_MIN, with_values
+from quorum.storage.book.fitting import Fitted, Traded
+from quorum.storage.book.starter import book_yaml
+
+INSTRUMENT = "BTC/USD@synthetic"
+MODEL_BUDGET_USD = 2
+
+
+def demo_yaml(file: Path, mode: str, bar_min: int) -> str:
+    """Return the starter book, with averages short enough for the 30 trades that a verdict on luck needs."""
+    fast, spread = max(3, 60 // bar_min), math.sqrt(bar_min)  # prices spread with the square root of time
+    fitted = Fitted(
+        (Traded(INSTRUMENT),),
+        bar_s=60 * bar_min,
+        periods=(fast, 4 * fast),
+        flash_move_pct=round(min(8.0, 2.0 * spread), 1),  # less than the flash crash
+        crash_move_pct=round(0.5 * spread, 1),
+    )
+    title = "A book for a synthetic market: no data in it is real."
+    return book_yaml("demo", fitted, mode, "archive", file=str(file), title=title)
+
+
+def with_model(text: str, model: str, out: Path) -> str:
+    """Return the book with one voter, which is asked once a day and needs no rule to agree."""
+    from quorum.storage.book.shorthand import PATIENT_S, model_named
+
+    name, settings = model_named(model, out)
+    changes = {
+        "instruments.0.shortable": True,
+        "text.window_min": DAY_MIN,
+        "strategy.bias_ttl_min": DAY_MIN,
+        "models": {name: settings},
+        "analysts": {"models": [name], "every_min": DAY_MIN, "on_news": False, "deadline_s": PATIENT_S},
+        "consensus.agree": 1,
+        "budget.per_day_usd": MODEL_BUDGET_USD,
+    }
+    data = with_values(yaml.safe_load(text), changes)
+    if data["strategy"]["mode"] == "consensus":  # the other modes need their rule
+        data["strategy"]["rule"] = "none"
+    return f"{text.splitlines()[0]}\n{yaml.safe_dump(data, sort_keys=False, default_flow_style=None, width=120)}"

@@ -1,0 +1,24 @@
+"""Keeps passages that give orders to models out of a library of documents."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from itertools import pairwise
+
+from quorum.agents.voting.documents import is_injection
+from quorum.connectors.documents.library import Document
+
+SEAM_CHARS = 150
+
+
+def screened(document: Document, warn: Callable[[str], None]) -> Document:
+    """Return a document without the passages that give orders to models, alone or with the next one, and name them."""
+    passages, is_hostile = document.passages, is_injection(f"{document.source}: {document.title}")
+    withheld = {n for n, text in passages.items() if is_hostile or is_injection(text)}
+    for one, other in pairwise(passages):
+        seam = f"{passages[one][-SEAM_CHARS:]} {passages[other][:SEAM_CHARS]}"
+        if withheld.isdisjoint((one, other)) and is_injection(seam):
+            withheld |= {one, other}
+    for n in sorted(withheld):
+        warn(f"warning: {document.title!r}: passage {n} is left out as a likely injection: {passages[n][:60]!r}")
+    return document._replace(passages={n: text for n, text in passages.items() if n not in withheld})

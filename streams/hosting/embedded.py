@@ -1,0 +1,96 @@
+"""Assembles and runs the process of `quorum paper`: one book, with its log in SQLite."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import AbstractContextManager, closing, nullcontext
+from functools import partial
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.opening import open_venue
+from quorum.schemas.book.book import Book
+from quorum.schemas.errors import QuorumError
+from quorum.schemas.events.control import BookChangeRequested, RulesChanged
+from quorum.schemas.topics import CONTROL, PROGRESS
+from quorum.streams.embedded.executor import VenueExecutor
+from quorum.streams.embedded.host import Host
+from quorum.streams.embedded.log import EmbeddedLog
+from quorum.streams.embedded.worker import Worker
+from quorum.streams.executor.executing import require_safe
+from quorum.streams.hosting.process import Process
+from quorum.streams.journal.clock import SteadyClock
+from quorum.streams.monitoring.pages import LOCAL
+
+
+class EmbeddedProcess(Process):
+    """The process of a book with an embedded log. A new log is created last, so a failed start leaves none."""
+
+    event_log: EmbeddedLog
+
+    def __init__(self, book: str, port: int) -> None:
+        """`port` is that of the health pages."""
+        super().__init__(EmbeddedLog.of(book), book, port, LOCAL)
+        self._store, self._clock = self.opened.enter_context(closing(self.event_log.store)), SteadyClock()
+
+    def resume(self) -> int:
+        """Own the log if it exists, and return its last decided entry. Raises QuorumError if it runs elsewhere."""
+        if not self._store.exists:
+            self.past = None
+            return 0
+        self.opened.enter_context(self._store.owned())
+        if not self.event_log.has_book:
+            raise self._store.moved_away()
+        take_waiting_changes(self.event_log)
+        self.registry.load()
+        decided = self._store.last(PROGRESS)
+        return self._store.event(decided).seq if decided else 0
+
+    def add_alerts(self, path: Path) -> None:
+        """Add the parts that deliver alerts. Raises QuorumError if the file is invalid or a secret is missing."""
+        from quorum.streams.alerts.alerting import Sentinel
+        from quorum.streams.embedded.alerter import Alerter
+
+        dispatch = self.dispatch_of(path)
+        self.parts["alerts"] = lambda: Alerter(self.event_log, dispatch)
+        self.parts["sentinel"] = lambda: Sentinel(self.event_log.where, lambda: self._store.failure, dispatch, "disk")
+
+    def add_executor(self, book: Book, name: str, url: str, keys: Credentials, *, cannot_withdraw: bool) -> None:
+        """Add the executor of a real account, with the checks that it has on Kafka. Raises VenueError."""
+        self.hide(keys.secrets)
+        venue = self.opened.enter_context(closing(open_venue(book, name, keys, url, self._clock)))
+        require_safe(venue, cannot_withdraw=cannot_withdraw)
+        executor = partial(VenueExecutor, self.event_log, book, name, venue, self.health, self._clock)
+        self.parts[f"executor {name}"] = executor
+
+    def run(self, *prepare: Callable[[], None], display: AbstractContextManager[object]) -> None:
+        """Start the desk, call `prepare`, and run the parts within `display` until a signal comes."""
+        with self.serving() as stopping, nullcontext() if self.past else self._store.owned():
+            worker = Worker(self.event_log, self.registry, self.health, self._clock)
+            with worker.deciding(stopping):
+                for step in prepare:
+                    step()
+                with display:
+                    worker.run(self.parts, stopping)
+        self.registry.load()
+
+
+def take_waiting_changes(event_log: EmbeddedLog) -> None:
+    """Decide on the settings and limits sent while the book was down. The file's edits and executors need them."""
+    store = event_log.store
+    rows = (row for page in store.pages({CONTROL: store.fact("inputs_read")}) for row in page)
+    if waiting := [row.position for row in rows if isinstance(store.event(row), BookChangeRequested | RulesChanged)]:
+        host = Host(event_log)
+        host.recover()
+        while store.fact("inputs_read") < waiting[-1]:
+            host.turn()
+
+
+def capped_by_file(book: Book, file: Book) -> Book:
+    """Return the book with account limits no higher than the file's, because no command may raise an executor's."""
+    if any(ours.testnet and not its.testnet for ours in file.accounts.values() for its in book.accounts.values()):
+        raise QuorumError(f"{book.name} trades REAL MONEY, but its file says `testnet`; remove that, or use a new name")
+    accounts = {name: each.tightened(file.accounts.get(name, each)) for name, each in book.accounts.items()}
+    return replace(book, accounts=accounts)

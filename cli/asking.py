@@ -1,36 +1,21 @@
-"""What commands that call models share: the estimate, the spending caps and the exit code."""
+"""What commands that call models share: the estimate and the spending caps."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from quorum.cli.printing import fail, print_table, say
+from quorum.cli.printing import print_table, say
+from quorum.output import dollars
 
 if TYPE_CHECKING:
-    from decimal import Decimal
-
     from quorum.replay.cassette.find import Estimate
-    from quorum.replay.cassette.gateway import Asked
     from quorum.schemas.book.book import Book
-
-
-def exit_if_unanswered(asked: Asked) -> None:
-    """Print why questions have no vote and exit 1, if there are any."""
-    from quorum.replay.cassette.find import unanswered, unusable
-
-    if reasons := unanswered(asked) + unusable(asked):
-        fail(*reasons)
 
 
 def caps_of(budget: object) -> str:
     """Return the spending caps of a book or of one model; "" if there are none."""
     caps = {span: getattr(budget, f"per_{span}_usd", None) for span in ("call", "hour", "day", "run")}
     return ", ".join(f"{dollars(usd)} per {span}" for span, usd in caps.items() if usd is not None)
-
-
-def dollars(usd: Decimal) -> str:
-    """Format an amount without exponent or trailing zeros."""
-    return f"${usd.normalize():f}"
 
 
 def print_estimate(book: Book, found: list[Estimate]) -> None:

@@ -67,9 +67,7 @@ def live_logs(book: str = "") -> list[EventLog]:
 
         lacking = not_installed("confluent_kafka", "live")
         raise QuorumError(f"`quorum paper` has no book in {books_folder()}, and for books on Kafka, {lacking}")
-    from quorum.streams.kafkalog import KafkaLog
-
-    return [*own, KafkaLog(cluster())]
+    return [*own, kafka_log()]
 
 
 def watched_logs() -> list[EventLog]:
@@ -147,3 +145,10 @@ def money(*, is_testnet: bool) -> str:
     """Return what a book's accounts hold. A drill's own books, seen from its shell, have play money too."""
     is_drill = DRILL_ADDRESS in os.environ and os.environ.get("QUORUM_KAFKA_NAMESPACE", "").startswith(DRILL_PREFIX)
     return "play money" if is_testnet or is_drill else "REAL MONEY"
+
+
+def kafka_log() -> EventLog:
+    """Return the log on the cluster that QUORUM_KAFKA_* names."""
+    from quorum.streams.kafkalog import KafkaLog
+
+    return KafkaLog(cluster())

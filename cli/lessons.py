@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
@@ -20,13 +19,13 @@ from quorum.formats import day
 from quorum.replay.settings import Settings
 from quorum.reports.explain.describe import describe
 from quorum.reports.pages.lessons import CHANCE, HEADINGS, evidence, read_cases, read_lessons, summary_of, win_rates
-from quorum.schemas.base import NS_PER_DAY, Event
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.lessons import name_of
 from quorum.schemas.errors import ArchiveError, QuorumError
 from quorum.schemas.events.lessons import LessonProposed
 from quorum.schemas.topics import TOPIC_OF
-from quorum.storage.book.files import archive_of, load_book
+from quorum.storage.book.files import load_book
 from quorum.storage.rundir import open_run
 from quorum.storage.span import parse_span
 
@@ -55,13 +54,12 @@ def of_backtest(
     path: Path, overrides: list[str] | None, archive: str | None, start: str | None, end: str | None
 ) -> History:
     """Backtest a book that records its trades but learns nothing on the way, and print the run's caveats."""
-    book, (start_ns, end_ns) = load_book(path, overrides, archive), parse_span(start, end)
+    book, span = load_book(path, overrides, archive), parse_span(start, end)
     book = replace(book, lessons=replace(book.lessons, learn=True, every_hours=None, trust=False))
     with TemporaryDirectory() as folder:
-        out, source = Path(folder) / "run", archive_of(book, path, archive)
-        settings = Settings(archive=source, out=out, start_ns=start_ns, end_ns=end_ns, report=False, log="decisions")
+        settings = Settings.of(book, path, archive, span, None, out=Path(folder) / "run", report=False, log="decisions")
         tell(*completed(book, settings).caveats)
-        return of_run(out)
+        return of_run(settings.out)
 
 
 def of_live(name: str) -> History:
@@ -70,13 +68,6 @@ def of_live(name: str) -> History:
     if desk is None or not desk.book.keeps_trades:
         raise QuorumError(f"{name} does not record its trades; set `lessons.learn: true`")
     return History(desk.book, cases(desk.memory), list(desk.memory.state.lessons.lessons.values()))
-
-
-def review_steps(book: str, seq: int) -> list[Event]:
-    """Return the events of the review that a live book's journal entry `seq` asked for."""
-    from quorum.streams.ops.commands import emitted_at
-
-    return list(emitted_at(log_of(book), TOPIC_OF[LessonProposed], book, seq))
 
 
 def print_history(history: History, *, with_rates: bool) -> None:
@@ -91,8 +82,11 @@ def print_history(history: History, *, with_rates: bool) -> None:
         _print("The book has no learned lessons.")
 
 
-def print_review(steps: Sequence[Event]) -> None:
-    """Print what a live book's review did."""
+def print_review(book: str, seq: int) -> None:
+    """Print the result of the review that a live book's journal entry `seq` asked for."""
+    from quorum.streams.ops.commands import emitted_at
+
+    steps = list(emitted_at(log_of(book), TOPIC_OF[LessonProposed], book, seq))
     for step in steps:
         if not isinstance(step, LessonEvent):
             _print(describe(step))

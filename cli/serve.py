@@ -9,14 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from quorum.cli.cluster import cluster
+from quorum.cli.cluster import kafka_log
 from quorum.cli.options import SERVE_PORT
 from quorum.cli.printing import say, tell
 from quorum.collector import freeze, gc_paused
 
 if TYPE_CHECKING:
     from quorum.api.security.access import Access
-    from quorum.streams.eventlog import EventLog
 
 WORKSPACE = typer.Option(
     exists=True,
@@ -58,7 +57,7 @@ def serve(
 
     workspace = workspace or (None if runs or live else Path())
     access = access_of(host, url or (), read_only=read_only)
-    sources = Sources(runs or (), _kafka_log() if live else None, history * 3_600, workspace)
+    sources = Sources(runs or (), kafka_log() if live else None, history * 3_600, workspace)
     with listen(host, port) as listener:
         announce(access, host, listener.getsockname()[1])
         if live:
@@ -70,12 +69,6 @@ def serve(
             server = server_of(create_app(sources, access, is_lazy=not live), access)
             freeze()  # all this lasts as long as the server
         server.run([listener])
-
-
-def _kafka_log() -> EventLog:
-    from quorum.streams.kafkalog import KafkaLog
-
-    return KafkaLog(cluster())
 
 
 def announce(access: Access, host: str, port: int) -> None:

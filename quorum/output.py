@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Iterable
+from decimal import Decimal
 from io import TextIOWrapper
 from typing import IO, Any
 from unicodedata import category
@@ -89,3 +90,9 @@ class _Guarded:
 
     def __getattr__(self, name: str) -> Any:  # noqa: ANN401 - any attribute of the stream
         return getattr(self.below, name)
+
+
+def dollars(amount: Decimal) -> str:
+    """Format an amount without exponent or trailing zeros."""
+    text = f"{amount:f}"
+    return f"${text.rstrip('0').rstrip('.') if '.' in text else text}"

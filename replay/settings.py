@@ -5,15 +5,20 @@ from __future__ import annotations
 from contextlib import suppress
 from decimal import Decimal
 from pathlib import Path
+from typing import Any, Self
 
 import msgspec
 
+from quorum.connectors.store.protocol import place_of
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.storage.archive.files import Place
+from quorum.storage.book.files import archive_of
 from quorum.storage.log import LogMode, log_sha256_of
 from quorum.storage.replayed import Replayed
 from quorum.storage.rundir import BOOK, SUMMARY, RunDir
+
+Period = tuple[int | None, int | None]
 
 
 class Sources(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,6 +33,12 @@ class Sources(msgspec.Struct, frozen=True, kw_only=True):
     """Folder with recorded model answers. If `on_unrecorded` is `ask`, missing answers are requested and added."""
     passages: Path | None = None
     """A run whose passages are used. The library is then not opened: a stranger's book may name any file."""
+
+    @classmethod
+    def of(cls, book: Book, path: Path, archive: str | None, span: Period, verdicts: str | None, **rest: Any) -> Self:  # noqa: ANN401
+        """Build from what a user names, for the book in the file `path`. Raises BookError if there is no archive."""
+        place, recorded = archive_of(book, path, archive), place_of(verdicts) if verdicts else None
+        return cls(archive=place, start_ns=span[0], end_ns=span[1], verdicts=recorded, **rest)
 
 
 class Settings(Sources, frozen=True, kw_only=True):

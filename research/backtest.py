@@ -13,7 +13,6 @@ from typing import Literal
 
 import msgspec
 
-from quorum.connectors.store.protocol import place_of
 from quorum.replay.progress import run_with_progress
 from quorum.replay.run import Run as Replay
 from quorum.replay.settings import Settings, Sources
@@ -25,7 +24,7 @@ from quorum.research.sweeping import TABLE, run_sweep
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import Scalar
 from quorum.schemas.errors import BookError
-from quorum.storage.book.files import archive_of, build_book
+from quorum.storage.book.files import build_book
 from quorum.storage.span import parse_span
 
 
@@ -158,14 +157,9 @@ def sources_of(
     if archive is None and not book.archive:
         raise BookError(f"{path}: has no archive; set `archive` in the book, or pass archive=PATH")
     first, last = (None if at is None else str(at) for at in (start, end))
-    start_ns, end_ns = parse_span(first, last, ("start", "end"))
-    return Sources(
-        archive=archive_of(book, path, None if archive is None else fspath(archive)),
-        start_ns=start_ns,
-        end_ns=end_ns,
-        verdicts=None if verdicts is None else place_of(fspath(verdicts)),
-        cassette=None if cassette is None else Path(cassette),
-    )
+    place, recorded = (None if each is None else fspath(each) for each in (archive, verdicts))
+    span = parse_span(first, last, ("start", "end"))
+    return Sources.of(book, path, place, span, recorded, cassette=None if cassette is None else Path(cassette))
 
 
 def _folder(name: str, *inputs: object) -> Path:

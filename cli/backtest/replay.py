@@ -75,22 +75,13 @@ def replay(
     refuse_options(ctx, "a book (there, use --set strategy.rule=… or analysts.models=…)", "without", "added", "rule")
     with gc_paused(is_lasting=True):
         from quorum.cli.backtest.running import run_replay
-        from quorum.connectors.store.protocol import place_of
         from quorum.replay.settings import Settings
-        from quorum.storage.book.files import archive_of, load_book, run_folder
+        from quorum.storage.book.files import load_book, run_folder
 
-        start_ns, end_ns = parse_span(start, end)
-        read = load_book(book, overrides, archive)
-        settings = Settings(
-            archive=archive_of(read, book, archive),
-            out=out or run_folder(read, book, overrides),
-            start_ns=start_ns,
-            end_ns=end_ns,
-            verdicts=place_of(verdicts) if verdicts else None,
-            cassette=cassette,
-            speed=parse_speed(speed),
-            report=report,
-            log=log,
+        span, read = parse_span(start, end), load_book(book, overrides, archive)
+        folder, pace = out or run_folder(read, book, overrides), parse_speed(speed)
+        settings = Settings.of(
+            read, book, archive, span, verdicts, cassette=cassette, out=folder, speed=pace, report=report, log=log
         )
     _check_engine(engine, settings)
     if out and not force:

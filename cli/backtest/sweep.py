@@ -57,11 +57,10 @@ def sweep(
     Example: quorum sweep examples/matrix.yaml
     """
     from quorum.connectors.files.strictyaml import read_yaml
-    from quorum.connectors.store.protocol import place_of
     from quorum.replay.settings import Sources
     from quorum.replay.sweep import settings_of
     from quorum.research.sweeping import PAGE, run_sweep
-    from quorum.storage.book.files import archive_of, build_book, read_settings
+    from quorum.storage.book.files import build_book, read_settings
     from quorum.storage.book.reading import reading
 
     with reading(file):
@@ -76,17 +75,10 @@ def sweep(
     data = read_settings(file, overrides, archive)
     if not vary:
         raise BookError(f"{file}: say what to vary, as in --vary risk.order_pct=1:20:1")
-    start_ns, end_ns = parse_span(start, end)
     varied = dict(map(parse_vary, vary))
     check_not_varied(overrides, varied)
     settings = settings_of(varied)
-    sources = Sources(
-        archive=archive_of(build_book(data, file), file, archive),
-        start_ns=start_ns,
-        end_ns=end_ns,
-        verdicts=place_of(verdicts) if verdicts else None,
-        cassette=cassette,
-    )
+    sources = Sources.of(build_book(data, file), file, archive, parse_span(start, end), verdicts, cassette=cassette)
     folder = out or Path("runs") / f"{file.stem}-sweep"
     outcomes, verdict = run_sweep(data, file, settings, sources, folder, workers or BOOK_WORKERS)
     _print(outcomes, verdict)

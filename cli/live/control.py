@@ -251,7 +251,7 @@ def learn(
     if not is_path(book):
         refuse_options(ctx, "a live book", *of_backtest)
         seq = send(command_of("review", book, operator), wait_s)
-        lessons.print_review(lessons.review_steps(book, seq))
+        lessons.print_review(book, seq)
     elif Path(book).is_dir():
         refuse_options(ctx, "a run", *of_backtest, "operator", "wait_s")
         lessons.print_search(lessons.of_run(Path(book)))

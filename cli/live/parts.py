@@ -33,7 +33,7 @@ def add_feeds(
         from quorum.testkit.venue.show import continued_market
 
         past = [each for each in (process.past, moved_from) if each]
-        given = given | process.opened.enter_context(continued_market(books, ids, past))
+        given |= process.opened.enter_context(continued_market(books, ids, past))
     plan = FeedPlan(given, url)
     if lacking := plan.check(books, process.registry.books):
         tell(f"no feed has prices of {', '.join(lacking)}; name one with --feeds, or send them (docs/paper.md)")

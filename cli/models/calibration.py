@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from enum import StrEnum
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from quorum.choices import one_of
 from quorum.cli.printing import print_json, print_table, say
 from quorum.schemas.errors import ArchiveError
 
@@ -16,17 +16,13 @@ if TYPE_CHECKING:
     from quorum.reports.measures.scorecard import Score
 
 
-class Split(StrEnum):
-    """What a scorecard can be split by, besides the model."""
-
-    INSTRUMENT = "instrument"
-    TIMEFRAME = "timeframe"
-    REGIME = "regime"
+SPLITS = ("instrument", "timeframe", "regime")
+"""What a scorecard can be split by, besides the model."""
 
 
 def calibration(
     runs: Annotated[list[Path], typer.Argument(metavar="RUN", help="Folders of runs, with full logs.")],
-    by: Annotated[list[Split] | None, typer.Option(help="Split each model's row by this. Repeat to combine.")] = None,
+    by: Annotated[list[str] | None, typer.Option(help="Split by instrument, timeframe or regime. Repeatable.")] = None,
     as_json: Annotated[
         bool, typer.Option("--json", help="Print JSON: calibration by model, or the rows of --by.")
     ] = False,
@@ -52,7 +48,7 @@ def calibration(
                 f"{run.root}: {NOT_AUDITABLE[run.log_mode()].split(',')[0]}, so there are no outcomes; replay it"
             )
     outcomes = Outcomes(outcome for run in read for outcome in run.events("portfolio", OutcomeMeasured))
-    found, card = outcomes.calibrations(), outcomes.scorecard([split.value for split in by or ()])
+    found, card = outcomes.calibrations(), outcomes.scorecard([one_of(SPLITS, split, "split") for split in by or ()])
     if as_json:
         print_json(card if by else found)
     elif found:

@@ -8,9 +8,9 @@ from typing import Annotated
 
 import typer
 
-from quorum.cli.asking import exit_if_unanswered, print_estimate
+from quorum.cli.asking import print_estimate
 from quorum.cli.options import Archive, End, Overrides, Start
-from quorum.cli.printing import say, tell
+from quorum.cli.printing import fail, say, tell
 from quorum.collector import gc_paused
 from quorum.schemas.errors import BookError
 from quorum.storage.span import parse_span
@@ -37,7 +37,7 @@ def record(
     Example: quorum models record examples/btc.yaml --from 2024-01-02 --cassette cassettes/btc --estimate
     """
     from quorum.replay.cassette.batches import submitted
-    from quorum.replay.cassette.find import Span, asked_outside, record_span
+    from quorum.replay.cassette.find import Span, asked_outside, record_span, unanswered, unusable
     from quorum.replay.cassette.find import estimate as estimated
     from quorum.replay.cassette.recorded import RecordedVerdicts
     from quorum.replay.progress import asking_progress, replay_progress
@@ -67,4 +67,5 @@ def record(
         f"{len(asked.requests) - asked.unusable:,} questions answered{f' and {failures:,} failed' if failures else ''}"
         f" by {calls:,} calls for ${cost:.6f}; {cassette} contains {len(asked.recorded):,} answers"
     )
-    exit_if_unanswered(asked)
+    if reasons := unanswered(asked) + unusable(asked):
+        fail(*reasons)

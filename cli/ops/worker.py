@@ -17,6 +17,7 @@ from quorum.cli.venue.options import CannotWithdraw, Confirm, Shadow, Url, Venue
 from quorum.schemas.errors import QuorumError
 
 if TYPE_CHECKING:
+    from quorum.schemas.book.book import Book
     from quorum.streams.hosting.service import Service
 
 _OF_AN_ACCOUNT = ("venue", "confirm", "url", "cannot_withdraw", "shadow")
@@ -83,7 +84,6 @@ def worker(
       quorum ops worker sentiment --comprehend --per-day-usd 1
       quorum ops worker feed binance --feeds feeds.yaml
     """
-    from quorum.cli.live.parts import add_feeds
     from quorum.storage.book.files import inspect_book, load_book
     from quorum.streams.hosting.service import Service, feed_service
 
@@ -93,10 +93,7 @@ def worker(
         account = AccountOptions(venue, url, confirm, cannot_withdraw, shadow)
         execute(inspect_book(Path(subject), overrides), account, name, port, host)
     elif role == "feed" and _is_book(subject):
-        service, book = Service(name, role, port, host), load_book(Path(subject), overrides)
-        service.connect()
-        add_feeds(service, [book], feeds)
-        service.run()
+        _feed_book(Service(name, role, port, host), load_book(Path(subject), overrides), feeds)
     elif feeds:
         feed_service(subject, feeds, name, port, host).run()
     elif role == "alerts":
@@ -110,6 +107,14 @@ def worker(
         elif role == "archiver":
             service.add_archiver(lake, every_s, tuple(topics or ()))
         _run(service, role, start, processes if role == "desk" else 1)
+
+
+def _feed_book(service: Service, book: Book, feeds: Path | None) -> None:
+    from quorum.cli.live.parts import add_feeds
+
+    service.connect()
+    add_feeds(service, [book], feeds)
+    service.run()
 
 
 def _is_book(subject: str) -> bool:

@@ -14,6 +14,7 @@ from decimal import Decimal
 from itertools import product
 from typing import Literal, NamedTuple, Protocol
 
+from quorum.output import dollars
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR
 from quorum.schemas.book.voters import BudgetSettings
 from quorum.schemas.errors import QuorumError
@@ -68,12 +69,12 @@ class CapAlert(NamedTuple):
     @property
     def text(self) -> str:
         """The alert in one sentence."""
-        what = f"the budget of {_cap_name(self.model, self.span)} ({_usd(self.cap_usd)})"
+        what = f"the budget of {_cap_name(self.model, self.span)} ({dollars(self.cap_usd)})"
         if self.span == "call":
             return f"{what} stopped a call"
         if self.reached:
-            return f"{what} is used up: {_usd(self.spent_usd)} spent, and further calls are refused"
-        return f"{what} is more than 80 % used: {_usd(self.spent_usd)} spent"
+            return f"{what} is used up: {dollars(self.spent_usd)} spent, and further calls are refused"
+        return f"{what} is more than 80 % used: {dollars(self.spent_usd)} spent"
 
 
 class CapSpent(NamedTuple):
@@ -105,11 +106,11 @@ class _Account:
             return ""
         name = _cap_name(self.model, self.span)
         if self.span == "call":
-            return f"the call may cost {_usd(worst)}, and the budget of {name} is {_usd(self.cap)}"
-        open_calls = f" and {_usd(self.reserved)} under way" if self.reserved else ""
+            return f"the call may cost {dollars(worst)}, and the budget of {name} is {dollars(self.cap)}"
+        open_calls = f" and {dollars(self.reserved)} under way" if self.reserved else ""
         return (
-            f"the call may cost {_usd(worst)}, and of the budget of {name}, {_usd(self.cap)}, {_usd(self.spent)} are"
-            f" spent{open_calls}"
+            f"the call may cost {dollars(worst)}, and of the budget of {name}, {dollars(self.cap)},"
+            f" {dollars(self.spent)} are spent{open_calls}"
         )
 
     def alerts(self, at: int, *, refused: bool = False) -> Iterator[CapAlert]:
@@ -251,9 +252,3 @@ def _check(amount: Decimal) -> None:
 def _cap_name(model: str, span: Span) -> str:
     scope = f"model {model!r}" if model else "all models"
     return f"{scope} per {span}"
-
-
-def _usd(amount: Decimal) -> str:
-    """Format an amount without exponent or trailing zeros."""
-    text = f"{amount:f}"
-    return f"${text.rstrip('0').rstrip('.') if '.' in text else text}"

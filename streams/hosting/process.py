@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Self
 
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import HistoryGiven
-from quorum.schemas.topics import TOPIC_OF
 from quorum.streams import shutdown
 from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import Registry
@@ -42,7 +41,6 @@ class Process:
         self.health, self.registry, self.opened = Health(name), Registry(event_log), ExitStack()
         self.parts: dict[str, Callable[[], Part]] = {}
         """Factories of the parts to run besides the roles, by name."""
-        self.fed_topics: list[str] = []
         self.past: EventLog | None = event_log
         """The log, or None if it did not exist at the start."""
 
@@ -96,15 +94,13 @@ class Process:
         self.parts["warm-up"] = lambda: WarmUp(self.event_log, read)
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
-        """Add the feeds of the books, which also warm them up. Raises QuorumError if one cannot be opened."""
-        from quorum.connectors.feeds.settings import open_feed
+        """Add the feeds of the books, which also warm them up."""
         from quorum.streams.processing.book_feeds import PART, BookFeeds
 
         names = {book.name for book in books}
         self.parts[PART] = lambda: BookFeeds(
             self.event_log, self.registry, names, plan, self.health, getuser(), moved_from
         )
-        self.fed_topics = [TOPIC_OF[kind] for each in plan.feeds(books).items() for kind, _ in open_feed(*each).streams]
 
 
 def keys_of(books: Sequence[Book]) -> list[str]:

@@ -147,8 +147,11 @@ class Service(Process):
         self.parts["sentinel"] = lambda: sentinel
 
     def add_feeds(self, books: Sequence[Book], plan: FeedPlan, moved_from: EventLog | None = None) -> None:
+        from quorum.connectors.feeds.settings import open_feed
+
         super().add_feeds(books, plan, moved_from)
-        self.acts_as += ["operator", *feed_roles(self.fed_topics)]
+        topics = [TOPIC_OF[kind] for each in plan.feeds(books).items() for kind, _ in open_feed(*each).streams]
+        self.acts_as += ["operator", *feed_roles(topics)]
         self.parts["registry"] = lambda: self.registry
 
     def add_archiver(self, lake: str, every_s: float, topics: tuple[str, ...] = ()) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from decimal import Decimal
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import yaml
@@ -121,3 +122,31 @@ def test_a_mistake_is_refused_before_any_connection(command: str, named: str, mo
     monkeypatch.chdir(ROOT)
     monkeypatch.setenv("QUORUM_KAFKA_BOOTSTRAP", "127.0.0.1:1")  # a connection would end with exit code 3
     assert named in refusal(*command.split())
+
+
+@pytest.mark.parametrize(
+    ("typed", "kind", "fields"),
+    [
+        ("control pause btc", "BookPaused", {}),
+        ("control resume btc", "BookResumed", {}),
+        ("control kill btc --yes", "KillSwitchPulled", {}),
+        ("control limits btc order_pct=5", "RulesChanged", {"changes": {"order_pct": 5}}),
+        ("control write-off btc A@x --price 2", "WriteOffRequested", {"instrument": "A@x", "price": 2}),
+        (
+            "control trade btc A@x short --max-quantity 1 --limit 3 --stop 4 --target 2",
+            "TradeRequested",
+            {"target": "short", "max_quantity": 1, "limit_price": 3, "stop_price": 4, "target_price": 2},
+        ),
+        ("models promote btc m", "PromotionRequested", {"model": "m"}),
+        ("models demote btc m", "DemotionRequested", {"model": "m"}),
+        ("books retire btc", "BookRetirementRequested", {}),
+    ],
+)
+def test_a_command_becomes_its_event(
+    typed: str, kind: str, fields: dict[str, object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorum.streams.ops.commands.command", sent := Mock(return_value=Outcome(refused="no")))
+    monkeypatch.setattr("quorum.cli.live.books.running_desk", lambda _: None)
+    refusal(*typed.split(), "--reason", "why", "--operator", "ann")
+    given, expected = sent.call_args.args[1], {"key": "btc", "operator": "ann", "reason": "why", **fields}
+    assert (type(given).__name__, {name: getattr(given, name) for name in expected}) == (kind, expected)

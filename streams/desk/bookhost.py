@@ -205,7 +205,7 @@ class BookHost:
             f" {this_software()} decides otherwise in between. Start that version once and stop it with Ctrl-C, which"
             " saves its state, then start this one"
         )
-        return StoppedError("software", published.id, published.seq, reason)
+        return StoppedError("software", published.id, published.seq + 1, reason)  # an earlier one counts as overcome
 
     @property
     def bars_needed(self) -> int:

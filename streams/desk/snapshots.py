@@ -26,6 +26,8 @@ FLUSH_TIMEOUT_S = 5.0
 MAX_OFFSET_DIGITS = 18
 LOOK_BACK_OFFSETS = 256
 """Offsets searched for a state's last entry. A book has a clock entry every second, so it is rarely further back."""
+UPGRADE = "/upgrade"
+"""Ends the key of the state at which the software last changed, so that compaction keeps it beside the newest."""
 log = getLogger("quorum.snapshots")
 _DECODING = threading.Lock()
 """For the states of agents that were imported after `prepare_decoding` had run."""
@@ -44,17 +46,23 @@ def restore(
     books: Mapping[str, Restorable],
     before: int | None = None,
     topic: str = SNAPSHOTS,
+    *,
+    since_upgrade: bool = False,
 ) -> dict[str, int]:
     """Restore each of `books`, by key, from its newest intact state, and return the journal offsets to resume from.
 
     The offset is 0 for a book without a state. With `before`, states that resume at a later offset are skipped. So are
     a desk's states that do not belong to the journal. The topic is read once for all books.
+
+    With `since_upgrade`, the state of the last upgrade counts even if it is later than `before`. Other software has
+    decided until then, so those entries cannot be repeated.
     """
     starts = dict.fromkeys(books, 0)
     pending = {key.encode(): key for key in books}
     for message in backwards(kafka, topic, partition) if pending else ():
-        key, at = pending.get(message.key() or b""), _offset_of(message)
-        if key is None or (before is not None and not 0 <= at <= before):
+        name, at = (message.key() or b"").removesuffix(UPGRADE.encode()), _offset_of(message)
+        key, is_in_reach = pending.get(name), before is None or 0 <= at <= before
+        if key is None or not (is_in_reach or (since_upgrade and name != message.key())):
             continue
         saved = read_own(message, StateSaved)
         if saved and topic == SNAPSHOTS and not is_in_journal(kafka, key, saved.seq, saved.observed_at, at):

@@ -14,6 +14,8 @@ from datetime import UTC, datetime
 from logging import getLogger
 from typing import cast
 
+from msgspec.structs import replace
+
 from quorum.connectors.files.trust import is_trusted
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
@@ -25,7 +27,7 @@ from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.desk.bookhost import BookHost
-from quorum.streams.desk.snapshots import Snapshots, restore
+from quorum.streams.desk.snapshots import UPGRADE, Snapshots, restore
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import newest_position, newest_progress, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord, entries_of
@@ -70,6 +72,7 @@ class DeskPartition:
         """Books that the current round of snapshots has not reached."""
         self._progress: dict[str, JournalProcessed] = {}
         """Each book's newest progress, until the events that it covers have been delivered."""
+        self._logged_failures: set[str] = set()
         self._meter = DeskMeter(partition)
 
     def process(self, records: Iterable[JournalRecord]) -> None:
@@ -160,12 +163,12 @@ class DeskPartition:
                 host = self.hosts[name] = BookHost(name, self._books.get(name))
             if not host.seq and host.failure is None and name not in silent and name not in self._books:
                 self._publisher.send(host.software_event(entries[0].observed_at))
-            before = host.seq
             emitted = host.feed(entries)
             for event in emitted if name not in silent else ():
                 self._publisher.send(event)
             self._meter.processed(name, host.seq, host.now, emitted)
-            if host.failure is not None and before < entries[-1].seq:
+            if host.failure is not None and host.failure.id not in self._logged_failures:
+                self._logged_failures.add(host.failure.id)
                 log.critical("book stopped", extra={"book": name, "seq": host.seq, "error": host.failure.error})
 
     def _catch_up(self, offset: int) -> None:
@@ -214,7 +217,7 @@ class DeskPartition:
         If a book's events differ from those sent before, return its name without having sent them again.
         """
         self.hosts = {name: BookHost(name, self._books.get(name)) for name in names}
-        starts = restore(self._kafka, self._partition, self.hosts, offset)
+        starts = restore(self._kafka, self._partition, self.hosts, offset, since_upgrade=True)
         self._recall_software({name for name in published if not self.hosts[name].seq})
         for name, error in stopped.items():
             self._publisher.send(self.hosts[name].stop(error, self.hosts[name].now or time.time_ns()))
@@ -265,7 +268,7 @@ class DeskPartition:
         )
         for event in host.switch_software():
             self._publisher.send(event)
-        self._snapshots.save(host.saved(), offset)
+        self._snapshots.save(replace(host.saved(), key=host.name + UPGRADE), offset)
 
     def _forget_retired(self) -> None:
         for name in [name for name, host in self.hosts.items() if host.running.is_retired]:

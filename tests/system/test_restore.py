@@ -16,14 +16,17 @@ import pytest
 
 from quorum.agents.common.snapshot import unpack
 from quorum.replay.exchange.state import ExchangeState
+from quorum.replay.software import Software
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.market import TradeTicked
+from quorum.schemas.events.operations import ProcessingFailed
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS
+from quorum.schemas.topics import ACCOUNTS, JOURNAL, ORDERS, PAPER_FILLS, PROGRESS, SNAPSHOTS
+from quorum.streams.desk import bookhost, worker
 from quorum.streams.desk.app import DeskAgent
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
@@ -226,6 +229,30 @@ def test_a_desk_skips_a_snapshot_from_before_the_restore_although_the_journal_ha
         with stage.running(Sequencer(KAFKA, N, Registry(KafkaLog(KAFKA), [BOOK]))):
             stage.kernel.sleep(8)
         assert restore(KAFKA, N, {BOOK.name: BookHost(BOOK.name)})[BOOK.name] == 0
+
+    Stage().play(scene)
+
+
+def test_a_book_that_was_upgraded_goes_on_after_a_restore(monkeypatch: pytest.MonkeyPatch) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(20)
+        earlier, upgraded_at = events(ORDERS), events(PROGRESS)[-1].seq
+        for module in (bookhost, worker):
+            monkeypatch.setattr(module, "this_software", lambda: Software("9.9.9", "ab" * 32))
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(6)
+            journal = stage.end(JOURNAL)
+            stage.trade(6)
+        stage.cut(JOURNAL, journal)
+        snapshots = stage.broker.topics[SNAPSHOTS][N].messages
+        newest = {each.key(): each for each in snapshots if each is not None}.values()
+        snapshots[:] = [each if each in newest else None for each in snapshots]  # as Kafka compacts them
+        with stage.deciding(), stage.running(executor := PaperExecutor(KAFKA, N)):
+            stage.trade(12)
+        assert not [*read_events(KAFKA, "alerts", 0, ProcessingFailed)]
+        assert [each for each in events(ORDERS) if each.seq <= upgraded_at] == earlier != []
+        check_agreement(executor)
 
     Stage().play(scene)
 

@@ -11,7 +11,7 @@ UNKNOWN_KEY = "unknown_key"
 REASONS: tuple[tuple[str, re.Pattern[str]], ...] = (
     (DUPLICATE, re.compile(r": is a duplicate of an event taken before$")),
     (CONFLICT, re.compile(r": is that of another event taken before$")),
-    ("stale", re.compile(r": is stale: written [\d,]+ s after it was observed$")),
+    ("stale", re.compile(r": is stale: (written [\d,]+ s after it was observed|[\d,]+ s before the newest tick)$")),
     (UNKNOWN_KEY, re.compile(r": (there is no book .*|.* has been retired)$")),
     ("wrong_topic", re.compile(r"(: belongs on topic|, so it reads only) [a-z-]+$")),
     ("unreadable", re.compile(r"^record\b")),

@@ -36,6 +36,8 @@ REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
 STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
+OVERTAKEN_NS = 30 * NS_PER_S
+"""Maximum time in ns by which a trade or a quote may precede the newest one. It would pass for the present price."""
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""
 MARKET = frozenset({"ticks", "bars", "funding", "actions"})
@@ -97,9 +99,11 @@ def identity_of(topic: str, book: str, event_id: str) -> str:
 class Intake:
     """Assigns records to books. It remembers accepted ids, so that duplicates count only once."""
 
-    def __init__(self, books: Sequence[Book], stale_ns: int = STALE_NS) -> None:
-        """Accept records for these books. `stale_ns` is the maximum age of an event when its record is written."""
-        self._stale_ns = stale_ns
+    def __init__(self, books: Sequence[Book], *, is_live: bool = True) -> None:
+        """Accept records for these books. Unless they are live, no event is refused for its age."""
+        self._is_live = is_live
+        self._ticked_at: dict[type[Event], dict[str, int]] = {TradeTicked: {}, QuoteTicked: {}} if is_live else {}
+        """When the newest accepted tick occurred, by type and instrument."""
         self.deployment = ""
         """Cluster and namespace of these topics. Signed commands for others are refused; empty accepts all commands."""
         self._accepted: dict[str, int] = {}
@@ -180,6 +184,8 @@ class Intake:
             if name in self._accepted or name in self._recalled:
                 raise self._duplicate(name, record, event)
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
+            if books and type(event) in self._ticked_at:
+                self._keep_in_order(event, now)
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
         self._note(name, hash(record.value))
@@ -208,9 +214,17 @@ class Intake:
         if signed and self.deployment not in ("", signed.deployment):
             raise _refused(event, "deployment", "is another cluster or namespace than this one")
         age_ns = record.timestamp_ms * NS_PER_MS - event.observed_at
-        if age_ns > self._stale_ns and topic not in TIMELESS:
+        if age_ns > STALE_NS and self._is_live and topic not in TIMELESS:
             raise _refused(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
         return event
+
+    def _keep_in_order(self, tick: Event, now: int) -> None:
+        """Note a tick's time. Raises RefusedError if a much newer one has overtaken it."""
+        times = self._ticked_at[type(tick)]
+        if tick.occurred_at >= (newest := times.get(tick.key, 0)):
+            times[tick.key] = tick.occurred_at
+        elif (late_ns := min(newest, now) - tick.occurred_at) > OVERTAKEN_NS:  # the clock may have been set back
+            raise _refused(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
 
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:
         """Return the refusal of an event whose id was accepted before, for the same event or another one."""

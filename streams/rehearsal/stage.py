@@ -109,7 +109,7 @@ class RehearsalSequencer(Part):
         """`on_progress` receives the archive's time, in ns, and the number of entries so far."""
         self._kafka, self._partition = kafka, partition_of(book.name)
         self._journal = Journal(kafka, self._partition)
-        self._intake = Intake([replace(book, accounts={})], stale_ns=LATEST_NS)  # always on paper
+        self._intake = Intake([replace(book, accounts={})], is_live=False)  # always on paper
         self._refused: list[RecordRefused] = []
         self._name, self._on_progress = book.name, on_progress
         self._places = places_of(topic.name for topic in INPUTS)

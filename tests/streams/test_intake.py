@@ -295,3 +295,18 @@ def test_only_a_future_on_paper_is_priced_or_filled_below_zero() -> None:
         assert accept(Intake([future]), received) == ["oil"]
         for other in (book("oil", "CL@x"), with_account(future)):
             assert "only a future on paper" in accept(Intake([other]), received)
+
+
+def test_a_tick_that_a_much_newer_one_has_overtaken_is_refused() -> None:
+    live, rehearsal = Intake([ALPHA, BETA]), Intake([ALPHA], is_live=False)
+    new, late, old = (record(trade(age, at=NOW - age * NS_PER_S)) for age in (0, 30, 31))
+    assert [accept(rehearsal, each) for each in (new, late, old)] == [["alpha"]] * 3
+    assert [accept(live, each) for each in (new, late)] == [["alpha"]] * 2
+    assert reason_class(str(accept(live, old))) == "stale"
+    assert accept(live, record(trade(key="ETH/USD@x", at=NOW - 60 * NS_PER_S))) == ["beta"]
+
+
+def test_a_clock_that_was_ahead_does_not_hold_up_later_ticks() -> None:
+    intake, ahead = Intake([ALPHA]), NOW + 3_600 * NS_PER_S
+    assert not isinstance(intake.accept(record(trade(1, at=ahead), written=ahead), ahead), RecordRefused)
+    assert accept(intake, record(trade(2))) == ["alpha"]

@@ -110,7 +110,7 @@ def run() -> None:
         _dispatch()
     except SystemExit as ending:
         if CRASHES and not ending.code:
-            _exit_with_error(f"{', '.join(sorted(CRASHES))} crashed; please report the traceback in the log", CRASHED)
+            _exit_with_error(f"{', '.join(sorted(CRASHES))} crashed or was killed earlier; see the log", CRASHED)
         raise
     except QuorumError as error:
         _exit_with_error("; ".join([str(error), *getattr(error, "__notes__", ())]), error.exit_code)

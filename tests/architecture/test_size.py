@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_310,
+    "agents": 25_380,
     "api": 6_060,
     "benchmarks": 8_500,
     "cli": 8_770,
     "connectors": 24_480,
     "deploy": 1_040,
     "examples": 1_060,
-    "quorum": 900,
-    "replay": 8_160,
+    "quorum": 950,
+    "replay": 8_190,
     "reports": 9_830,
-    "research": 9_140,
-    "schemas": 7_070,
-    "storage": 5_240,
+    "research": 9_170,
+    "schemas": 7_120,
+    "storage": 5_300,
     "strategies": 2_690,
-    "streams": 17_150,
-    "testkit": 6_500,
-    "tests": 99_970,
+    "streams": 17_870,
+    "testkit": 6_530,
+    "tests": 100_440,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -36,7 +36,7 @@ REMEMBERED_IDS = 100_000
 """Minimum number of recent events that are remembered to detect duplicates."""
 STALE_NS = 900 * NS_PER_S
 """Maximum time in ns between an event's observation and its record. Older events say nothing about the present."""
-OVERTAKEN_NS = 30 * NS_PER_S
+OVERTAKEN_NS = 60 * NS_PER_S
 """Maximum time in ns by which a trade or a quote may precede the newest one. It would pass for the present price."""
 TIMELESS = frozenset(FILL_TOPICS)
 """Topics whose events are never refused for their time: a trade counts, however late or misdated its report is."""

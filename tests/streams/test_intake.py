@@ -299,11 +299,11 @@ def test_only_a_future_on_paper_is_priced_or_filled_below_zero() -> None:
 
 def test_a_tick_that_a_much_newer_one_has_overtaken_is_refused() -> None:
     live, rehearsal = Intake([ALPHA, BETA]), Intake([ALPHA], is_live=False)
-    new, late, old = (record(trade(age, at=NOW - age * NS_PER_S)) for age in (0, 30, 31))
+    new, late, old = (record(trade(age, at=NOW - age * NS_PER_S)) for age in (0, 60, 61))
     assert [accept(rehearsal, each) for each in (new, late, old)] == [["alpha"]] * 3
     assert [accept(live, each) for each in (new, late)] == [["alpha"]] * 2
     assert reason_class(str(accept(live, old))) == "stale"
-    assert accept(live, record(trade(key="ETH/USD@x", at=NOW - 60 * NS_PER_S))) == ["beta"]
+    assert accept(live, record(trade(key="ETH/USD@x", at=NOW - 90 * NS_PER_S))) == ["beta"]
 
 
 def test_a_clock_that_was_ahead_does_not_hold_up_later_ticks() -> None:

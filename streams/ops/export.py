@@ -40,7 +40,7 @@ def export(
 
     The settings are the newest in the log; `book` provides those of a rehearsal, whose log has none. Without
     `market_data`, the journal has no market events, as after a local replay, where the archive contains them. Raises
-    LogError if the desk has processed nothing yet, DivergedError if the journal has a gap.
+    LogError if the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
     """
     last = _processed(event_log, name)
     log = FileLog(out)
@@ -53,6 +53,8 @@ def export(
         seq = entry.seq
         if market_data or type(entry) not in MARKET_EVENTS:
             log.journal(entry)
+    if last and not seq:
+        raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
     for topic in DERIVED_TOPICS:
         seen: set[tuple[int, str]] = set()
         events = (each for each in event_log.events(topic, name) if each.seq <= last)

@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from decimal import Decimal
 from functools import partial
 from itertools import count
+from pathlib import Path
 from typing import Any, cast
 
 import msgspec
@@ -20,6 +21,7 @@ from quorum.replay.software import Software
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
+from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.control import BookResumed, KillSwitchPulled
 from quorum.schemas.events.execution import OrderAnswer, OrderFilled, OrderRequested, ends_order
 from quorum.schemas.events.market import TradeTicked
@@ -37,6 +39,7 @@ from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
+from quorum.streams.ops.export import export
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.supervision import Part, Turns, until_stopped
 from tests.system import threads
@@ -268,5 +271,16 @@ def test_lost_orders_are_executed_but_not_written_again() -> None:
             stage.kernel.sleep(15)
         assert {each.order for each in events(PAPER_FILLS) if isinstance(each, OrderAnswer)} == lost
         assert events(ORDERS) == []
+
+    Stage().play(scene)
+
+
+def test_a_book_whose_journal_is_lost_cannot_be_exported(tmp_path: Path) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.trade(3)
+        stage.cut(JOURNAL, 0)
+        with pytest.raises(DivergedError, match="lost"):
+            export(KafkaLog(KAFKA), BOOK.name, tmp_path / "run")
 
     Stage().play(scene)

@@ -265,7 +265,7 @@ def test_a_run_without_a_full_log_reports_why_trading_stopped(log: LogMode, tmp_
 def test_an_hourly_book_runs_if_minute_bars_begin_before_hourly_bars(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Archive.frames, "__defaults__", (100, 0))
+    monkeypatch.setattr(Archive.frames, "__defaults__", (100,))
     write(tmp_path / "a", "bars", table("bars", [bar(minute=minute) for minute in range(300)]), "minutes")
     hours = [bar(minute=60 * n, interval_ns=HOUR, observed_at=DAY + (n + 1) * HOUR) for n in range(5, 15)]
     write(tmp_path / "a", "bars", table("bars", hours), "hours")

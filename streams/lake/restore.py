@@ -14,7 +14,7 @@ from functools import partial
 from itertools import takewhile, zip_longest
 from typing import NamedTuple
 
-from confluent_kafka import Message
+from confluent_kafka import KafkaException, Message
 from msgspec.structs import replace
 
 from quorum.connectors.lake.chains import Partition
@@ -116,8 +116,14 @@ def _abort_transactions(kafka: Kafka) -> None:
     missing = {topic.name for topic in cluster.missing(cluster.partitions()[0])}
     if JOURNAL in missing and len(missing) < len(PARTITIONS_OF):  # a new namespace has had no sequencer
         ids = [transactional_id(n, number) for n in range(PARTITIONS_OF[JOURNAL]) for number in range(PRODUCERS)]
-        with threads(len(ids)) as pool:
-            list(pool.map(partial(open_transactions, kafka), ids))
+        try:
+            with threads(len(ids)) as pool:
+                list(pool.map(partial(open_transactions, kafka), ids))
+        except KafkaException as error:
+            raise KafkaError(
+                f"Kafka has not ended the sequencers' transactions ({error.args[0].str()}), so nothing was restored;"
+                " stop all workers, and try again once `kafka-transactions.sh list` shows none that is unfinished"
+            ) from None
 
 
 @contextmanager

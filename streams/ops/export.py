@@ -43,9 +43,12 @@ def export(
     LogError if the desk has processed nothing yet, DivergedError if the journal is lost or has a gap.
     """
     last = _processed(event_log, name)
+    entries = chain.from_iterable(event_log.journal(name))
+    if (first := next(entries, None)) is None:
+        raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
     log = FileLog(out)
     seq = derived = duplicates = 0
-    for entry in takewhile(lambda each: each.seq <= last, chain.from_iterable(event_log.journal(name))):
+    for entry in takewhile(lambda each: each.seq <= last, chain([first], entries)):
         if entry.seq != seq + 1:
             raise DivergedError(
                 f"{event_log.where}: journal entries of {name} are missing between {seq} and {entry.seq}"
@@ -53,8 +56,6 @@ def export(
         seq = entry.seq
         if market_data or type(entry) not in MARKET_EVENTS:
             log.journal(entry)
-    if last and not seq:
-        raise DivergedError(f"{event_log.where}: the journal of {name} is lost; see docs/runbook/lost-topic.md")
     for topic in DERIVED_TOPICS:
         seen: set[tuple[int, str]] = set()
         events = (each for each in event_log.events(topic, name) if each.seq <= last)

@@ -7,6 +7,7 @@ from decimal import Decimal
 from functools import cache, partial
 from getpass import getuser
 from logging import getLogger
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -19,6 +20,7 @@ from quorum.schemas.topics import Role as User
 from quorum.streams.eventlog import EventLog
 from quorum.streams.hosting.process import Process, keys_of
 from quorum.streams.kafka import admin
+from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.denials import await_rights
 from quorum.streams.kafka.permissions import feed_roles
 from quorum.streams.kafka.settings import kafka_from
@@ -116,16 +118,16 @@ class Service(Process):
         self.add_alerts(routes)
         deliver = self.parts["alerts"]
 
-        @cache
-        def await_kafka() -> None:
-            while not stopping.is_set():
-                try:
-                    admin.create_topics(self.kafka)
-                    await_rights(self.kafka, self.acts_as, self.health, stopping)
-                    return
-                except KafkaError as error:
-                    getLogger("quorum.alerts").warning("waiting for Kafka", extra={"error": str(error)})
-                    stopping.wait(PROBE_S)
+        def try_kafka() -> bool:
+            try:
+                admin.create_topics(self.kafka)
+                await_rights(self.kafka, self.acts_as, self.health, stopping)
+            except KafkaError as error:  # no failure of this part: the worker must stay healthy to report it
+                getLogger("quorum.alerts").warning("waiting for Kafka", extra={"error": str(error)})
+                return stopping.wait(PROBE_S)
+            return True
+
+        await_kafka = cache(partial(wait_until, try_kafka, inf))
 
         def deliver_when_ready() -> Part:
             await_kafka()

@@ -134,7 +134,6 @@ def test_no_worker_has_a_loop_or_a_restart_of_its_own() -> None:
         if own.search(path.read_text("utf-8"))
     }
     starters = {"streams/live.py", "streams/executor/executing.py"}  # they start parts under the loop
-    starters.add("streams/hosting/service.py")  # alerts wait for Kafka, because restarts would count as ill health
     assert found - starters == {"streams/supervision.py"}
     assert not any("while not stopping" in (ROOT / path).read_text("utf-8") for path in starters)
 

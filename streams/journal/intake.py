@@ -185,7 +185,7 @@ class Intake:
                 raise self._duplicate(name, record, event)
             books = self.readers(record.topic, event.key) if record.topic in PUBLIC else [self._book_of(event, record)]
             if books and type(event) in self._ticked_at:
-                self._keep_in_order(event, now)
+                self._keep_in_order(event, record.timestamp_ms * NS_PER_MS)
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
         self._note(name, hash(record.value))
@@ -218,12 +218,15 @@ class Intake:
             raise _refused(event, "observed_at", f"is stale: written {age_ns / NS_PER_S:,.0f} s after it was observed")
         return event
 
-    def _keep_in_order(self, tick: Event, now: int) -> None:
-        """Note a tick's time. Raises RefusedError if a much newer one has overtaken it."""
+    def _keep_in_order(self, tick: Event, written_at: int) -> None:
+        """Note a tick's time. Raises RefusedError if a much newer one has overtaken it.
+
+        One that was fresh when it was written passes, because then its sender's clock has been set back.
+        """
         times = self._ticked_at[type(tick)]
         if tick.occurred_at >= (newest := times.get(tick.key, 0)):
             times[tick.key] = tick.occurred_at
-        elif (late_ns := min(newest, now) - tick.occurred_at) > OVERTAKEN_NS:  # the clock may have been set back
+        elif (late_ns := min(newest, written_at) - tick.occurred_at) > OVERTAKEN_NS:
             raise _refused(tick, "occurred_at", f"is stale: {late_ns / NS_PER_S:,.0f} s before the newest tick")
 
     def _duplicate(self, name: str, record: Record, event: Event) -> RefusedError:

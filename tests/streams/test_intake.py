@@ -306,7 +306,9 @@ def test_a_tick_that_a_much_newer_one_has_overtaken_is_refused() -> None:
     assert accept(live, record(trade(key="ETH/USD@x", at=NOW - 90 * NS_PER_S))) == ["beta"]
 
 
-def test_a_clock_that_was_ahead_does_not_hold_up_later_ticks() -> None:
+def test_a_clock_that_is_set_back_holds_up_no_ticks() -> None:
     intake, ahead = Intake([ALPHA]), NOW + 3_600 * NS_PER_S
     assert not isinstance(intake.accept(record(trade(1, at=ahead), written=ahead), ahead), RecordRefused)
     assert accept(intake, record(trade(2))) == ["alpha"]
+    behind = NOW - 3_600 * NS_PER_S
+    assert accept(intake, record(trade(3, at=behind), written=behind)) == ["alpha"]

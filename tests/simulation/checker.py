@@ -398,6 +398,11 @@ class Checker:
         name, instrument = event.key, next(each for each in self.book.instruments if each.id == event.key)
         if name in self._delisted:
             return
+        if name not in self.accounts.price:  # so nothing is held or ordered
+            assert not self.accounts.quantity[name]
+            assert not self._orders_on(name)
+            self._delisted |= set() if event.action in ("split", "dividend") else {name}
+            return
         action, before, orders = Action(event, instrument), self.accounts.price[name], self._orders_on(name)
         self._realised, self._fills = action.book(self.accounts), self._fills + 1
         self._intents.rescale(name, float(self.accounts.price[name] / before))

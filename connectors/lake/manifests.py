@@ -51,7 +51,7 @@ class Chain:
         if newer:
             self._read_manifest(newer[-1])
         plan_key = f"{(newer or [newest])[-1].removesuffix('json')}plan"
-        if plan_key in keys:
+        if newer or plan_key in keys:
             self._close((newer or [newest])[-1], plan_key)
         return self._next
 
@@ -106,8 +106,16 @@ class Chain:
         return manifest
 
     def _close(self, key: str, plan_key: str) -> None:
-        """Finish a commit whose manifest has been written."""
-        self._store.put(f"{self._folder}head", encode(Head(key, self.previous)))
+        """Finish a commit whose manifest has been written.
+
+        If this archiver was replaced meanwhile, its write has set the head back, so it moves it on to the end.
+        """
+        digest, end = self.previous, self._next or 0
+        while True:
+            self._store.put(f"{self._folder}head", encode(Head(key, digest)))
+            if (data := self._store.get(key := self._key(end, "json"))) is None:
+                break
+            digest, end = digest_of(data), max(end + 1, read_link(self._store, key, data, Manifest).next)
         self._store.delete(plan_key)
 
     def _read_manifest(self, key: str, sha256: str = "") -> None:

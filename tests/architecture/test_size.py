@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_690,
     "streams": 17_870,
     "testkit": 6_530,
-    "tests": 100_440,
+    "tests": 100_490,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -170,3 +170,28 @@ def test_a_missing_or_altered_newest_manifest_is_detected(tmp_path: Path) -> Non
     store.delete(newest)
     with pytest.raises(StoreError, match="is missing, although the head names it"):
         Chain(store, "ticks", 0).next()
+
+
+def test_a_slow_archiver_that_was_replaced_leaves_the_head_at_the_end(tmp_path: Path) -> None:
+    first, *later = segments("ticks", 3)
+
+    class Slow(FolderStore):
+        def put(self, key: str, data: bytes) -> None:
+            while key.endswith("head") and later:
+                fill(FolderStore(tmp_path), "ticks", 0, [later.pop(0)])
+            super().put(key, data)
+
+    fill(Slow(tmp_path), "ticks", 0, [first])
+    report = verify(FolderStore(tmp_path))
+    assert (report.faults, len(report.chains[0].links)) == ([], 3)
+
+
+def test_the_next_archiver_repairs_a_head_that_was_set_back(tmp_path: Path) -> None:
+    store, (first, *later) = FolderStore(tmp_path), segments("ticks", 3)
+    fill(store, "ticks", 0, [first])
+    old = (head := next(tmp_path.rglob("head"))).read_bytes()
+    fill(store, "ticks", 0, later)
+    head.write_bytes(old)
+    assert verify(store).faults
+    assert Chain(store, "ticks", 0).next() == 30
+    assert not verify(store).faults

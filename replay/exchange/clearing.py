@@ -112,9 +112,10 @@ class Clearing:
         own.share_out(protects or fill.order, change, fill.price)
         change_position(own, change, notional)
         self.pay(self.rates.currency(k), add(notional, fill.fee))
+        own.known_at = fill.observed_at
         if self.book.instruments[k].kind != "spot":
             own.fills = (*own.fills[1 - REMEMBERED_FILLS :], (fill.occurred_at, change))
-            own.last_fill, own.known_at = fill.id, fill.observed_at
+            own.last_fill = fill.id
             if fill.liquidity == "taker" and (change > ZERO) == (own.quantity > ZERO):
                 own.entered_at = fill.occurred_at
 

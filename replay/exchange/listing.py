@@ -301,7 +301,7 @@ class Listing:
             return
         at = max(moment.starts_at, order.active_at) if hit.phase == "open" else moment.occurred_at
         sent_at = at if hit.phase == "close" else moment.starts_at
-        observed_at = max(at, sent_at + self._latency_ns, moment.observed_at)
+        observed_at = max(at, sent_at + self._latency_ns, moment.observed_at, self.held.known_at)
         if request.protects and (entry := self.held.orders.get(request.protects)) and moment.last_at < entry.ends_at:
             events.append(self.end(entry, at, observed_at, STOPPED))
         if self._is_opposed(request):

@@ -96,11 +96,11 @@ class Held(Position, kw_only=True):
     """By id, in order of arrival."""
     lots: dict[str, Lot] = msgspec.field(default_factory=dict)
     """By id of the entry, oldest first."""
+    known_at: int = 0
+    """When the book learns of the last fill. No later fill is reported before it, even on a late tick."""
     fills: tuple[tuple[int, Decimal], ...] = ()
     """Time and signed quantity of the latest fills. This field and the next ones are kept for contracts only."""
     last_fill: str = ""
-    known_at: int = 0
-    """When the book learns of the last fill."""
     entered_at: int = 0
     """When an order last took liquidity to add to the position."""
     funded_at: int = 0

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.replay.exchange.listing import CLOSED, NOTHING_TO_CLOSE
-from quorum.schemas.events.execution import AT_LIMIT, OPPOSED, OrderRequested
+from quorum.schemas.events.execution import AT_LIMIT, OPPOSED, OrderFilled, OrderRequested
 from tests.replay.venue import (
     FLAT,
     IN_LONG,
@@ -16,11 +16,13 @@ from tests.replay.venue import (
     Command,
     Scene,
     bar,
+    book_of,
     cancel,
     check_scene,
     guard,
     ns,
     order,
+    play,
     quote,
     scenes,
     trade,
@@ -245,3 +247,10 @@ def test_only_the_successor_of_an_order_meets_the_next_bar(
 )
 def test_levels_and_lots(scene: Scene) -> None:
     check_scene(scene)
+
+
+def test_a_fill_on_a_late_tick_is_not_reported_before_the_one_that_it_follows() -> None:
+    rows = [trade(5, 100), trade(3, 90)._replace(late_s=2)]
+    sent = at(0, order("first", "buy"), order("second", "buy", limit="95"))
+    fills = [each for each in play(book_of((), latency_ms=1_000), rows, sent) if isinstance(each, OrderFilled)]
+    assert [(each.order, each.observed_at) for each in fills] == [("first", ns(6)), ("second", ns(6))]

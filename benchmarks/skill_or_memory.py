@@ -20,7 +20,7 @@ from quorum.research.recall.arms import Design, History, close_of, plan_of, utc
 from quorum.research.recall.measure import Conclusion, conclude, measure
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN
 from quorum.schemas.book.book import AnalystSettings, Book, Instrument
-from quorum.schemas.events.verdicts import PricePart, VerdictRequested
+from quorum.schemas.events.verdicts import PROMPT_VERSION, PricePart, VerdictRequested
 
 BTC = "BTC/USD@test"
 BOOK = Book(name="planted", instruments=(Instrument(id=BTC),), analysts=AnalystSettings(every_min=60))
@@ -69,7 +69,7 @@ def market(seed: int) -> History:
                 instrument=BTC,
                 model="m",
                 prompt=(instruction, price),
-                prompt_version="v2",
+                prompt_version=PROMPT_VERSION,
                 prompt_sha256="",
                 deadline_at=at,
                 trigger="cadence",

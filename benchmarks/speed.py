@@ -42,7 +42,8 @@ INSTRUMENT = "BTC/USD@synthetic"
 """The name in the example book. All bars here are real."""
 FASTS, SLOWS = (",".join(map(str, periods)) for periods in (range(5, 25), range(26, 126, 2)))
 COMMIT = "4113410e"
-REMOVED = "features.regime_bars text.defences text.similar_pct exits.follow_rule breakers.check_fills .outcomes"
+REMOVED = """features.regime_bars text.defences text.similar_pct text.compare_facts exits.follow_rule
+    breakers.check_fills analysts.prompt_version .outcomes"""
 """Settings of that commit's book that no longer exist in that form."""
 BOOK: dict[str, Any] = {
     "name": "ema",

@@ -10,7 +10,7 @@ BUDGETS = {
     "agents": 25_380,
     "api": 6_060,
     "benchmarks": 8_500,
-    "cli": 8_770,
+    "cli": 7_790,
     "connectors": 24_480,
     "deploy": 1_040,
     "examples": 1_060,

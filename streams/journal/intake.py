@@ -189,9 +189,9 @@ class Intake:
         except RefusedError as error:
             return refusal(record, error.event_id or record.topic, str(error), now)
         self._note(name, hash(record.value))
-        if event.observed_at > now + MAX_CLOCK_SKEW_NS:
-            # The operator's signature covers the time of a command.
-            occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, now)
+        if event.observed_at > (limit := now + MAX_CLOCK_SKEW_NS):
+            # Earlier events have kept times up to the limit. The operator's signature covers the time of a command.
+            occurred_at = event.occurred_at if isinstance(event, Command) else min(event.occurred_at, limit)
             event = msgspec.structs.replace(event, occurred_at=occurred_at, observed_at=now)
         return event, books
 

@@ -215,7 +215,8 @@ def test_a_paper_fill_cannot_claim_the_id_of_a_real_one() -> None:
 def test_a_fill_from_a_machine_whose_clock_is_ahead_counts_as_observed_now() -> None:
     at = NOW + 30 * NS_PER_S
     ahead = msgspec.structs.replace(fill(), occurred_at=at, observed_at=at)
-    assert Intake([ALPHA]).accept(record(ahead, "paper-fills"), NOW) == (fill(), ["alpha"])
+    dated = msgspec.structs.replace(fill(), occurred_at=NOW + NS_PER_S)
+    assert Intake([ALPHA]).accept(record(ahead, "paper-fills"), NOW) == (dated, ["alpha"])
 
 
 def test_a_rejected_fill_raises_an_alert_unless_it_is_a_duplicate() -> None:
@@ -264,7 +265,17 @@ def test_clamps_future_timestamps_while_the_clock_is_in_doubt() -> None:
     assert isinstance(intake.accept(record(ahead), NOW), RecordRefused)
     accepted = intake.accept(record(ahead), NOW, latest=ahead.observed_at)
     assert not isinstance(accepted, RecordRefused)
-    assert accepted == (trade(), ["alpha"])
+    assert accepted == (msgspec.structs.replace(trade(), occurred_at=NOW + NS_PER_S), ["alpha"])
+
+
+def test_a_slow_clock_dates_no_event_before_one_that_preceded_it() -> None:
+    intake, times = Intake([ALPHA]), []
+    for tenths in range(20):
+        tick = trade(tenths, at=NOW + tenths * NS_PER_S // 10)
+        accepted = intake.accept(record(tick), NOW, latest=tick.observed_at)
+        assert not isinstance(accepted, RecordRefused)
+        times.append(accepted[0].occurred_at)
+    assert times == sorted(times)
 
 
 def test_refuses_a_second_book_in_an_account_however_it_is_dated() -> None:

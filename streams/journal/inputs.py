@@ -1,16 +1,16 @@
 """Reads the input topics and merges a backlog by time.
 
-Records that are on the inputs when reading begins, or when `extend_backlog` is called, form a backlog. Kafka returns
-partitions in any order, so their records are merged by `observed_at`. The backlog comes out in order as far as each
-partition is in order itself. A partition that runs ahead is paused, which bounds memory. One that cannot be read does
-not hold up the others.
+Records that are on the inputs when reading begins, when one arrives late, or when `extend_backlog` is called, form a
+backlog. Kafka returns partitions in any order, so their records are merged by `observed_at`. The backlog comes out in
+order as far as each partition is in order itself. A partition that runs ahead is paused, which bounds memory. One that
+cannot be read does not hold up the others.
 """
 
 from __future__ import annotations
 
 import time
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from logging import getLogger
 from operator import itemgetter
 from typing import Any, Literal
@@ -37,6 +37,8 @@ OVERHEAD_BYTES = 400
 """Memory that a record takes besides its value, in bytes."""
 IDLE_TIMEOUT_S = 30.0
 """Seconds without new records after which a backlog goes on without the partitions that deliver none."""
+LATE_NS = NS_PER_S
+"""Age in ns above which a record has been held up, so that other partitions may still have older ones."""
 CHECK_EVERY_S = 5.0
 """Seconds between checks that no input topic has been deleted."""
 log = getLogger("quorum.inputs")
@@ -73,6 +75,7 @@ class Inputs:
         topics: Sequence[Topic],
         offsets: Mapping[str, Mapping[str, int]],
         start: Literal["earliest", "latest"],
+        clock: Callable[[], int] = time.time_ns,
     ) -> None:
         """Start reading at `offsets`. Raises KafkaError if the cluster does not answer.
 
@@ -80,7 +83,7 @@ class Inputs:
         caller has to save `position`. Choosing it again after a restart would skip the records in between, because the
         end of the topic has moved.
         """
-        self._kafka, self.topics = kafka, topics
+        self._kafka, self.topics, self._clock = kafka, topics, clock
         self.places = [(topic.name, n) for topic in topics for n in range(topic.partitions)]
         self._sources: dict[tuple[str, int], _Source] = {}
         self._incomplete: list[_Source] = []
@@ -88,7 +91,7 @@ class Inputs:
         self._held: list[tuple[int, Record, Head, _Source]] = []
         """Records that have not been returned, with their times."""
         self._is_full = False
-        self._checked_at = time.monotonic()
+        self._checked_at, self._extended_at = time.monotonic(), clock()
         bounds = bounds_of(kafka, self.places)
         for topic, n in self.places:
             (low, high), at = bounds[topic, n], offsets.get(topic, {}).get(str(n))
@@ -178,6 +181,9 @@ class Inputs:
         if time.monotonic() - self._checked_at > CHECK_EVERY_S:
             self._check_topics()
         self._held.sort(key=_time)  # stable: records of the same time stay in order of arrival
+        if not self._incomplete and self._is_late():
+            self.extend_backlog(self.current_ends())
+            self._extended_at = self._clock()
         if read_before != sum(source.read for source in self._incomplete):
             self._received_at = time.monotonic()
         self._incomplete = [source for source in self._incomplete if source.read < source.end]
@@ -188,6 +194,12 @@ class Inputs:
                     source.blocked_at = source.read
                     log.error(blocked(source.at.topic, source.at.partition, source.read))
             self._update_incomplete()
+
+    def _is_late(self) -> bool:
+        """Return whether the oldest record came late. A sender with a slow clock causes this once per `LATE_NS`."""
+        if not self._held:
+            return False
+        return self._clock() - max(self._held[0][1].timestamp_ms * NS_PER_MS, self._extended_at) > LATE_NS
 
     def _check_topics(self) -> None:
         """Raise KafkaError if a topic that had records is gone or has shrunk. A new reader then starts it again.

@@ -12,11 +12,11 @@ from __future__ import annotations
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from statistics import median_low
 from typing import Literal
 
-from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
@@ -121,7 +121,7 @@ class Sequencer(Part):
         """Whether a book has just moved here. Its inputs may come again, so the journal is reread for their ids."""
         self._letters: list[RecordRefused] = []
         self._alerts: list[AlertRaised] = []
-        self._next_tick = self._current_at = self._extended_at = 0
+        self._next_tick = self._current_at = 0
         self._pace, self._readers = pace or Pace(), readers or Readers()
         self._gather_until_s = 0.0
         self._written_s = 0.0
@@ -194,9 +194,10 @@ class Sequencer(Part):
                 del offsets[topic]  # the next book begins later than the last one ended
         if not needed and self._start == "latest":
             self._mark_fills()
-        inputs = Subscription(self._kafka, self._readers, INPUTS if needed else COMMANDS, offsets, self._is_relevant)
+        topics = INPUTS if needed else COMMANDS
+        inputs = Subscription(self._kafka, self._readers, topics, offsets, self._is_relevant, self._steady)
         try:
-            self._current_at = self._extended_at = self._clock()
+            self._current_at = self._clock()
             inputs.begin(self._start)
             while self._is_needed() == needed and (needed or inputs.is_behind) and not self._has_newcomer:
                 yield 0
@@ -246,7 +247,7 @@ class Sequencer(Part):
         for record in records:
             self._process(record, now, latest, entries)
         busy_books = len(self._journal.seqs.items() - before.items())
-        if self._is_current(inputs, records, now) and now >= self._next_tick:
+        if self._is_current(inputs, now) and now >= self._next_tick:
             for book in self._start_times:
                 self._journal.append_clock(book, now, entries)
             self._next_tick = now - now % TICK_NS + TICK_NS
@@ -258,17 +259,14 @@ class Sequencer(Part):
         if busy_books:
             self._gather_until_s = self._pace.reserve(began_s, self._written_s - began_s, busy_books)
 
-    def _is_current(self, inputs: Subscription, records: Sequence[Record], now: int) -> bool:
+    def _is_current(self, inputs: Subscription, now: int) -> bool:
         """Return whether no records from before `now` are left on the inputs.
 
         After a delay of more than `BEHIND_NS`, this asks Kafka for the current ends of the inputs.
         """
         if inputs.is_behind:
             return False
-        oldest = records[0].timestamp_ms * NS_PER_MS if records else now
-        is_late = now - oldest > BEHIND_NS and now - self._extended_at > BEHIND_NS
-        if is_late or now - self._current_at > BEHIND_NS:
-            self._extended_at = now
+        if now - self._current_at > BEHIND_NS:
             inputs.extend_backlog()
         self._current_at = now
         return not inputs.is_behind

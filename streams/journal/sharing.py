@@ -113,17 +113,18 @@ class Subscription:
         topics: Sequence[Topic],
         offsets: dict[str, dict[str, int]],
         is_relevant: Callable[[str, Head], bool],
+        clock: Callable[[], int],
     ) -> None:
         """Prepare to read; `begin` connects. `is_relevant` returns whether to keep a record, given topic and head."""
         self._kafka, self._readers, self._topics = kafka, readers, topics
-        self._offsets, self._is_relevant = offsets, is_relevant
+        self._offsets, self._is_relevant, self._clock = offsets, is_relevant, clock
         self._position: Position = ()
         self.is_behind = False
         """Whether more records are known to be waiting."""
 
     def begin(self, start: Literal["earliest", "latest"]) -> None:
         """Start a reader at `offsets`, or else at `start`. Raises KafkaError if the cluster does not answer."""
-        reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start))
+        reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start, self._clock))
         self.close()
         reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
         self._advance(reader.start)

@@ -69,7 +69,8 @@ class Follower:
         self.times: list[int] = []
 
     def begin(self) -> None:
-        self.inputs = Subscription(Kafka(), self._stage.readers, TOPICS_READ, self.offsets, lambda *_: True)
+        readers, kernel = self._stage.readers, self._stage.kernel
+        self.inputs = Subscription(Kafka(), readers, TOPICS_READ, self.offsets, lambda *_: True, lambda: kernel.now)
         self.inputs.begin("earliest")
 
     def turn(self, wait_s: float = 0.1) -> None:
@@ -109,6 +110,27 @@ def test_each_sequencer_gets_a_backlog_in_order_from_its_own_offsets(
 
     stage.run(*[lambda key=key: follow(key) for key in KEYS])
     assert not stage.readers.open
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_records_that_piled_up_during_an_outage_come_in_order(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(inputs, "MAX_RECORDS", 7)
+    stage = Stage(seed)
+
+    def follow() -> None:
+        follower = Follower(stage, "A")
+        follower.begin()
+        follower.turn()
+        for partition in stage.broker.topics[TICKS.name]:
+            partition.leaderless_until = stage.kernel.after(RECORDS * 0.1)
+        for n in range(RECORDS):
+            stage.write(n % TICKS.partitions, stage.kernel.now)
+            stage.kernel.sleep(0.1)
+        while sum(follower.offsets[TICKS.name].values()) < RECORDS:
+            follower.turn()
+        assert follower.times == sorted(follower.times)
+
+    stage.run(follow)
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ IDLE_TIMEOUT_S = 30.0
 LATE_NS = NS_PER_S
 """Age in ns above which a record has been held up, so that other partitions may still have older ones."""
 CHECK_EVERY_S = 5.0
-"""Seconds between checks that no input topic has been deleted."""
+"""Seconds between checks that no input topic has been deleted, and between searches for a backlog."""
 log = getLogger("quorum.inputs")
 _time = itemgetter(0)
 Position = tuple[int, ...]
@@ -91,7 +91,7 @@ class Inputs:
         self._held: list[tuple[int, Record, Head, _Source]] = []
         """Records that have not been returned, with their times."""
         self._is_full = False
-        self._checked_at, self._extended_at = time.monotonic(), clock()
+        self._checked_at = self._may_ask_at = time.monotonic()
         bounds = bounds_of(kafka, self.places)
         for topic, n in self.places:
             (low, high), at = bounds[topic, n], offsets.get(topic, {}).get(str(n))
@@ -183,7 +183,7 @@ class Inputs:
         self._held.sort(key=_time)  # stable: records of the same time stay in order of arrival
         if not self._incomplete and self._is_late():
             self.extend_backlog(self.current_ends())
-            self._extended_at = self._clock()
+            self._may_ask_at = time.monotonic() + CHECK_EVERY_S
         if read_before != sum(source.read for source in self._incomplete):
             self._received_at = time.monotonic()
         self._incomplete = [source for source in self._incomplete if source.read < source.end]
@@ -196,10 +196,10 @@ class Inputs:
             self._update_incomplete()
 
     def _is_late(self) -> bool:
-        """Return whether the oldest record came late. A sender with a slow clock causes this once per `LATE_NS`."""
-        if not self._held:
+        """Return whether the oldest record came late, but not all the time: its sender's clock may be slow."""
+        if not self._held or time.monotonic() < self._may_ask_at:
             return False
-        return self._clock() - max(self._held[0][1].timestamp_ms * NS_PER_MS, self._extended_at) > LATE_NS
+        return self._clock() - self._held[0][1].timestamp_ms * NS_PER_MS > LATE_NS
 
     def _check_topics(self) -> None:
         """Raise KafkaError if a topic that had records is gone or has shrunk. A new reader then starts it again.

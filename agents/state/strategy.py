@@ -226,7 +226,7 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     widest_stop: PerShare
     """The stop that the book's settings, the vote or trailing have set. The rule cannot widen it beyond that."""
     widened: list[str] = []
-    """The entries that it had when risk last allowed a wider stop. A later one keeps its own if that is nearer."""
+    """Ids of the entries whose stops risk has allowed to widen. Later entries keep their tighter stops."""
     reverses_at: float = 0.0
     """Trigger of the rule's stop entry on the other side; not signed. The stop is no farther away. It follows a split
     through its ladder."""

@@ -13,7 +13,7 @@ from math import inf
 
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
-from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
+from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, floor_to_step, level_on_tick, to_tick
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, SEEN_KIND
@@ -35,7 +35,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
 _PRECEDENCE = {Add: 0, Reduce: 1, Close: 2}
-"""Of several trades that are due, the highest is made; of equal ones, the last."""
+"""Among the trades that are due, Close beats Reduce, which beats Add. The last one wins a tie."""
 REFUSED_S = 60
 """Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
 
@@ -105,12 +105,12 @@ def _tighten(strategy: Strategy, current: OpenPosition) -> None:
 def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduce) -> Iterable[Event]:
     if move.record:
         move.record(current.position)
-    if not move.quantity:
+    if not (quantity := floor_to_step(move.quantity, current.instrument.lot_size)):
         key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
         return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
     current.position.reducing = move.kind
-    return _hold(strategy, cause, current.position, current.quantity - move.quantity, move.reason, exit_kind=move.kind)
+    return _hold(strategy, cause, current.position, current.quantity - quantity, move.reason, exit_kind=move.kind)
 
 
 def _add(strategy: Strategy, cause: Event, current: OpenPosition, move: Add) -> Iterable[Event]:

@@ -70,7 +70,7 @@ def next_side(strategy: Strategy, k: int, expected: int) -> tuple[int, int, int]
 def close_gap(
     strategy: Strategy, k: int, cause: Event, reason: str = "", size: Size | TradeProposed | None = None
 ) -> tuple[Event, ...]:
-    """Propose what separates the book from its target in the `k`-th instrument: another side, or this `size`.
+    """Propose the trade that brings the `k`-th instrument to its target: another side, or this `size`.
 
     A ladder passes a draft proposal as `size`, because risk chooses its quantity.
     """
@@ -221,7 +221,7 @@ def on_position_adjusted(strategy: Strategy, event: PositionAdjusted) -> tuple[E
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> tuple[Event, ...]:
-    """Close what has filled in spite of such a constraint."""
+    """Close a position that has opened while its instrument had to stay flat."""
     k = strategy.index_of[event.instrument]
     return close_gap(strategy, k, event) if strategy.view.kept_flat_by(k) else ()
 

@@ -3,16 +3,16 @@
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
 
-An exit is a function of the position and of its setting's value. It yields moves and changes nothing. The setting's
-`ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called at every price of an open position,
-unless the row says that it `plans_ahead`.
+An exit is a function of the position and of its setting's value. It yields moves, and changes only its own fields of
+`ManagedPosition`. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
+several times at every price of an open position, unless the row says that it `plans_ahead`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from decimal import Decimal
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from quorum.agents.common.calendar import Clock
 from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
@@ -45,8 +45,9 @@ class OpenPosition(NamedTuple):
     """Measures the instrument's trading time."""
 
     def atrs(self, count: float) -> Decimal:
-        """Return a distance in whole ticks, at least one."""
-        return to_tick(exact(count) * self.position.atr, self.instrument.tick_size)
+        """Return a distance in whole ticks, at least one, with the sign of `count`."""
+        distance = to_tick(exact(abs(count)) * self.position.atr, self.instrument.tick_size)
+        return -distance if count < 0 else distance
 
     def after_gain(self, count: float) -> Decimal:
         """Return the price at which the position has gained this many ATRs."""
@@ -83,8 +84,9 @@ class Reduce(NamedTuple):
     """Close a quantity once the price is `at`."""
 
     at: Decimal
-    kind: ExitKind
+    kind: Literal["partial_take_profit", "scale_out"]
     quantity: Decimal
+    """It is rounded down to whole lots."""
     reason: str
     record: Callable[[ManagedPosition], None] | None = None
     """Updates what the exit remembers. It is called when the reduction is due, even if that never fills."""

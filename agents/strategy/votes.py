@@ -24,7 +24,7 @@ def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterabl
     k, votes = strategy.index_of[event.instrument], strategy.state.votes
     votes.pop(event.instrument, None)
     votes[event.instrument] = event
-    _drop(strategy, ())
+    _schedule_expiry(strategy)
     strategy.view.changed.add(k)
     if strategy.book.strategy.mode != "advisory":
         strategy.lock(k, 0)
@@ -50,15 +50,19 @@ def adapt(strategy: Strategy, before: Book) -> None:
     strategy.state.votes = {
         name: vote for name, vote in strategy.state.votes.items() if is_same and name in strategy.index_of
     }
-    _drop(strategy, ())
+    _schedule_expiry(strategy)
 
 
 def _drop(strategy: Strategy, instruments: Iterable[str]) -> None:
-    """Drop these votes, and ask for a clock tick when the first of the others expires."""
-    state, view = strategy.state, strategy.view
     for name in instruments:
-        del state.votes[name]
+        del strategy.state.votes[name]
         strategy.view.changed.add(strategy.index_of[name])
+    _schedule_expiry(strategy)
+
+
+def _schedule_expiry(strategy: Strategy) -> None:
+    """Ask for a clock tick when the first vote expires."""
+    state, view = strategy.state, strategy.view
     oldest: dict[Clock, str] = {}
     for name in state.votes:
         oldest.setdefault(view.clocks[view.index_of[name]], name)

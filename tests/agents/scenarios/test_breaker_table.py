@@ -22,7 +22,8 @@ from quorum.agents.series.evaluate import NO_CODE
 from quorum.agents.state.optional import STATEFUL, in_use
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.book.breakers import BREAKERS
+from quorum.schemas.book.breakers import BREAKERS, BreakerRow, BreakerSettings
+from quorum.schemas.book.settings import rows_of
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.control import TradeRequested
 from quorum.schemas.events.decisions import (
@@ -373,3 +374,7 @@ def test_a_breaker_on_an_event_that_most_books_never_emit_is_refused(monkeypatch
     monkeypatch.setattr("quorum.agents.risk.breakers.fills.HANDLERS", {TradeClosed: print})
     with pytest.raises(TypeError, match=r"fills\.py takes TradeClosed"):
         breakers_first({})
+
+
+def test_no_two_breakers_share_a_name() -> None:
+    assert [row.name for row in rows_of(BreakerSettings, BreakerRow).values()] == list(BREAKERS)

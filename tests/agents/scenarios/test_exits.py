@@ -322,6 +322,15 @@ def test_any_partial_exit_pauses_once_the_venue_has_refused_it() -> None:
     assert [each.exit_kind for each in all_of(OrderRequested, position.emitted)].count("scale_out") == 3
 
 
+def test_an_exit_may_sell_a_third_at_a_loss() -> None:
+    def third(current: OpenPosition, _: object) -> Iterator[Reduce]:
+        yield Reduce(current.after_gain(-1), "scale_out", current.quantity / 3, "a third")
+
+    with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=third):
+        order = only(OrderRequested, Position(PARTS).at(99.9))
+    assert order.quantity % make_book().instruments[0].lot_size == 0
+
+
 def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:
     hints = get_type_hints(ManagedPosition, include_extras=True)
     unmarked = [name for name, hint in hints.items() if "Decimal" in str(hint) and not hasattr(hint, "__metadata__")]

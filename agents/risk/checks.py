@@ -35,6 +35,7 @@ from quorum.agents.common.money import (
     subtract,
     to_cent,
     to_step,
+    to_tick,
     total,
 )
 from quorum.agents.common.order import SIGN, Order
@@ -462,6 +463,16 @@ def stop(entry: Entry) -> Reading | None:
     return _level(entry, "stop_price") if entry.terms.stop_price else None
 
 
+def stop_distance(entry: Entry) -> Reading | None:
+    """Fail if a long entry's stop would lie at or below zero, where it protects nothing."""
+    if entry.side < 0 or not entry.terms.stop_distance:
+        return None
+    tick = entry.instrument.tick_size
+    price = floor_to_step(exact(expected_fill(entry.terms, entry.price, 1)), tick)
+    distance = to_tick(_decimal(entry.terms.stop_distance), tick)
+    return None if distance < price else Reading(passed=False, limit_value=figure(price), value=figure(distance))
+
+
 def target(entry: Entry) -> Reading | None:
     """Fail if the entry would fill beyond its target."""
     return _level(entry, "target_price") if entry.terms.target_price else None
@@ -852,6 +863,7 @@ CHECKS: tuple[Rejects | Reduces, ...] = (
     Rejects("outside the price collar", "collar_last_bps", from_last),
     Rejects("outside the price collar", "collar_mid_bps", from_mid),
     Rejects("the price has passed the stop", "stop_price", stop),
+    Rejects("the stop is too wide", "stop_distance", stop_distance),
     Rejects("the price has passed the target", "target_price", target),
     Rejects("too little reward for the risk", "min_reward_to_risk", reward_to_risk),
     Rejects("too close to liquidation", "min_liquidation_distance_pct", isolated_distance, _margined),

@@ -225,6 +225,14 @@ def test_rejects_an_entry_that_its_own_stop_would_close_at_once(target: str, sto
     assert rejection_of(answers) == ("the price has passed the stop", "stop_price", str(stop), "100.0")
 
 
+@pytest.mark.parametrize(("distance", "limit"), [(100.0, None), (250.0, None), (99.999, None), (60.0, 60.0)])
+def test_rejects_an_entry_whose_stop_would_not_be_above_zero(distance: float, limit: float | None) -> None:
+    answers = risk_scene().send(proposal(1, "long", 100.0, stop_distance=distance, limit_price=limit))
+    assert rejection_of(answers)[:2] == ("the stop is too wide", "stop_distance")
+    only(TradeApproved, risk_scene().send(proposal(1, "short", 100.0, stop_distance=distance)))
+    only(TradeApproved, risk_scene().send(proposal(1, "long", 100.0, stop_distance=99.99)))
+
+
 def test_rejects_entries_beyond_the_daily_limit() -> None:
     scene = risk_scene(max_orders_per_day=2, max_price_age_s=10**6)
     for minutes in (1, 2):

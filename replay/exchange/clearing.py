@@ -174,7 +174,7 @@ class Clearing:
             return []
         held = self.holding(k)
         hedges_at = self._hedges_priced_at(held) if moment.kind == BAR else []
-        is_newer = moment.kind == BAR and self.state.held[k].entered_at > moment.last_at
+        is_newer = self.state.held[k].entered_at > moment.last_at  # also after a late tick, which has no close
         at_close = bool(hedges_at) or is_newer  # a low says nothing of a hedged account, or of a later position
         if (at_close and not is_last) or moment.starts_at in hedges_at:
             return []  # a hedged account is judged once all its instruments have closed this bar

@@ -280,8 +280,10 @@ class Listing:
         if limit is None or not request.is_stop_entry or self._is_opposed(request):
             return False
         order.request, order.level = replace(request, order_type="limit", trigger_price=None), float(limit)
+        if moment.kind != BAR:
+            order.active_at = moment.occurred_at
         if moment.sides:
-            order.may_take, order.active_at = True, moment.occurred_at
+            order.may_take = True
             return True
         price = self._costs.reached(hit)
         order.may_take = order.is_taking = price <= limit if request.side == "buy" else price >= limit
@@ -309,7 +311,7 @@ class Listing:
             return
         if not (is_limit or order.triggered):
             order.triggered = True
-            if moment.sides:  # depth that is older than the trigger shows prices that are gone
+            if moment.kind != BAR:  # a tick that is older than the trigger shows prices that are gone
                 order.active_at = at
             self.await_row(order)
         if moment.is_coarse and not is_limit:

@@ -254,3 +254,39 @@ def test_a_fill_on_a_late_tick_is_not_reported_before_the_one_that_it_follows() 
     sent = at(0, order("first", "buy"), order("second", "buy", limit="95"))
     fills = [each for each in play(book_of((), latency_ms=1_000), rows, sent) if isinstance(each, OrderFilled)]
     assert [(each.order, each.observed_at) for each in fills] == [("first", ns(6)), ("second", ns(6))]
+
+
+@scenes(
+    Scene(
+        "a stop that rested when it occurred fills as if it had come in time",
+        [trade(0.5, 100), trade(9, 100), trade(5, 90)._replace(late_s=5)],
+        at(0, order("in", "buy", "2"), guard("stop", "sell", stop="95")),
+        ["in filled 2 @ 100 as taker at 0.5s", "stop filled 2 @ 90 as taker at 5s"],
+    ),
+    Scene(
+        "a stop whose entry filled after it stays",
+        [trade(9, 100), trade(5, 90)._replace(late_s=5)],
+        at(0, order("in", "buy", "2"), guard("stop", "sell", stop="95")),
+        ["in filled 2 @ 100 as taker at 9s"],
+    ),
+    Scene(
+        "so does one that was placed after it",
+        [trade(9, 100), trade(5, 90)._replace(late_s=5)],
+        at(6, order("stop", "sell", stop="95")),
+        [],
+    ),
+    Scene(
+        "a stop gets no quote from before its trigger",
+        [quote(1, 100, 101), trade(9, 94), quote(5, 100, 101)._replace(late_s=5), quote(11, 93, 94)],
+        at(0, order("stop", "sell", stop="95")),
+        ["stop filled 1 @ 93 as taker at 11s"],
+    ),
+    Scene(
+        "nor does one with a limit",
+        [trade(9, 90), trade(5, 100)._replace(late_s=5)],
+        at(0, order("stop", "sell", stop="95", limit="94")),
+        [],
+    ),
+)
+def test_a_late_tick_counts_at_the_time_when_it_occurred(scene: Scene) -> None:
+    check_scene(scene)

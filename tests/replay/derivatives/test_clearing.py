@@ -71,6 +71,12 @@ def test_a_bars_low_liquidates_an_entry_at_its_open_but_not_one_at_its_close(sen
     assert len(exits(events)) == count
 
 
+@pytest.mark.parametrize(("occurred_s", "count"), [(5, 0), (15, 1)])
+def test_a_late_tick_liquidates_only_what_was_held_when_it_occurred(occurred_s: int, count: int) -> None:
+    rows = [trade(10, 100), trade(20, 100), trade(occurred_s, 80)._replace(late_s=30)]
+    assert len(exits(play(book_with(), rows, [(9, order("in", "buy", "10"))]))) == count
+
+
 @pytest.mark.parametrize(("low", "closed_by"), [(88, "out 91.5"), (80, "liquidation 90.91")])
 def test_a_stop_that_would_overrun_the_liquidation_price_comes_too_late(low: int, closed_by: str) -> None:
     book = replace(book_with(), venue=replace(book_with().venue, stop_overrun_pct=50.0))

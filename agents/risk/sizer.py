@@ -126,7 +126,7 @@ def resize(risk: Risk, now: int, sizing: Sizing) -> Denial | None:
 def _wanted(entry: Entry, event: TradeProposed, sizing: Sizing) -> Decimal | Denial:
     """Return the notional of an entry, and add each reduction to its clamps."""
     view, limits, unit = entry.view, entry.view.risk.limits, entry.unit
-    if event.weight is not None and event.max_quantity:
+    if (event.is_sized or event.weight is not None) and event.max_quantity:
         return multiply(event.max_quantity, unit)
     scalings = _scalings(limits, event)
     if limits.order_quantity is not None:

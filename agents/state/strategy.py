@@ -123,6 +123,8 @@ class Rung(msgspec.Struct, gc=False):
     failures: int = 0
     shared: Wanted | None = None
     """For a resting add: the position's stop and target when it was last proposed."""
+    sized: tuple[float, Decimal] | None = None
+    """For a resting add: the fraction and the quantity that were approved, until it trades or the limits change."""
 
     @property
     def fraction(self) -> float:

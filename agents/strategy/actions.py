@@ -59,6 +59,7 @@ def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:
     ladder.levels, ladder.new_levels = (each and each.split(shares) for each in (ladder.levels, ladder.new_levels))
     for rung in ladder.rungs:
         rung.want, rung.shared = rung.want.split(shares), rung.shared and rung.shared.split(shares)
+        rung.sized = rung.sized and (rung.sized[0], new_lots(rung.sized[1], split))
     for trade in ladder.trades.values():
         trade.left, trade.levels = (
             trade.left and new_lots(trade.left, split),

@@ -124,7 +124,7 @@ def _continue(rung: Rung, old: Rung) -> None:
     rung.increases = old.increases
     if not (rung.rests and rung.increases) or rung.want.over(old.want) == old.want:
         rung.trade, rung.from_bar, rung.failures = old.trade, old.from_bar, old.failures
-        rung.shared = old.shared
+        rung.shared, rung.sized = old.shared, old.sized
 
 
 def _lifetime(strategy: Strategy, rung: Rung) -> int:
@@ -378,6 +378,8 @@ def _increase(
         quantity = abs(view.portfolio.quantity(at)) or (opening and opening.left) or ZERO
         most = to_tick(quantity * exact(change / fraction), strategy.book.instruments[at].lot_size)
         draft = replace(draft, max_quantity=plain(most))
+    elif rung.sized and rung.sized[1] and abs(rung.sized[0] - change) < SAME:
+        draft = replace(draft, max_quantity=rung.sized[1], is_sized=True)
     return replace(
         draft, key=key, instrument=key, price=view.price(at) or draft.price, adds=True, either_side=is_two_sided
     )
@@ -411,7 +413,7 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
     if trade and event.reduce_only == (trade.change < 0.0):
         trade.left, ladder.trades[event.id] = event.quantity, ladder.trades.pop(event.proposal)
         if rung := ladder.rung_of(event.proposal):
-            rung.trade = event.id
+            rung.trade, rung.sized = event.id, (trade.change, event.quantity) if event.adds_to and rung.rests else None
     return on_progress(strategy, event)
 
 
@@ -426,11 +428,12 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 
 
 def on_room_made(strategy: Strategy, event: Event) -> Iterable[Event]:
-    """End those waits, now that a halt is over or the limits have changed. Each is tried with the next bar."""
+    """End those waits, now that a halt is over or the limits have changed. Each is sized with the next bar."""
     for k, ladder in enumerate(strategy.state.ladders.of):
         strategy.view.changed.add(k)
         for rung in ladder.rungs:
             rung.from_bar = min(rung.from_bar, strategy.view.bars(k) + 1) if rung.from_bar < NEVER else NEVER
+            rung.sized = None
     return ()
 
 
@@ -494,6 +497,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     if not event.quantity and (side := strategy.view.portfolio.side_before):
         for rung in strategy.state.ladders.of[k].rungs:
             rung.is_done &= rung.side != side
+            rung.sized = None
     return on_progress(strategy, event)
 
 
@@ -516,7 +520,7 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPositio
         is_complete = not trade.left or (trade.has_filled and trade.change > 0.0 and not trade.was_recalled)
         has_recalled |= trade.was_recalled
         if rung:
-            rung.trade = ""
+            rung.trade, rung.sized = "", None if trade.has_filled else rung.sized
         if is_complete and position and position.side == trade.side:
             position.fraction = max(position.fraction + trade.change, 0.0)
             if rung:

@@ -209,6 +209,8 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     target_pct: Level | None = None
     either_side: bool = False
     """Whether it closes nothing on the other side: it is a stop entry, which never trades against a position."""
+    is_sized: bool = False
+    """Whether it places an add again. `max_quantity` is then the size, as approved before."""
 
 
 class StopProposed(Event, frozen=True, kw_only=True):

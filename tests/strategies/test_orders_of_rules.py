@@ -24,7 +24,7 @@ from quorum.schemas.events.decisions import BreakerTripped, PositionWanted, Trad
 from quorum.schemas.events.execution import CancelRequested, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.load import load
-from tests.agents.builders import BTC, at, bar, kill, pause, resume
+from tests.agents.builders import BTC, at, bar, kill, pause, resume, rules
 from tests.agents.scene import all_of, only
 from tests.replay.market import engine_of
 from tests.replay.memorylog import MemoryLog
@@ -420,3 +420,13 @@ def test_a_stop_entry_is_sized_at_its_own_trigger(answer: str, risk: dict[str, A
     events = replay(f"return {answer} if n == 20 else last", [101, 100] * 11, risk={"max_position_pct": 90, **risk})
     entries = [float(each.quantity) for each in all_of(OrderRequested, events) if each.role == "entry"]
     assert entries == pytest.approx(quantities, abs=0.01)
+
+
+@pytest.mark.parametrize(
+    ("price", "inputs", "added"), [(125, [], 50), (80, [], 50), (100, [rules(2.5, order_pct=4.0)], 20)]
+)
+def test_a_replaced_add_keeps_its_size_until_the_limits_change(price: int, inputs: list[Event], added: int) -> None:
+    body = once(*(f"[Want(0.5, stop={stop}), Want(1, limit=78)]" for stop in (60, 60, 65, 70)))
+    events = replay(body, [100, 100, price, price, price, 77], inputs, risk={"order_pct": 10})
+    assert len([each for each in all_of(OrderRequested, events) if each.limit_price]) == 3 + len(inputs)
+    assert fills(events) == f"2:50@100 6:{added}@78"

@@ -8,9 +8,9 @@ from typing import NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import SCHEMAS, TOPIC_FOLDERS, by_value
+from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.store.protocol import Store
 from quorum.connectors.store.ranges import RangedFile
 from quorum.schemas.errors import ArchiveError
@@ -62,7 +62,7 @@ def _topic_files(store: Store, root: str, topic: str) -> Iterator[ArchiveFile]:
 def read_columns(store: Store, file: ArchiveFile, columns: Sequence[str]) -> pa.Table:
     """Read columns of a file, with keys as plain text. Raises ArchiveError, which names the file."""
     try:
-        table = pq.ParquetFile(_open(store, file), pre_buffer=True).read(columns=list(columns))
+        table = read_parquet(_open(store, file), f"{store.where}/{file.key}", list(columns))
         missing = [name for name in columns if name not in table.column_names]
         if missing:
             raise ArchiveError(f"{store.where}/{file.key}: column {', '.join(missing)} is missing")

@@ -16,18 +16,19 @@ _NUMBER_BYTES = 8
 
 
 def read_parquet(
-    data: bytes, place: object, columns: Sequence[str] | None = None, coded: Sequence[str] = ()
+    data: bytes | pa.NativeFile, place: object, columns: Sequence[str] | None = None, coded: Sequence[str] = ()
 ) -> pa.Table:
     """Return a file's rows. Raises ArchiveError, naming `place`, if it expands beyond the limit of `check_unpacked`.
 
     The text columns `coded` are returned as dictionaries.
     """
-    metadata = pq.read_metadata(pa.BufferReader(data))
+    source = data if isinstance(data, pa.NativeFile) else pa.BufferReader(data)
+    metadata, packed = pq.read_metadata(source), source.size()
     numbers = metadata.num_rows * metadata.num_columns * _NUMBER_BYTES
-    check_unpacked(place, max(numbers, _stored_bytes(metadata)), len(data))
+    check_unpacked(place, max(numbers, _stored_bytes(metadata)), packed)
     texts = [name for name in repeated_texts(metadata) if name not in coded]
-    file = pq.ParquetFile(pa.BufferReader(data), metadata=metadata, read_dictionary=[*texts, *coded])
-    return decode_dictionaries(file.read(columns=columns), texts, place, len(data))
+    file = pq.ParquetFile(source, metadata=metadata, read_dictionary=[*texts, *coded], pre_buffer=True)
+    return decode_dictionaries(file.read(columns=columns), texts, place, packed)
 
 
 def repeated_texts(metadata: pq.FileMetaData) -> list[str]:

@@ -16,7 +16,10 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from quorum.connectors.archive import listing
 from quorum.connectors.files import parquet, unpacking
+from quorum.connectors.store.protocol import FolderStore
+from quorum.schemas.errors import ArchiveError
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
 
 FREE = 1 << 20
@@ -87,6 +90,18 @@ def test_replay_rejects_a_decompression_bomb_in_the_archive(tmp_path: Path) -> N
     assert len(table) > 1
     error = refusal("replay", EXAMPLES / "btc.yaml", "--archive", archive, "--out", tmp_path / "run")
     assert error.startswith(f"{file}: unpacks to more than 100 times")
+
+
+@pytest.mark.usefixtures("small")
+@pytest.mark.parametrize("whole_bytes", [0, FREE])
+@pytest.mark.parametrize("make", [one_text_in_every_row, pages_of_zeros])
+def test_columns_of_a_bomb_are_not_read_whole_or_by_ranges(
+    make: Callable[[], bytes], whole_bytes: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(listing, "WHOLE_BYTES", whole_bytes)
+    file = listing.ArchiveFile("a.parquet", "news", "a", (tmp_path / "a.parquet").write_bytes(make()))
+    with pytest.raises(ArchiveError, match=r"a\.parquet: unpacks to more"):
+        listing.read_columns(FolderStore(tmp_path), file, ["text"])
 
 
 @pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])

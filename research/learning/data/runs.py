@@ -103,9 +103,18 @@ def _example(
 
 
 def round_trip_bps(book: Book, instrument: Instrument, price: float) -> float:
-    """Return the costs and slippage of entering and leaving at a price with market orders, except for `min_fee`."""
-    costs = book.venue.at(instrument.id)
-    return costs.in_bps(instrument, price, 1) + costs.in_bps(instrument, price, -1) + 2 * book.venue.slippage_bps
+    """Return the costs and slippage of entering and leaving at a price with market orders.
+
+    `min_fee` counts for a full order at the book's starting cash, unless its size depends on an exchange rate.
+    """
+    costs, unit = book.venue.at(instrument.id), abs(price) * float(instrument.multiplier)
+    bps = costs.in_bps(instrument, price, 1) + costs.in_bps(instrument, price, -1) + 2 * book.venue.slippage_bps
+    cash = 0.0 if book.conversions.get(instrument.quoted_in) else float(book.cash)
+    notional = float(book.risk.order_quantity or 0) * unit or cash * book.risk.order_pct / 100
+    if not (notional and unit):
+        return bps
+    commission_bps = costs.taker_bps + 10_000 * float(costs.per_unit(instrument)) / unit
+    return bps + 2 * max(10_000 * float(costs.min_fee) / notional - commission_bps, 0.0)
 
 
 def explanation_examples(run: RunDir, source: str) -> Iterator[Example]:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.connectors.models.own.short import short_prompt, shown
 from quorum.research.learning.data.examples import SPLITS, Example, read_manifest, read_split, sample
 from quorum.research.learning.data.headlines import is_held_out
-from quorum.research.learning.data.runs import explanation_examples, outcome_examples, teacher_examples
+from quorum.research.learning.data.runs import explanation_examples, outcome_examples, round_trip_bps, teacher_examples
 from quorum.research.learning.data.splitting import split_examples
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.errors import ArchiveError
@@ -143,3 +143,11 @@ def test_a_move_must_also_pay_for_a_fee_per_share(monkeypatch: pytest.MonkeyPatc
     first = next(filter(None, outcome_examples(RUN, "s", HORIZON_NS)))
     (price,) = (part.close for part in REQUESTS[first.events[0]].prompt if isinstance(part, PricePart))
     assert first.cost_pct == pytest.approx(0.22 + 100 * 60 / price)
+
+
+@pytest.mark.parametrize(("least", "quantity", "bps"), [(5, None, 22), (50, None, 102), (50, Decimal(10), 1_002)])
+def test_a_full_order_pays_at_least_the_minimum_fee(least: int, quantity: Decimal | None, bps: int) -> None:
+    book = RUN.book()
+    risk = replace(book.risk, order_pct=10.0, order_quantity=quantity)
+    book = replace(book, cash=Decimal(100_000), risk=risk, venue=replace(book.venue, min_fee=Decimal(least)))
+    assert round_trip_bps(book, book.instruments[0], 100.0) == pytest.approx(bps)

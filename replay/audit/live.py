@@ -8,8 +8,10 @@ proves the spans that it can repeat, and names those that need another one.
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterator
+from array import array
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -50,7 +52,36 @@ class _Span(NamedTuple):
 
 def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -> Audited:
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
-    log = CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
+    open_log = partial(CheckedLog, run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
+    try:
+        return _audit(run_dir, book, runtime, open_log())
+    except DivergedError:
+        times, log = array("q"), open_log()
+        for entry in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
+            times.append(entry.observed_at)
+            if entry.seq != len(times):
+                raise
+        lost = {topic: log.set_aside(topic, partial(_has_no_entry, times)) for topic in DERIVED_TOPICS}
+        if not any(lost.values()):
+            raise
+    rest = _audit(run_dir, book, runtime, log)
+    counts = ", ".join(f"{count:,} in {topic}.jsonl" for topic, count in lost.items() if count)
+    raise DivergedError(
+        f"the journal lacks the entries that led to some events ({counts}), as after a restore from a lake that lagged."
+        f" {rest.derived_events:,} other events were verified, and none differs"
+    )
+
+
+def _has_no_entry(times: Sequence[int], line: bytes) -> bool:
+    """Return whether no entry has an event's number and time. A restored journal gives the numbers to other entries."""
+    try:
+        head = msgspec.json.decode(line, type=Head)
+    except UNREADABLE:
+        return False
+    return head.observed_at not in times[head.seq - 1 : head.seq] and not _is_report(line)
+
+
+def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audited:
     reports = log.set_aside("alerts", _is_report)
     versions = log.set_aside("books", lambda line: line.startswith(b'{"type":"SoftwareChanged"'))
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"

@@ -42,6 +42,7 @@ class Head(msgspec.Struct):
 
     type: str = ""
     seq: int = 0
+    observed_at: int = 0
 
 
 class LogEndedError(Exception):
@@ -78,11 +79,11 @@ class CheckedLog:
         """Number of equal lines by topic."""
 
     def set_aside(self, topic: str, is_aside: Callable[[bytes], bool]) -> int:
-        """Exclude lines of a short file from the comparison, and return how many."""
+        """Exclude lines of a file from the comparison, and return how many. The others are kept in memory."""
         lines = self._files[topic].readlines()
         compared = [line for line in lines if not is_aside(line)]
         self._files[topic] = BufferedReader(BytesIO(b"".join(compared)))
-        del self._sums[topic]
+        self._sums.pop(topic, None)
         return len(lines) - len(compared)
 
     def derived(self, event: Event) -> None:

@@ -57,14 +57,15 @@ def export(
         if market_data or type(entry) not in MARKET_EVENTS:
             log.journal(entry)
     for topic in DERIVED_TOPICS:
-        seen: set[tuple[int, str]] = set()
+        seen: set[tuple[int, str, int]] = set()
         events = (each for each in event_log.events(topic, name) if each.seq <= last)
         # A desk may record its software for a book that has moved before that book's earlier settings are copied.
         for event in sorted(events, key=attrgetter("seq")) if topic == BOOKS else events:
-            if (event.seq, event.id) in seen:
+            # A restored journal may give a number to an entry of another time.
+            if (identity := (event.seq, event.id, event.seq and event.observed_at)) in seen:
                 duplicates += 1
                 continue
-            seen.add((event.seq, event.id))
+            seen.add(identity)
             log.derived(event)
             derived += 1
             if isinstance(event, BookChanged):

@@ -245,3 +245,15 @@ def test_refuses_to_restore_an_incomplete_lake(
     store.delete("manifests/ticks/0003/00000000000000000025.json")
     with pytest.raises(StoreError, match=r"is damaged: ticks/3 \[25, 50\): is missing.*nothing was restored"):
         restore(target, store)
+
+
+def test_a_restore_ends_and_says_why_if_kafka_does_not_end_the_open_transactions(
+    archived: tuple[Kafka, FolderStore, dict[tuple[str, int], list[KafkaRecord]]], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kafka, store, _ = archived
+    delete_topics(kafka, ["journal"])
+    module = "quorum.streams.kafka.transactions"
+    monkeypatch.setattr(f"{module}.TIMEOUT_S", 0.1)
+    monkeypatch.setattr(f"{module}.Producer", lambda config: Producer(config | {"bootstrap.servers": "127.0.0.1:1"}))
+    with pytest.raises(KafkaError, match=r"has not ended the sequencers' transactions.*nothing was restored"):
+        restore(kafka, store, ["journal"])

@@ -16,6 +16,7 @@ import msgspec
 import pytest
 
 from quorum.agents.common.snapshot import unpack
+from quorum.replay.audit.run import audit
 from quorum.replay.exchange.state import ExchangeState
 from quorum.replay.software import Software
 from quorum.schemas.base import NS_PER_MS, Event
@@ -284,3 +285,21 @@ def test_a_book_whose_journal_is_lost_cannot_be_exported(tmp_path: Path) -> None
             export(KafkaLog(KAFKA), BOOK.name, tmp_path / "run")
 
     Stage().play(scene)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lost_s", [13, 20])
+def test_an_audit_names_the_decisions_whose_entries_were_lost_and_verifies_the_rest(
+    lost_s: int, tmp_path: Path
+) -> None:
+    def scene(stage: Stage) -> None:
+        restored(stage, lost_s=lost_s, has_saved=True, late_s=0)
+        export(KafkaLog(KAFKA), BOOK.name, tmp_path)
+
+    Stage().play(scene)
+    with pytest.raises(DivergedError, match=r"\d+ in orders.jsonl.* restore.*none differs"):
+        audit(tmp_path)
+    orders = tmp_path / "log/orders.jsonl"
+    orders.write_text('"quantity":"9'.join(orders.read_text().rsplit('"quantity":"', 1)))
+    with pytest.raises(DivergedError, match=r"orders\.jsonl differs"):
+        audit(tmp_path)

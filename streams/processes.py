@@ -31,8 +31,10 @@ from quorum.streams.supervision import Part, Threads, Turns, until_stopped
 
 REPORT_S = 1.0
 POLL_S = 0.1
-LATE_S, HUNG_S = 10.0, 120.0
+LATE_S, HUNG_S = 10.0, 30.0
 """Seconds without a report after which a child is not ready, and after which it is killed."""
+START_S = 120.0
+"""Seconds that its first report may take: all children import at once."""
 log = getLogger("quorum.worker")
 
 
@@ -69,11 +71,12 @@ class Child(Part):
                 pipe.send(self._job)
                 with until_stopped():
                     silent_s = 0.0  # counted, because time also passes while both processes are suspended
-                    while silent_s < HUNG_S:
+                    has_begun = False
+                    while silent_s < (HUNG_S if has_begun else START_S):
                         yield 0
-                        silent_s = 0.0 if self._receive(pipe) else silent_s + POLL_S
+                        silent_s, has_begun = (0.0, True) if self._receive(pipe) else (silent_s + POLL_S, has_begun)
                     CRASHES.add(self._name)
-                    raise QuorumError(f"its process has not answered for {HUNG_S:g} s")
+                    raise QuorumError(f"its process has not answered for {silent_s:.0f} s")
                 pipe.send("stop")
                 while True:  # until it closes the pipe; `shutdown` limits the time
                     self._receive(pipe)

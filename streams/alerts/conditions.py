@@ -8,6 +8,7 @@ from decimal import Decimal
 from typing import NamedTuple
 
 import msgspec
+from msgspec.structs import replace
 
 from quorum.agents.common.calendar import calendars, entry_hours
 from quorum.connectors.alerts.routes import Routes
@@ -20,6 +21,7 @@ from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.notices import NoticeKind, NoticeQueued, Severity
 from quorum.schemas.events.operations import ExecutorReported, JournalProcessed
+from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.alerts.events import breaker_incident
 from quorum.streams.alerts.outbox import Outbox, notice_of
 from quorum.streams.ops.bookview import OLD_NS, BookView
@@ -154,18 +156,40 @@ class Incidents:
     def update(self, problems: Iterable[Problem], now: int) -> None:
         """Compare all current problems with the open incidents. Those of breakers end with `BreakerReset` instead."""
         found = {problem.incident: problem for problem in problems}
-        known = {name for name in self._outbox.open_incidents() if "/breaker/" not in name}
-        self._changed_at = {name: self._changed_at.get(name, now) for name in sorted(found.keys() ^ known)}
+        known = {name: each for name, each in self._outbox.open_incidents().items() if "/breaker/" not in name}
+        shared = {known[name].cause for name in found if name in known}
+        changed = (name for name in found.keys() ^ known.keys() if name in found or known[name].id not in shared)
+        self._changed_at = {name: self._changed_at.get(name, now) for name in sorted(changed)}
         for name, since in self._changed_at.items():
             if now - since < self._grace_ns:
                 continue
             if name in found:
-                _, kind, severity, text, book = found[name]
-                notice = notice_of(f"{name}/{since}", kind, severity, text, at=since, book=book, incident=name)
-                self._outbox.add(notice, now)
-            else:
+                self._open(name, found, now)
+            elif name in known:
                 self._outbox.resolve(name, since)
         self._changed_at = {name: since for name, since in self._changed_at.items() if now - since < self._grace_ns}
+
+    def _open(self, name: str, found: dict[str, Problem], now: int) -> None:
+        """Open an incident, and take it from `found`.
+
+        One worker serves many books. Those with the same new problem and the same channels get silent incidents, which
+        name this one as their `cause` and keep it open.
+        """
+        first, channels = self._notice(found.pop(name)), self._outbox.routes.channels_for
+        new = (found[each] for each in self._changed_at if each in found) if first.kind in ("worker", "venue") else ()
+        same = (self._notice(each) for each in new if each.book and each.text == first.text)
+        if others := [each for each in same if channels(each) == channels(first)]:
+            text = f"{first.text}. The same holds for {len(others)} more: {', '.join(each.book for each in others)}"
+            first = replace(first, text=text[:MAX_NOTE_CHARS])
+        self._outbox.add(first, now)
+        for other in others:
+            self._outbox.add(replace(other, cause=first.id), now, is_silent=True)
+            del found[other.incident]
+            self._changed_at[other.incident] = first.occurred_at  # its wait is over too
+
+    def _notice(self, problem: Problem) -> NoticeQueued:
+        (name, kind, severity, text, book), since = problem, self._changed_at[problem.incident]
+        return notice_of(f"{name}/{since}", kind, severity, text, at=since, book=book, incident=name)
 
 
 def misrouted(routes: Routes, known: Collection[str]) -> Iterator[Problem]:

@@ -48,7 +48,7 @@ class Outbox:
         self, routes: Routes, record: Callable[[Sequence[Change]], None], history: Iterable[Change | None] = ()
     ) -> None:
         """`record` stores changes atomically or raises; `history` is what it has stored so far."""
-        self._routes, self._record, self._lock = routes, record, threading.Lock()
+        self.routes, self._record, self._lock = routes, record, threading.Lock()
         self._recording = threading.Lock()
         self.offsets: dict[str, int] = {}
         """Next offset to scan, by `topic/partition`."""
@@ -76,7 +76,7 @@ class Outbox:
         last = self.latest.get(notice.incident)
         if notice.id in self._notices or (last and (not last.resolves or 0 < notice.seq < last.seq)):
             return  # a restarted desk sends its last events again
-        channels = () if is_silent else self._routes.channels_for(notice)
+        channels = () if is_silent else self.routes.channels_for(notice)
         self._stage(replace(notice, channels=channels, observed_at=max(now, notice.occurred_at)))
 
     def resolve(self, incident: str, at: int, seq: int = 0) -> None:
@@ -118,7 +118,7 @@ class Outbox:
     def unreachable(self) -> list[str]:
         """Return the channels that lack notices, but are no longer in the routes file."""
         with self._lock:
-            return [name for name, each in self._pending.items() if each and name not in self._routes.channels]
+            return [name for name, each in self._pending.items() if each and name not in self.routes.channels]
 
     def was_started(self, notice: NoticeQueued, channel: str) -> bool:
         """Return whether this or an earlier worker has tried to send a notice to a channel."""

@@ -43,7 +43,7 @@ from quorum.schemas.events.operations import (
     RecordRefused,
 )
 from quorum.schemas.events.placements import DifferenceFound
-from quorum.streams.alerts.conditions import Conditions, Incidents, misrouted
+from quorum.streams.alerts.conditions import Conditions, Incidents, Problem, misrouted
 from quorum.streams.alerts.courier import Courier, Dispatch
 from quorum.streams.alerts.events import kind_of, report
 from quorum.streams.alerts.links import Links
@@ -331,6 +331,24 @@ def test_a_dead_part_is_reported_once_across_restarts_and_resolved(dead: str, ti
     world.restart()
     assert world.run(400, **{dead: False}) == []
     assert world.run(60) == [f"[resolved] {title.partition(' ')[2]}"]
+
+
+def test_books_that_miss_a_worker_together_share_one_alert_until_the_last_has_it_back() -> None:
+    world = World(books=[*"bcde"])
+
+    def missing(books: str, seconds: int = 60) -> list[str]:
+        for _ in range(seconds):
+            world.now += NS_PER_S
+            world.incidents.update([Problem(f"{x}/desk", "worker", "critical", "no desk", x) for x in books], world.now)
+        return [title.partition(":")[0] for title in world.deliver()]
+
+    assert missing("ab", 2) + missing("abcd") == ["[critical] b"]
+    assert world.texts == ["no desk. The same holds for 2 more: c, d"]
+    world.restart()
+    assert missing("ade") == ["[critical] e"]
+    assert missing("ae") == ["[resolved] b"]
+    assert missing("") == ["[resolved] e"]
+    assert not world.outbox.open_incidents()
 
 
 def test_prices_are_not_missed_while_the_market_is_closed() -> None:

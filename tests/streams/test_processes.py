@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import signal
 import subprocess
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 from prometheus_client import generate_latest
 
+from quorum.schemas.errors import QuorumError
 from quorum.schemas.topics import PARTITIONS
 from quorum.streams import processes
 from quorum.streams.live import ROLES, Role, spread, useful_processes
@@ -102,6 +104,19 @@ def test_a_child_that_hangs_is_killed(tmp_path: Path, crashes: set[str], monkeyp
     assert "desk" in crashes
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("crashes")
+@pytest.mark.parametrize(("reports", "limit_s"), [(0, 120), (1, 30)])
+def test_only_a_child_that_is_starting_may_be_silent_for_long(
+    reports: int, limit_s: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    polls = itertools.count()
+    monkeypatch.setattr(Child, "_receive", lambda *_: next(polls) < reports)
+    with pytest.raises(QuorumError, match=f"has not answered for {limit_s} s"):
+        list(Child("desk", Job(partial(work, tmp_path), "w", [], has_metrics=False), Health("w")).turns())
+    assert next(polls) * processes.POLL_S == pytest.approx(limit_s, abs=1)
 
 
 @pytest.mark.slow

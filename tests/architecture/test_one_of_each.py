@@ -73,9 +73,17 @@ ONES = {
     ),
     "worker loop": One(
         "streams.supervision.Part and supervise",
-        r"(?s)def (?!_?await_)(?:(?!def ).)*while not \(?[\w.]*stop\w*\.(?:is_set|wait)\(",  # a start may wait
+        r"(?s)def (?!_?await_)(?:(?!def ).)*while not \(?[\w.]*stop\w*\.(?:is_set|wait)\("  # a start may wait
+        r"|while not stopping",
         "def work(stopping):\n    while not stopping.is_set():",
         "streams/supervision.py",
+        within=("streams",),
+    ),
+    "way to run a part": One(
+        "streams.supervision.Part.turns",
+        r"def run\(self, stopping",
+        "def run(self, stopping):",
+        "streams/supervision.py streams/live.py streams/executor/executing.py",  # the last two only start parts
         within=("streams",),
     ),
     "retry policy": One(

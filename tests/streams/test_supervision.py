@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import subprocess
 import sys
 import threading
@@ -21,7 +20,6 @@ from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.live import Worker
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Threads, Turns, until_stopped
-from tests.architecture.tree import ROOT
 from tests.patience import PATIENCE_S, wait_for
 
 COMMAND = """
@@ -124,18 +122,6 @@ def test_the_gateway_is_stopped_and_rebuilt_only_if_a_book_with_models_changes()
         next(turns)
         assert len(made) == parts
     assert made[0].steps == [0, "saved", "closed"]
-
-
-def test_no_worker_has_a_loop_or_a_restart_of_its_own() -> None:
-    own = re.compile(r"def run\(self, stopping|while not stopping")
-    found = {
-        path.relative_to(ROOT).as_posix()
-        for path in ROOT.glob("streams/**/*.py")
-        if own.search(path.read_text("utf-8"))
-    }
-    starters = {"streams/live.py", "streams/executor/executing.py"}  # they start parts under the loop
-    assert found - starters == {"streams/supervision.py"}
-    assert not any("while not stopping" in (ROOT / path).read_text("utf-8") for path in starters)
 
 
 @pytest.mark.slow

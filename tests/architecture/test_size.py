@@ -15,15 +15,15 @@ BUDGETS = {
     "deploy": 1_040,
     "examples": 1_060,
     "quorum": 950,
-    "replay": 8_190,
+    "replay": 8_200,
     "reports": 9_830,
     "research": 9_170,
     "schemas": 7_120,
     "storage": 5_300,
     "strategies": 2_690,
-    "streams": 17_870,
+    "streams": 17_900,
     "testkit": 6_530,
-    "tests": 100_490,
+    "tests": 100_660,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -10,6 +10,9 @@ gone, and one ten minutes later. A push takes 50 ms too, and finds the executor 
 connection, and costs the real time until the adapter gives up. `lost exit` counts from the cancel of the stop for an
 exit whose request is lost, until the stop is back or the position is closed.
 
+In the last four cases, a request is carried out but never answered: the first list of trades after the fill, two reads
+of the balance (the entry fills meanwhile), the market entry, or the cancel of a stop for an exit. Real time counts.
+
 An entry that carries its stop fills only in part, since a complete fill would leave no gap. Where the first fill ends
 the entry, as at Alpaca, the fill after ten minutes has a session of its own. At IB and MetaTrader there is none, since
 the executor has canceled the entry by then.
@@ -19,21 +22,29 @@ from __future__ import annotations
 
 import logging
 import sys
+import time
 from collections.abc import Callable
 from contextlib import nullcontext
 from decimal import Decimal
 from math import inf
 from typing import Any, cast
 
+from quorum.connectors.venues.protocol import PATIENCE_S
 from quorum.schemas.base import NS_PER_S
 from quorum.streams.executor.driver import IDLE_S, Driver
-from quorum.testkit.venue.faults import Fault
+from quorum.testkit.venue.faults import Call, Fault
 from tests.connectors.venues.rig import Rig
 from tests.connectors.venues.rigs import RIGS
 from tests.executor.invariants import check_agreement
 from tests.executor.world import KilledError, World
 
 CASES = ("market", "resting", "no log", "lost_after", "delayed", "rate_limit", "lost_before", "hanging", "lost exit")
+HUNG: dict[str, Call] = {
+    "hung trades": "trades",
+    "hung wallet": "account",
+    "hung entry": "place",
+    "hung cancel": "cancel",
+}
 REQUEST_S, GIVE_UP_S = 0.05, 300
 
 
@@ -67,13 +78,74 @@ def is_covered(rig: Rig) -> bool:
     return 0 < rig.engine.position(rig.instrument) <= sum(stops)
 
 
-def exit_gap_s(rig: Rig, world: World, work: Callable[[], bool]) -> float:
-    """Lose the request of an exit, and return the longest time for which the position then lacks its stop."""
-    engine, known, gaps = rig.engine, len(world.orders), [0.0]
+def want(world: World, *side: Any, **terms: Any) -> None:  # noqa: ANN401
+    """Hand the executor the desk's orders for a position, without letting it work."""
+    known = len(world.orders)
     world.journal()
-    world.want("flat")
+    world.want(*side, **terms)
     for request in world.orders[known:]:
         cast("Driver", world.driver).submit(request)
+
+
+def slow_down(rig: Rig) -> list[str]:
+    """Let each request take its time, and return the list to which their kinds are added."""
+
+    def slowly(call: Call, action: Callable[[], object]) -> object:
+        rig.wait(REQUEST_S)
+        calls.append(call)
+        return run(call, action)
+
+    run, calls = rig.faults.run, list[str]()
+    vars(rig.faults)["run"] = slowly
+    return calls
+
+
+def hung_gap_s(name: str, kind: Call, *, listens: bool) -> float | None:
+    """Return the seconds without a stop while a request gets no answer, or None if none comes."""
+    with RIGS[name]() as rig, rig.listening() if listens else nullcontext() as has_pushes:
+        engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
+        world.run(70, 10)
+        if (driver := world.driver) is None or not world.markets[world.key].has_stops:
+            return None
+        is_resting, calls = kind in ("trades", "account"), slow_down(rig)
+        want(world, "long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=4950.0 if is_resting else None)
+        while kind != "place" and driver.work():
+            pass
+        if kind == "cancel":
+            until(rig, driver.work, lambda: is_covered(rig))
+            want(world, "flat")
+        elif kind == "trades":
+            calls.clear()
+            until(rig, driver.work, lambda: ("orders" if world.markets[world.key].lookup_s else "trades") in calls)
+            fill(rig, 1, is_pushed=bool(has_pushes))
+
+        def clock() -> int:
+            """Add the time that the executor has really waited, before it takes the answer."""
+            if waited := started[len(counted) :]:
+                counted.extend(waited)
+                rig.wait(time.monotonic() - waited[0])
+            return engine.clock()
+
+        def meanwhile() -> None:
+            if kind == "account":
+                fill(rig, 1, is_pushed=False)
+            since.append(engine.clock() if kind == "cancel" else engine.fills[-1].at)
+
+        counted, since = list[float](), list[int]()
+        vars(rig.venue)["patience_s"], vars(driver)["_clock"] = PATIENCE_S, clock
+        with rig.hanging(kind, 2 if kind == "account" else 1, meanwhile) as started:
+            if not until(rig, driver.work, lambda: bool(since) and (is_covered(rig) or not engine.position(world.key))):
+                return None
+        gap = (engine.orders[len(engine.orders)].at - since[0]) / NS_PER_S
+        world.run(30, 10)
+        check_agreement(world)
+        return gap
+
+
+def exit_gap_s(rig: Rig, world: World, work: Callable[[], bool]) -> float:
+    """Lose the request of an exit, and return the longest time for which the position then lacks its stop."""
+    engine, gaps = rig.engine, [0.0]
+    want(world, "flat")
     rig.faults.inject("lost_before", "place")
     while engine.position(world.key) and until(rig, work, lambda: not is_covered(rig)):
         since = engine.clock()
@@ -85,19 +157,15 @@ def exit_gap_s(rig: Rig, world: World, work: Callable[[], bool]) -> float:
 
 def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> float | None:
     """Return the seconds from a fill to its stop, or None if none comes."""
+    if case in HUNG:
+        return hung_gap_s(name, HUNG[case], listens=listens)
     is_market = case in ("market", "lost exit")
     with RIGS[name]() as rig, rig.listening() if listens and not is_market else nullcontext() as has_pushes:
         engine, world = rig.engine, World(rig.engine, rig.venue, rig.wait)
-        calls: list[str] = []
         world.run(1)
-        driver, market, run = world.driver, world.markets[world.key], rig.faults.run
+        driver, market = world.driver, world.markets[world.key]
         if driver is None or not market.has_stops:
             return None
-
-        def slowly(*arguments: Any) -> object:  # noqa: ANN401
-            rig.wait(REQUEST_S)
-            calls.append(arguments[0])
-            return run(*arguments)
 
         def work() -> bool:
             try:
@@ -106,8 +174,7 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
                 world.driver = None
                 return False
 
-        vars(rig.faults)["run"] = slowly
-        limit = None if is_market else 4950.0
+        calls, limit = slow_down(rig), None if is_market else 4950.0
         world.want("long", max_quantity=Decimal(2), stop_price=4900.0, limit_price=limit)
         world.execute()
         world.dies_before, gaps = lambda _: case == "no log", list[float]()
@@ -139,9 +206,9 @@ def gap_s(name: str, case: str, *, listens: bool = True, outage_s: int = 0) -> f
 
 if __name__ == "__main__":
     logging.disable(logging.WARNING)
-    print(f"{'seconds':17}", *(f"{case:>11}" for case in CASES))
+    print(f"{'seconds':17}", *(f"{case:>11}" for case in (*CASES, *HUNG)))
     for venue in [each for each in sys.argv[1:] if each != "--polling"] or [
         name for name in RIGS if not name.startswith("direct")
     ]:
-        row = (gap_s(venue, case, listens="--polling" not in sys.argv) for case in CASES)
+        row = (gap_s(venue, case, listens="--polling" not in sys.argv) for case in (*CASES, *HUNG))
         print(f"{venue:17}", *(f"{'no stop':>11}" if each is None else f"{each:11.1f}" for each in row), flush=True)

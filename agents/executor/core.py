@@ -218,7 +218,7 @@ def _questions(state: State, inst: InstrumentState) -> Iterator[Task]:
         yield Task(Rank.POLL, m.ReadOrders(inst.market.instrument), inst.orders_at)
     if inst.opened_at and inst.trades_at <= state.now and (inst.is_stale or inst.live or inst.position):
         read = m.ReadTrades(inst.market.instrument, inst.trades_until - OVERLAP_NS)
-        yield Task(Rank.POLL if inst.is_steady else Rank.CLARIFY, read, inst.trades_at)
+        yield Task(Rank.POLL if inst.is_steady and not inst.is_pushed else Rank.CLARIFY, read, inst.trades_at)
 
 
 def _is_ready(state: State, task: Task) -> bool:
@@ -291,8 +291,8 @@ def _on_answer(state: State, answer: m.Answer) -> None:
     if isinstance(result, m.Failure):
         if result.unreadable:
             markets.on_unreadable(state, m.instrument_of(command), result.unreadable)
-        if isinstance(command, m.Place | m.ReadQuote):
-            state.recheck_markets(RECONCILE_NS)
+        if isinstance(command, m.Place | m.ReadQuote):  # markets take seconds to download, so a stop goes first
+            state.recheck_markets(max(RECONCILE_NS, state.now + WATCH_NS - state.markets_read_at))
         if is_of_round:
             reconcile.on_failure(state)
         return

@@ -1,4 +1,4 @@
-"""A ccxt exchange made safe for orders: exact numbers, no retries or redirects, and a record of what was sent.
+"""A ccxt exchange made safe for orders: exact numbers, no repeated orders, no redirects, and a record of what was sent.
 
 ccxt's error classes do not say whether an order was placed: it raises ExchangeError both for a refusal and for a
 response that it cannot decompress. `Client.refusal` therefore also looks at what went over the wire.
@@ -21,8 +21,9 @@ import ccxt
 
 from quorum.connectors.retries import retry_delay_s
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.hanging import GaveWayError, first_answer
 from quorum.connectors.venues.protocol import MAX_ANSWER_CHARS
-from quorum.schemas.base import NS_PER_MS, NS_PER_S
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import UnreadableError, VenueError
 from quorum.schemas.venue import Placement, Refusal
 
@@ -74,7 +75,10 @@ class Client:
         self._placing: Sequence[Placement] = ()
         self._statuses: list[int | None] = []
         """Of the request that carried the order and of any after it. None: no readable response."""
-        self._paid_until = self._barred_until = 0
+        self._cost_ns = self._paid_until = self._barred_until = self._patient_until = 0
+        self._gives_way: Callable[[], bool] = bool
+        self.patience_s = 0.0
+        """Time after which a request counts as hanging. With 0, none does."""
         self._is_urgent, self._timeout_s = False, 0.0
         self.status: int | None = None
         """HTTP status of the last request; None if it got no response."""
@@ -90,6 +94,18 @@ class Client:
             yield
         finally:
             self._is_urgent = False
+
+    @contextmanager
+    def giving_way(self, when: Callable[[], bool]) -> Iterator[None]:
+        """Within the block, stop waiting for a request that hangs once `when` is true.
+
+        That happens at most once a minute, so that a slow venue starves no call, and never in a recording.
+        """
+        self._gives_way = bool if self.note or self._clock() < self._patient_until else when
+        try:
+            yield
+        finally:
+            self._gives_way = bool
 
     @contextmanager
     def placing(self, placements: Sequence[Placement], timeout_s: float) -> Iterator[None]:
@@ -170,13 +186,14 @@ class Client:
         """Keep to ccxt's rate on average. Orders and cancels never wait; the requests after them wait longer."""
         now = self._clock()
         wait_s = (self._paid_until - now) / NS_PER_S - self._burst_s
-        self._paid_until = max(now, self._paid_until) + int(self.exchange.rateLimit * float(cost or 1) * NS_PER_MS)
+        self._cost_ns = int(self.exchange.rateLimit * float(cost or 1) * NS_PER_MS)
+        self._paid_until = max(now, self._paid_until) + self._cost_ns
         if wait_s > 0 and not self._is_urgent:
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests
         self.status, self.answer = None, ""
-        is_read = url.endswith("/info")  # Hyperliquid posts its queries
+        is_read = method == "GET" or url.endswith("/info")  # Hyperliquid posts its queries
         is_order = self._admit("GET" if is_read else method, f"{url} {more.get('data')} {more.get('files')}")
         if self._clock() < self._barred_until:  # Binance bans clients that keep asking
             raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
@@ -184,7 +201,8 @@ class Client:
             self._statuses.append(None)
             more["timeout"] = more["timeout"], self._timeout_s or more["timeout"]
         url = self.address(url)
-        response = self._transmit(method, url, allow_redirects=False, **more)
+        send = partial(self._transmit, method, url, allow_redirects=False, **more)
+        response = self._await(send, is_read=is_read and not is_order) if self.patience_s else send()
         body = response.content.decode(errors="replace")
         self.status, self.answer = response.status_code, body if response.ok else ""
         if self.note:
@@ -199,6 +217,20 @@ class Client:
         if is_order:
             self._statuses[-1] = response.status_code
         return response
+
+    def _await(self, send: Callable[[], object], *, is_read: bool) -> Any:  # noqa: ANN401 - a response
+        """Return a request's response. Only a read is repeated, and only while the rate limit has room for it."""
+
+        def may_repeat() -> bool:
+            if has_room := is_read and self._paid_until - self._clock() <= self._burst_s * NS_PER_S:
+                self._paid_until += self._cost_ns
+            return has_room
+
+        try:
+            return first_answer(send, self.patience_s, self._gives_way, may_repeat)
+        except GaveWayError:
+            self._patient_until = self._clock() + NS_PER_MIN
+            raise
 
     def _public(self, text: str, otherwise: Callable[[str], object]) -> object:
         """Return JSON, or what `otherwise` makes of another text, without what would open or identify the account."""

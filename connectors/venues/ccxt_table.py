@@ -81,13 +81,13 @@ class TableVenue(CcxtVenue):
             return sorted(trades.values(), key=lambda trade: (trade.at, len(trade.id), trade.id))
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        with self._connected():
+        with self._giving_way(), self._connected():
             is_paid = self._markets[instrument].kind == "perpetual"
             payments = self._since("funding", instrument, self._payment, since) if is_paid else ()
             return sorted(set(payments), key=lambda payment: payment.at)
 
     def holdings(self) -> Holdings:
-        with self._connected():
+        with self._giving_way(), self._connected():
             (balances, used), markets = self._balances(), self._markets
             if all(market.kind == "spot" for market in markets.values()):
                 held = {name: balances.get(market.base, Decimal(0)) for name, market in markets.items()}

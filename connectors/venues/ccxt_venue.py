@@ -13,7 +13,7 @@ import asyncio
 import inspect
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from decimal import Decimal
 from functools import lru_cache
 from threading import Event, Semaphore
@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from quorum.connectors.venues.ccxt_client import Client, exact
 from quorum.connectors.venues.ccxt_pushes import follow, streaming
 from quorum.connectors.venues.credentials import Credentials
+from quorum.connectors.venues.hanging import GaveWayError
 from quorum.connectors.venues.protocol import PATIENCE_S, Venue
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.account import Account
@@ -129,11 +130,11 @@ class CcxtVenue(Venue):
                 self._prepare(instrument)
 
     def markets(self) -> list[Market]:
-        with self._connected(reload=True):
+        with self._giving_way(), self._connected(reload=True):
             return [self._with_fees(market) for market in self._markets.values()]
 
     def quote(self, instrument: str) -> Quote:
-        with self._connected():
+        with self._giving_way(), self._connected():
             return self._quote(instrument)
 
     def place(self, placements: Sequence[Placement]) -> list[OrderReport] | Refusal:
@@ -144,7 +145,12 @@ class CcxtVenue(Venue):
             return Refusal(kind="busy", reason=str(error))
         if problem := market.objection(placements):  # ccxt would round without saying so
             return Refusal(kind="invalid", reason=problem)
-        with self._client.placing(placements, self.patience_s if placements[0].is_repeatable else 0):
+        first = placements[0]
+        is_entry = first.side == "buy" if market.kind == "spot" else not first.reduce_only
+        with (
+            self._client.placing(placements, self.patience_s if first.is_repeatable else 0),
+            self._client.giving_way(lambda: is_entry and self._symbol(first.instrument) in self._pushed),
+        ):
             try:
                 return self._place(placements)
             except Exception as error:  # noqa: BLE001 - ccxt's parsers raise anything
@@ -156,7 +162,8 @@ class CcxtVenue(Venue):
         return replace(refusal, kind=next(kinds, refusal.kind))
 
     def cancel(self, placement: Placement, venue_order: str) -> None:
-        with self._client.urgently(), self._connected(), suppress(ccxt.OrderNotFound):
+        impatiently = self._client.giving_way(lambda: True)  # a stop may be gone, and only a lookup says so
+        with self._client.urgently(), self._connected(), impatiently, suppress(ccxt.OrderNotFound, GaveWayError):
             self._cancel(placement, venue_order)
 
     def amend(self, placement: Placement) -> None:
@@ -179,7 +186,7 @@ class CcxtVenue(Venue):
         return tuple(name for name, listing in self._listings.items() if symbols and listing["symbol"] in symbols)
 
     def find(self, placement: Placement) -> OrderReport | None:
-        with self._connected():
+        with self._giving_way(), self._connected():
             return self._find(placement)
 
     def client_id(self, instrument: str, venue_order: str) -> str:
@@ -188,7 +195,7 @@ class CcxtVenue(Venue):
         return ""
 
     def open_orders(self, instrument: str) -> list[OrderReport]:
-        with self._connected():
+        with self._giving_way(), self._connected():
             return self._open_orders(instrument)
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
@@ -198,7 +205,7 @@ class CcxtVenue(Venue):
             return sorted(trades, key=lambda trade: (trade.at, len(trade.id), trade.id))
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
-        with self._connected():
+        with self._giving_way(), self._connected():
             if self._markets[instrument].kind != "perpetual":
                 return []
             return [
@@ -212,7 +219,7 @@ class CcxtVenue(Venue):
             ]
 
     def holdings(self) -> Holdings:
-        with self._connected():
+        with self._giving_way(), self._connected():
             (balances, used), limits = self._balances(), {}
             positions = {
                 name: balances.get(market.base, Decimal(0)) if market.kind == "spot" else Decimal(0)
@@ -234,10 +241,15 @@ class CcxtVenue(Venue):
     def close(self) -> None:
         self.exchange.session.close()
 
+    def _giving_way(self) -> AbstractContextManager[None]:
+        """Give up a read that hangs once a trade is pushed, so that the executor can list it."""
+        return self._client.giving_way(lambda: any(each["symbol"] in self._pushed for each in self._listings.values()))
+
     @contextmanager
     def _connected(self, *, reload: bool = False) -> Iterator[None]:
         """Set the clock and load the markets if necessary, and turn any error into a VenueError."""
         self._client.answer = ""
+        self._client.patience_s = 0 if type(self) is CcxtVenue else self.patience_s  # some exchanges cancel by GET
         try:
             if self._skew_ms is None and self.exchange.has.get("fetchTime"):
                 # Measured after the response, so that our timestamps are never ahead of the exchange's clock.

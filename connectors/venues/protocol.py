@@ -25,7 +25,7 @@ from quorum.schemas.venue import (
 
 MAX_ANSWER_CHARS = 2_000
 PATIENCE_S = 1.0
-"""Time after which a stop's request counts as hanging, so that the executor can look it up and repeat it."""
+"""Time after which a request counts as hanging. A stop's is then given up, to be looked up and repeated."""
 T = TypeVar("T")
 
 

@@ -401,3 +401,30 @@ def test_an_unlogged_stop_in_doubt_gets_no_twin_at_a_broker(fault: Fault, restar
         assert sum(left for left, _ in case.stops()) <= case.held()
     assert_logged(case)
     assert case.stops() == ([] if exits else [(2, 90)])
+
+
+def test_a_pushed_fill_gets_its_stop_before_a_reconciliation_that_is_due() -> None:
+    case = Case()
+    case.stop()
+    case.order(limit_price=D(99))
+    case.run(1)
+    assert case.driver
+    case.engine.fill(case.engine.orders[1])
+    case.advance(1)
+    case.driver.state.reconcile_at, vars(case.venue)["pushed"] = 0, Mock(side_effect=[(BTC,), ()])
+    case.driver.work()
+    case.driver.work()
+    assert covered(case) == 2
+
+
+def test_a_lost_stop_is_repeated_before_the_markets_are_downloaded() -> None:
+    case = Case()
+    case.order()
+    case.run(70, 10)
+    vars(case.venue)["markets"] = markets = Mock(wraps=case.venue.markets)
+    case.faults.inject("lost_before", "place")
+    case.stop()
+    case.run(1)
+    assert (covered(case), markets.call_count) == (D(2), 0)
+    case.run(3)
+    assert markets.call_count == 1

@@ -62,6 +62,7 @@ def replay(path: Path) -> None:
     account, keys = account_at(head["exchange"], testnet=True), Credentials(Hyperliquid.key, Hyperliquid.secret, "x")
     instruments = msgspec.convert(head["instruments"], list[Instrument])
     with serve(answer) as url, closing(adapter(account, instruments, keys, url, clock)) as venue:
+        venue.patience_s = 60  # a repeated read would take the next answer
         for line in lines:
             clock.now, waiting[:], result = line["at"], line["requests"], "failed"
             types = get_type_hints(getattr(Venue, line["call"])).values()

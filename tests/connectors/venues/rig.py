@@ -103,6 +103,28 @@ class Rig:
         vars(self.venue).update(place=place, patience_s=PATIENCE_S if is_timed else 0.01)
 
     @contextmanager
+    def hanging(self, kind: Call, times: int = 1, meanwhile: Callable[[], object] = bool) -> Iterator[list[float]]:
+        """Carry out the next requests of a kind, and hold their answers back for a block. Yield when each arrived."""
+
+        def run(call: Call, action: Callable[[], object]) -> object:
+            if is_struck := call == kind and len(started) < times:
+                started.append(time.monotonic())
+            result = usual(call, action)
+            if is_struck:
+                while pending:
+                    pending.pop()()
+                ended.wait(16)  # longer than any adapter waits
+            return result
+
+        usual, ended, started, pending = self.faults.run, Event(), list[float](), [meanwhile]
+        vars(self.faults)["run"] = run
+        try:
+            yield started
+        finally:
+            vars(self.faults)["run"] = usual
+            ended.set()
+
+    @contextmanager
     def listening(self) -> Iterator[bool]:
         """Follow the venue's WebSocket for a block. Yield whether it has one."""
         pushes = self.pushes if getattr(self.venue, "HAS_PUSHES", False) else None

@@ -1,0 +1,46 @@
+"""Keeps a request that hangs from holding up a stop.
+
+The request is never cut off, so a venue that is merely slow answers as soon as it would have. Only the transfer runs in
+another thread, and an answer that nobody waits for is dropped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError, wait
+from contextlib import suppress
+from threading import Thread
+from typing import TypeVar
+
+from quorum.schemas.errors import VenueError
+
+CHECK_S = 0.05
+T = TypeVar("T")
+
+
+class GaveWayError(VenueError):
+    """A request is still under way, and nobody waits for it. Its outcome is unknown, as after a timeout."""
+
+
+def first_answer(
+    send: Callable[[], T], patience_s: float, gives_way: Callable[[], bool], may_repeat: Callable[[], bool]
+) -> T:
+    """Return what `send` returns. After `patience_s`, send one copy if allowed, and raise as soon as `gives_way`."""
+
+    def attempt(*, is_copy: bool) -> None:
+        with suppress(InvalidStateError):  # the other one was faster
+            try:
+                answer.set_result(send())
+            except Exception as error:  # noqa: BLE001 - the caller gets it
+                if not is_copy:
+                    answer.set_exception(error)
+
+    answer, is_repeated = Future[T](), False
+    Thread(target=lambda: attempt(is_copy=False), daemon=True).start()
+    while not wait([answer], patience_s).done:
+        if gives_way():
+            raise GaveWayError("a request that hangs was given up, because a fill may need its stop")
+        if not is_repeated and (is_repeated := may_repeat()):
+            Thread(target=lambda: attempt(is_copy=True), daemon=True).start()
+        patience_s = CHECK_S
+    return answer.result()

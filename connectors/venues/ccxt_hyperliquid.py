@@ -101,7 +101,7 @@ class HyperliquidVenue(TableVenue):
         "would have immediately matched": ccxt.OrderImmediatelyFillable,
         "could not immediately match|No liquidity available": ccxt.OrderNotFillable,
         "already expired|Invalid nonce": ccxt.InvalidNonce,
-        "Order has invalid price|must have minimum value": ccxt.InvalidOrder,
+        "Order has invalid price|must have minimum value|not enabled on spot": ccxt.InvalidOrder,
     }
 
     def _configure(self) -> None:
@@ -138,7 +138,7 @@ class HyperliquidVenue(TableVenue):
     def _market(self, instrument: str, listing: Row) -> Market:
         if listing["spot"] and self._currency(listing["baseName"]) != listing["base"]:
             raise ccxt.BadSymbol(f"{instrument} stands for two tokens")
-        return replace(super()._market(instrument, listing), has_stops=not listing["spot"])
+        return replace(super()._market(instrument, listing), has_stops=not listing["spot"])  # spot refuses triggers
 
     def _place(self, placements: Sequence[Placement]) -> list[OrderReport]:
         (order,) = placements

@@ -37,7 +37,7 @@ ADAPTERS = {
     ("ccxt", "bybit"): Support("ccxt_bybit:BybitVenue", _BOTH, "rest", "demo", "its docs, others' test data"),
     ("ccxt", "coinbase"): Support("ccxt_coinbase:CoinbaseVenue", "spot", "rest, with a limit"),
     ("ccxt", "hyperliquid"): Support(
-        "ccxt_hyperliquid:HyperliquidVenue", _BOTH, "rest; watched on spot", "testnet", "its SDK's recordings"
+        "ccxt_hyperliquid:HyperliquidVenue", _BOTH, "rest; spot has none: watched", "testnet", "its SDK's recordings"
     ),
     ("ccxt", "kraken"): Support("ccxt_kraken:KrakenVenue", "spot", "rest"),
     ("ccxt", "okx"): Support("ccxt_okx:OkxVenue", _BOTH, "rest; UNVERIFIED on spot", "demo", "others' test data"),

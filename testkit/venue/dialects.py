@@ -507,6 +507,8 @@ class Hyperliquid(OneMarket):
             *(dict(stop_id=c["c"][2:], stop_price=D(c["t"]["trigger"]["triggerPx"])) for c in children)
         )
         trigger, life = o["t"].get("trigger", {}).get("triggerPx"), o["t"].get("limit", {}).get("tif", "")
+        if self.is_spot and (trigger or children):
+            raise _hyperliquid("Placing trigger orders is not enabled on spot trading yet.")
         side = "buy" if o["b"] else "sell"
         order = self.submit(o.get("c", "")[2:], side, o["s"], o["p"], trigger, life, o["r"], **stop)
         status = {"filled" if order.status == "filled" else "resting": dict(oid=order.number)}

@@ -10,10 +10,11 @@ import asyncio
 import inspect
 import json
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, suppress
 from decimal import Decimal
+from itertools import chain
 from typing import Any
 from unittest.mock import AsyncMock, Mock
 
@@ -21,6 +22,7 @@ import ccxt
 import pytest
 import yaml
 from msgspec import Raw
+from msgspec.structs import replace
 
 from quorum.connectors.feeds.alpaca import AlpacaStocks
 from quorum.connectors.venues.ccxt_venue import CcxtVenue
@@ -65,6 +67,11 @@ def text_of(where: str) -> str:
         return "\n".join(re.findall(r"(?m)^ +#(.*)", inspect.getsource(inspect.getmodule(getattr(ccxt, path)))))  # type: ignore[arg-type]
     if source == "static":
         return recorded_by_ccxt(path)
+    if source == "case":
+        name, method, index = path.split("/")
+        return json.dumps(
+            json.loads(recorded_by_ccxt(f"response/{name}"))["methods"][method][int(index)]["httpResponse"]
+        )
     repository, root = SOURCES[source]
     folder, _, pattern = (root + path).rpartition("/")
     names = [name for name in recorded(repository, folder).splitlines()[2:] if re.match(pattern, name)]
@@ -181,6 +188,13 @@ def test_stops_rest_at_hyperliquid_wherever_ccxt_knows_of_any(opened: Open, name
     assert rig.venue.markets()[0].has_stops == rig.venue._feature(rig.instrument, "createOrder")["stopLossPrice"]
 
 
+def test_hyperliquid_refuses_a_stop_on_spot(opened: Open) -> None:
+    rig = opened("hyperliquid-spot")
+    rig.place(rig.order())
+    rig.venue._markets[rig.instrument] = replace(rig.venue._markets[rig.instrument], has_stops=True)
+    assert rig.refusal(rig.order("sell", stop=4900)) == "invalid", "freqtrade/freqtrade/10839"
+
+
 # Whole answers
 
 ANSWERS = [
@@ -219,6 +233,26 @@ ANSWERS = [
     ("bybit", "demo:bybit/fetch_positions.json", "BTC-25JUN27-150000-C-USDT", "position", "0.01"),
     ("okx", "demo:okx/fetch_positions.json", "BTC-USD-260724-67000-C", "position", "1"),
     ("hyperliquid", "demo:hyperliquid/fetch_balance", "", "balances", "USDC 998.484463"),
+    ("bybit", "case:bybit/fetchBalance/0", "", "balances", "USDC 5848.20013918"),
+    ("bybit-spot", "case:bybit/createOrder/0", "", "placed", "1992319485461489920"),
+    # A market order for an amount of money. As in ccxt, that is its quantity; we send none, and use only its id.
+    ("bybit-spot", "case:bybit/fetchOrder/0", "BTCUSDT", "orders", "1609602210852247041 buy 50.000000 canceled"),
+    ("bybit", "case:bybit/fetchOpenOrder/0", "BTCUSDT", "orders", " buy 0.001 open"),
+    ("bybit", "case:bybit/fetchPositions/0", "LTCUSDT", "position", "1.2"),
+    ("bybit", "case:bybit/fetchPosition/0", "LTCUSDT", "position", "0"),
+    ("bybit-spot", "case:bybit/fetchMyTrades/2", "ETHUSDT", "trades", "buy 0.001 2453.65 0.000001 ETH"),
+    ("bybit", "case:bybit/fetchMyTrades/3", "LTCUSDT", "trades", "buy 0.1 85.11 0.00468105 USDT"),
+    ("bybit", "case:bybit/fetchFundingHistory/0", "LTCUSDT", "funding", "0.0009717"),  # a long, at a positive rate
+    ("bybit", "case:bybit/fetchTicker/0", "", "quote", "51444.30 51444.40"),
+    ("okx", "case:okx/createOrder/0", "", "placed", "2896576259728695296"),
+    ("okx", "case:okx/createOrder/1", "", "placed", "2896574163517353984"),
+    ("okx", "case:okx/fetchBalance/2", "", "balances", "TUSD 3000"),
+    ("okx-spot", "case:okx/fetchAccounts/0", "", "access", "True True"),
+    ("okx", "case:okx/fetchOpenOrders/0", "LTC-USDT-SWAP", "orders", "e847386590ce4dBC510e616e0438b78a buy 1 open"),
+    ("okx-spot", "case:okx/fetchMyTrades/0", "LTC-USDT", "trades", "buy 0.1 67.84 0.0001 LTC"),
+    ("okx", "case:okx/fetchPositions/0", "LTC-USDT-SWAP", "position", "1"),
+    ("okx", "case:okx/fetchPosition/0", "LTC-USDT-SWAP", "position", "2"),
+    ("okx-spot", "case:okx/fetchTicker/0", "", "quote", "73384.7 73384.8"),
     ("alpaca", "demo:alpaca/fetch_balance", "", "balances", "USD 100000"),
     ("alpaca", "alpaca:account-v2", "", "balances", "USD -23140.2"),
     ("alpaca", "alpaca:account-v2", "", "access", "True None"),
@@ -327,6 +361,10 @@ RECORDED: list[tuple[str, str, set[str]]] = [
     ("bybit-spot", "Spot limit buy with postOnly", set()),
     ("bybit-spot", "Create market buy with base amount (UTA only)", set()),
     ("okx", "sell order with stopLoss", {"tdMode"}),  # the rig's margin is isolated
+    ("okx", "type2 & type3 together", {"tdMode"}),
+    ("okx", "Swap market buy with posSide = long", {"tdMode", "posSide"}),  # ccxt's account is in hedge mode
+    ("okx", "contract with hedged market sell and stopLossPrice", {"tdMode", "posSide"}),
+    ("okx", "Close an inverse swap position with a market reduceOnly order", {"tdMode", "posSide"}),
     ("okx-spot", "Spot limit buy order", set()),
     ("okx-spot", "Spot market buy order", set()),
     ("okx-spot", "spot stopLossPrice buy order", {"tdMode"}),  # docs/venues.md names the doubt
@@ -360,6 +398,27 @@ def test_orders_are_those_that_ccxt_has_recorded(opened: Open, name: str, descri
         terms |= {"stop_id": "f" * 32, "stop_price": D(stop["triggerPrice"])}
     ours, theirs = leaves(sent(rig, rig.order(side, str(quantity), **terms))), leaves(json.loads(case["output"]))
     assert {key for key in theirs if ours.get(key) != theirs[key]} == different
+
+
+@pytest.mark.parametrize(
+    ("name", "unrecorded"),
+    [
+        ("bybit", {"orderLinkId", "limit", "startTime", "quote symbol", "amend"}),
+        ("okx", {"clOrdId", "algoClOrdId", "begin", "funding instId", "funding type"}),
+    ],
+)
+def test_other_calls_have_the_paths_and_parameters_that_ccxt_has_recorded(
+    opened: Open, name: str, unrecorded: Any
+) -> None:
+    known = defaultdict[str, str](str)
+    for case in chain(*json.loads(recorded_by_ccxt(f"request/{name}"))["methods"].values()):
+        path, _, query = case["url"].partition("/v5/")[2].partition("?")
+        known[re.sub(r"\W", "", path)] += f" {query} {case.get('output')}"
+    for kind, call in opened(name).venue.CALLS.items():
+        if not kind.startswith(("place", "attach")) and kind not in unrecorded:
+            assert (theirs := known[re.sub(r"^[a-z]+(Get|Post)(V5)?", "", call.method).lower()]), kind
+            for key in call.params[0] if isinstance(call.params, list) else call.params:
+                assert key in re.findall(r"\w+", theirs) or {key, f"{kind} {key}"} & unrecorded, (kind, key)
 
 
 def test_bybits_calls_have_the_documented_parameters(opened: Open) -> None:

@@ -42,8 +42,9 @@ string DescribeAccount() {
   string open = ListTickets(MODE_TRADES);
   string closed = ListTickets(MODE_HISTORY);
   if (open != ListTickets(MODE_TRADES)) return "null";  // the list has moved, so a ticket may have been skipped
-  return StringFormat("{\"currency\":\"%s\",\"balance\":%.8f,\"may_trade\":%d,\"tickets\":[", AccountCurrency(),
-                      AccountBalance(), (int)IsTradeAllowed()) + StringSubstr(open + closed, 1) + "]}";
+  return StringFormat("{\"currency\":\"%s\",\"balance\":%.8f,\"may_trade\":%d,\"mode\":%d,\"tickets\":[",
+                      AccountCurrency(), AccountBalance(), (int)IsTradeAllowed(), IsDemo() ? 0 : 2)
+         + StringSubstr(open + closed, 1) + "]}";
 }
 
 string ListTickets(int pool) {

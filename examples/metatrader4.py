@@ -103,7 +103,7 @@ class Terminal:
         """Count the commissions of open tickets, which reach the balance only when those close."""
         balance = round(self.account["balance"] + sum(each.commission for each in self._open()), 8)
         rights = dict(login=self.login, margin_mode=0, trade_allowed=True, trade_expert=True)
-        return rights | dict(currency=self.account["currency"], balance=balance)
+        return rights | dict(currency=self.account["currency"], balance=balance, trade_mode=self.account.get("mode"))
 
     def symbol_select(self, symbol: str) -> bool:
         if (info := self.ask("symbol", symbol)) and not info["close_by"]:

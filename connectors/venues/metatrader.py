@@ -56,6 +56,7 @@ MARKET, LIMIT, STOP = 0, 2, 4
 FILL_OR_KILL, IMMEDIATE_OR_CANCEL, RETURN = 0, 1, 2
 ALLOWS_FOK, ALLOWS_IOC = 1, 2
 HEDGING = 2
+DEMO = 0
 DISABLED = 0
 INVALID_PARAMS = -2
 ENDED: dict[int, Literal["canceled", "filled", "rejected", "expired"]] = {
@@ -90,7 +91,7 @@ class MetaTraderVenue(Venue):
         if not credentials.key:
             raise VenueError(f"the bridge's token is missing: set QUORUM_VENUE_{account.name.upper()}_KEY")
         self._url, self._token, self._clock = urlsplit(url or BRIDGE_URL), credentials.key, clock
-        self.instruments, self.patience_s = instruments, PATIENCE_S
+        self.instruments, self.patience_s, self._is_testnet = instruments, PATIENCE_S, account.testnet
         self._names = {_symbol(each.id): each.id for each in instruments}
         self.last_answer: list[object] = []
         """The last two results, newest first: most calls need two."""
@@ -101,6 +102,7 @@ class MetaTraderVenue(Venue):
 
     def access(self) -> Access:
         """Check the account's mode and currency. The terminal cannot withdraw."""
+        self._require_demo()
         account, terminal = self._call("account_info"), self._call("terminal_info")
         problems = [
             f"{each.instrument} is quoted in {each.quote}, but the account is in {account['currency']}; remove it"
@@ -156,6 +158,7 @@ class MetaTraderVenue(Venue):
         """Send one order."""
         [placement] = placements
         try:
+            self._require_demo()  # the bridge may have been restarted for another account
             request = self._request(placement)
         except VenueError as failure:
             request = Refusal(kind="busy", reason=str(failure))
@@ -293,6 +296,10 @@ class MetaTraderVenue(Venue):
         """Return a span from `since` until now that is wide enough for any time zone."""
         now = self._clock()
         return max(0, min(since, now) // NS_PER_S - DAY_S), now // NS_PER_S + DAY_S
+
+    def _require_demo(self) -> None:
+        if self._is_testnet and self._call("account_info").get("trade_mode") != DEMO:
+            raise VenueError("metatrader: `testnet` needs a demo account; log the terminal in to one")
 
     def _call(self, function: str, *arguments: object) -> Any:  # noqa: ANN401
         _, answer = self._post(function, {"args": arguments})

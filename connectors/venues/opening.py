@@ -43,7 +43,7 @@ ADAPTERS = {
     ("ccxt", "okx"): Support("ccxt_okx:OkxVenue", _BOTH, "rest; UNVERIFIED on spot", "demo", "others' test data"),
     ("ccxt", ""): Support("ccxt_venue:CcxtVenue", "spot", "watched"),
     ("ib", ""): Support("ib:IbVenue", "stocks, futures", "rest, with the target", "paper"),
-    ("metatrader", ""): Support("metatrader:MetaTraderVenue", "CFDs", "rest"),
+    ("metatrader", ""): Support("metatrader:MetaTraderVenue", "CFDs", "rest", "demo"),
 }
 """By kind and exchange. Each is imported when it is used, so that only its own library must be installed."""
 Adapter = Callable[[Account, Sequence[Instrument], Credentials, str | None, Callable[[], int]], Venue]
@@ -70,7 +70,7 @@ def open_venue(
     support = ADAPTERS.get((account.kind, account.exchange)) or ADAPTERS[account.kind, ""]
     if account.testnet and not support.testnet:
         raise VenueError(f"accounts.{venue}.testnet: none is supported at this venue; see `quorum venue list`")
-    if account.testnet and url and account.kind != "ib" and not origin_of(url)._replace(scheme="http").is_private:
+    if account.testnet and url and account.kind == "ccxt" and not origin_of(url)._replace(scheme="http").is_private:
         raise VenueError(f"accounts.{venue}.testnet chooses the address; leave out {origin_of(url)}, which may be real")
     adapter: Adapter = resolve_name(f"{__package__}.{support.adapter}")
     return adapter(account, instruments_at(book, venue), credentials, url or None, clock)

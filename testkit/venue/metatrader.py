@@ -91,7 +91,11 @@ class MetaTrader(Dialect):
     def account_info(self) -> Row:
         currency = next(iter(self._markets.values())).quote
         account = {"login": LOGIN, "margin_mode": self.margin_mode, "trade_allowed": True, "trade_expert": True}
-        return account | {"currency": currency, "balance": float(self.engine.account.balances[currency])}
+        return account | {
+            "trade_mode": 0,
+            "currency": currency,
+            "balance": float(self.engine.account.balances[currency]),
+        }
 
     def symbol_select(self, symbol: str) -> bool:
         return symbol in self._markets

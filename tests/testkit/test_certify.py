@@ -37,7 +37,7 @@ def run(rig: Rig, exchange: str, folder: Path, *, falls: bool = True, url: str =
         if falls and seconds > 1:
             rig.move(4990)
 
-    account = LIMITS | {"exchange": exchange, "testnet": True} | account
+    account = LIMITS | {"kind" if exchange == "metatrader" else "exchange": exchange, "testnet": True} | account
     book = REAL_BOOK | {"instruments": msgspec.to_builtins(rig.venue.instruments), "accounts": {"test": account}}
     (folder / "demo.yaml").write_text(yaml.safe_dump(book | {"currency": rig.market.quote}))
     keys = {"KEY": rig.dialect.key, "SECRET": rig.dialect.secret, "PASSWORD": "hush"}
@@ -94,6 +94,20 @@ def test_the_checklist_passes_and_its_recording_has_no_secrets(name: str, tmp_pa
     assert not any(each.lower() in text for each in (rig.dialect.key, rig.dialect.secret, "hush", '"4711"', "PA4711"))
     assert text.count('"signature":') == text.count('"signature":"***"')
     replay(tmp_path / "out.gz")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mode", [0, 2, None])
+def test_metatrader_is_certified_only_if_the_terminal_says_demo(mode: int | None, tmp_path: Path) -> None:
+    with RIGS["metatrader"]() as rig:
+        rig.dialect.account_info = lambda usual=rig.dialect.account_info: usual() | {"trade_mode": mode}
+        result = run(rig, "metatrader", tmp_path)
+        if mode == 0:
+            assert (result.exit_code, "NOT SEEN" in result.stdout) == (0, False), result.output
+        else:
+            assert "needs a demo account" in f"{result.output} {result.exception}"
+            vars(rig.venue)["_is_testnet"] = True
+            assert (rig.refusal(rig.order()), rig.engine.orders) == ("busy", {})
 
 
 @pytest.mark.slow

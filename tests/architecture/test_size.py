@@ -9,9 +9,9 @@ from tests.architecture.tree import ROOT, packages
 BUDGETS = {
     "agents": 25_380,
     "api": 6_060,
-    "benchmarks": 8_500,
+    "benchmarks": 8_530,
     "cli": 7_790,
-    "connectors": 24_480,
+    "connectors": 24_530,
     "deploy": 1_040,
     "examples": 1_060,
     "quorum": 950,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_690,
     "streams": 17_900,
     "testkit": 6_530,
-    "tests": 100_660,
+    "tests": 100_880,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -1,4 +1,4 @@
-"""Lets the rule, the last vote and a managed position follow a split, and `adjusted_close` a dividend.
+"""Lets the rule, the last vote, a rebalance and a managed position follow a split, and `adjusted_close` a dividend.
 
 Nobody knows which numbers in a user's indicator are prices. So a rule goes on seeing the price of the share that the
 book began with, and the levels that it returns are converted back.
@@ -9,9 +9,12 @@ from __future__ import annotations
 from typing import get_type_hints
 
 from quorum.agents.common.actions import new_lots, with_levels
+from quorum.agents.common.money import ZERO, add, magnitude, subtract
+from quorum.agents.common.position import sign
 from quorum.agents.series.bars import HAS_ENDED
-from quorum.agents.state.strategy import Ladder, ManagedPosition
+from quorum.agents.state.strategy import Ladder, ManagedPosition, WeightsState
 from quorum.agents.strategy.agent import Strategy
+from quorum.agents.strategy.ladders import has_old_levels, levels_of
 from quorum.schemas.base import Event
 from quorum.schemas.events.actions import ActionApplied, ActionTaken
 
@@ -40,12 +43,28 @@ def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, 
     if runner and runner.rewind()[1][0, strategy.index_of[key]].any():  # it has seen the old shares
         state.rule.shares[key] = state.rule.shares.get(key, 1.0) * event.new_shares / event.old_shares
         runner.use_shares(state.rule.shares, strategy.index_of)
-    _restate_ladder(state.ladders.of[strategy.index_of[key]], event)
+    ladder, position = state.ladders.of[strategy.index_of[key]], state.exits.positions.get(key)
+    adds = [x for x in ladder.rungs if position and x.shared and x.side == position.side]
+    current = [rung for rung in adds if position and not has_old_levels(strategy, rung, position)]
+    _restate_ladder(ladder, event)
+    if position:
+        _restate(position, event)
+        for rung in current:  # rounding to new ticks is no reason to place it again
+            rung.shared = levels_of(position)
     if key in state.votes:
         state.votes[key] = with_levels(state.votes[key], event.factor)
-    if key in state.exits.positions:
-        _restate(state.exits.positions[key], event)
+    if state.weights.goals.get(key):
+        _restate_goal(state.weights, event)
     return ()
+
+
+def _restate_goal(state: WeightsState, split: ActionApplied) -> None:
+    """Round the position and the rest separately, as its order does. A lot that is lost to that is not bought again."""
+    is_held = sign(split.held) == sign(state.weights[split.key])
+    before, after = (magnitude(split.held), magnitude(split.quantity)) if is_held else (ZERO, ZERO)
+    state.goals[split.key] = add(
+        after, new_lots(max(subtract(state.goals[split.key], before), ZERO), split, opens=True)
+    )
 
 
 def _restate(position: ManagedPosition, split: ActionApplied) -> None:

@@ -202,7 +202,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     needed = {rung.trade: change for rung, change in changes}
     for rung in ladder.rungs:
         trade = ladder.trades[rung.trade] if rung.trade and rung.rests else None
-        is_stale = trade and position and not trade.has_filled and _is_stale(strategy, rung, position)
+        is_stale = trade and position and not trade.has_filled and has_old_levels(strategy, rung, position)
         if is_stale or (trade and abs(trade.change - needed.get(rung.trade, 0.0)) > SAME):
             rung.trade = ""
     strategy.view.changed.update(strategy.listings[k])
@@ -321,7 +321,8 @@ def _reduction(
     return close_gap(strategy, position.index, cause, reason, size)
 
 
-def _levels_of(position: ManagedPosition) -> Wanted:
+def levels_of(position: ManagedPosition) -> Wanted:
+    """Return the stop and the target of a position, not signed; 0 for none."""
     stop = abs(float(position.stop)) if position.stop.is_finite() else 0.0
     return Wanted(0.0, stop, max(float(position.target_price or ZERO), 0.0))
 
@@ -335,12 +336,12 @@ def _inherited(rung: Rung, shared: Wanted, fill: float) -> tuple[float | None, f
     return None if keeps_stop or not shared.stop else shared.stop, None if keeps_target else shared.target
 
 
-def _is_stale(strategy: Strategy, rung: Rung, position: ManagedPosition) -> bool:
+def has_old_levels(strategy: Strategy, rung: Rung, position: ManagedPosition) -> bool:
     """Return whether a resting add would now be placed with another stop or target."""
     if rung.shared is None or rung.side != position.side:
         return False
     price, tick = rung.want.trigger or rung.want.limit, strategy.book.instruments[position.index].tick_size
-    then, now = (_inherited(rung, levels, price) for levels in (rung.shared, _levels_of(position)))
+    then, now = (_inherited(rung, levels, price) for levels in (rung.shared, levels_of(position)))
     return any(
         level_on_tick(exact(old), tick, way) != level_on_tick(exact(new), tick, way) if old and new else old != new
         for old, new, way in zip(then, now, (-rung.side, rung.side), strict=True)
@@ -357,7 +358,7 @@ def _increase(
     if position and position.side != side:
         return replace(strategy.proposal(k, side, reason, rung.want), either_side=True)
     if position:
-        shared, fraction = _levels_of(position), position.fraction
+        shared, fraction = levels_of(position), position.fraction
     elif any(map(view.portfolio.quantity, view.listings[k])):
         return None
     elif first and opening:

@@ -304,3 +304,22 @@ def test_reversals_beyond_the_limit_wait_and_get_their_whole_weights() -> None:
     exits = all_of(OrderRequested, step(scene, 2, 125, 125))
     answers = scene.send(*(filled(each, 125, minutes=2.1) for each in exits), clock(2.1))
     assert orders([*exits, *answers]) == ["sell 500 BTC", "buy 500 ETH", "sell 400 BTC", "buy 400 ETH"]
+
+
+@pytest.mark.parametrize(
+    ("shares", "slices"), [(4.0, ["buy 800 BTC", "buy 400 BTC"]), (0.5, ["buy 100 BTC", "buy 50 BTC"])]
+)
+def test_a_rebalance_in_slices_goes_on_after_a_split(shares: float, slices: list[str]) -> None:
+    scene = scene_of('return {"BTC": 0.5}', risk={"max_order_notional": 20_000})
+    fill_all(scene, step(scene, 1))
+    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=shares))
+    for minute in (2, 3, 4):
+        fill_all(scene, step(scene, minute, 100 / shares), 100 / shares)
+    assert orders(scene.emitted) == ["buy 200 BTC", *slices]
+
+
+def test_a_reverse_split_does_not_reopen_a_complete_increase() -> None:
+    scene = scene_of('return {"BTC": 0.5}')
+    fill_all(scene, step(scene, 1))
+    scene.send(make_input(ActionTaken, 1.5, BTC, action="split", per_share=0.125))
+    assert orders(step(scene, 2, 400, 200)) == []

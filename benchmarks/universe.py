@@ -27,9 +27,9 @@ import pyarrow.parquet as pq
 from quorum.agents.common.calendar import calendar_of
 from quorum.connectors.archive.folders import SCHEMAS, encoded
 from quorum.connectors.archive.shared import shared_file
+from quorum.connectors.files.calendars import stored
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.hours import TradingHours
-from quorum.storage.book.calendars import stored
 
 HERE = Path(__file__).parent
 PEERS, QUORUM = HERE.parent / ".venv-peers/bin/python", (sys.executable, "-P", "-m", "quorum.cli")

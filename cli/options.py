@@ -25,7 +25,9 @@ Archive = Annotated[
     ),
 ]
 Start = Annotated[str | None, typer.Option("--from", metavar="TIME", help="Start, UTC: 2017-03-01[T12:00].")]
-End = Annotated[str | None, typer.Option("--to", metavar="TIME", help="End, UTC, exclusive.")]
+End = Annotated[
+    str | None, typer.Option("--to", metavar="TIME", help="End, UTC, exclusive. Bars count by their close.")
+]
 Verdicts = Annotated[
     str | None, typer.Option(metavar="PLACE", help="Run or archive whose recorded answers are used first.")
 ]

@@ -1,4 +1,4 @@
-"""Write storage/book/calendars.zip: the sessions that exchange_calendars computes, as a book's `calendars` state them.
+"""Write connectors/files/calendars.zip: the sessions of exchange_calendars, as a book's `calendars` state them.
 
 Run `.venv-crosscheck/bin/python deploy/calendars.py` after upgrading that library. `make crosscheck` compares the two.
 """
@@ -19,7 +19,7 @@ import exchange_calendars  # type: ignore[import-not-found]
 from quorum.schemas.book.hours import WEEKDAYS
 from quorum.schemas.zones import zone_of
 
-FILE = Path(__file__).parents[1] / "storage" / "book" / "calendars.zip"
+FILE = Path(__file__).parents[1] / "connectors" / "files" / "calendars.zip"
 FIRST, LAST = date(1971, 1, 1), date(2036, 12, 31)
 EXCHANGES = [name for name in exchange_calendars.get_calendar_names(include_aliases=False) if name.isalpha()]
 FOREX = {"zone": "America/New_York", "sessions": ["17:00-17:00"]}

@@ -20,6 +20,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 from msgspec.structs import replace
 
+from quorum.connectors.files.calendars import stored
 from quorum.connectors.importers.actions import Told, simplest, starts_of
 from quorum.connectors.importers.batch import Batch
 from quorum.connectors.importers.mapping import Picked
@@ -34,6 +35,7 @@ from quorum.schemas.errors import ArchiveError
 
 _OF_DAY = re.compile(r"(\d{8})_(trade|quote)\.zip")
 _ZONES = {"usa": "America/New_York", "india": "Asia/Kolkata", "fxcm": "Etc/GMT+5"}
+_EXCHANGES = {"usa": "XNYS", "india": "XBOM"}
 """Zones by market. Those of the others are UTC."""
 _TYPES = ("equity", "forex", "cfd", "crypto", "cryptofuture", "future")
 _INTERVALS = {"tick": 0, "second": NS_PER_S, "minute": NS_PER_MIN, "hour": 60 * NS_PER_MIN, "daily": NS_PER_DAY}
@@ -135,7 +137,8 @@ def lean_actions(path: Path, batch: Batch) -> Iterator[Told]:
     key = instruments({"symbol": pa.chunked_array([[path.stem.upper()]])}, batch, 1)[0][0].as_py()
     try:
         before = np.array([f"{day[:4]}-{day[4:6]}-{day[6:]}" for day, *_ in rows], "datetime64[D]")
-        starts = starts_of(pa.chunked_array([np.busday_offset(before, 1, "backward")]), _ZONES.get(market, ""))
+        days = np.busday_offset(before, 1, "backward", busdaycal=_trading_days(market))
+        starts = starts_of(pa.chunked_array([days]), _ZONES.get(market, ""))
         if folder == "map_files":
             yield from [Told(key, starts[-1], "delisting")] if rows[-1][0] < _STILL_LISTED else []
             return
@@ -148,6 +151,11 @@ def lean_actions(path: Path, batch: Batch) -> Iterator[Told]:
     except (ValueError, ArithmeticError):
         form = "date,ticker" if folder == "map_files" else "date,price factor,split factor,reference price"
         raise ArchiveError(f"is not of the form {form}") from None
+
+
+@lru_cache(1)
+def _trading_days(market: str) -> np.busdaycalendar:
+    return np.busdaycalendar(holidays=stored(_EXCHANGES[market])["holidays"] if market in _EXCHANGES else [])
 
 
 def _lines(path: Path) -> list[list[str]]:

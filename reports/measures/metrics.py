@@ -253,7 +253,7 @@ ACTIVITY_METRICS = (
         "turnover",
         "Turnover",
         "x",
-        "(notional bought + notional sold) / 2 / mean equity up to the end of trading, not annualized",
+        "(notional of all fills) / 2 / mean equity up to the end of trading, not annualized",
         _turnover,
         "mean equity is not above zero",
         "Grinold and Kahn, Active Portfolio Management, 2nd ed. 2000, ch. 16",

@@ -200,15 +200,15 @@ class RoundTrip(msgspec.Struct, array_like=True, gc=False):
         return DELISTED if self.is_delisted else ", then ".join(self.why_reduced + last)
 
     def follow(self, action: ActionApplied, multiplier: Decimal) -> None:
-        """Count in new shares after a split, and take a delisting as an exit."""
+        """Count in new shares after a split, and take what it or a delisting pays out as an exit."""
         self.shares = in_new_shares(self.shares, action)
         for counted in (self, self.entries, self.exits):
             counted.quantity = in_new_shares(counted.quantity, action)
         if action.action == "dividend":
             self.dividends += action.cash / action.held / multiplier * self.shares
-        elif not action.quantity:
+        else:
             self.is_delisted = action.action == "delisting"
-            self.exits.quantity += abs(in_new_shares(action.held, action))
+            self.exits.quantity += abs(in_new_shares(action.held, action) - action.quantity)
             self.exits.value += abs(action.cash) / multiplier
 
     @property

@@ -9,11 +9,11 @@ import numpy as np
 
 from quorum.agents.common.calendar import Calendar, calendar_of, local_sessions
 from quorum.agents.common.frame import Ints
+from quorum.connectors.files.calendars import names, stored
 from quorum.connectors.inspection.inventory import Market
 from quorum.schemas.base import NS_PER_DAY, base_of, venue_of
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.currencies import currency_of, is_coin
-from quorum.storage.book.calendars import names, stored
 
 MAIN_EXCHANGES = {
     "USD": "XNYS", "CAD": "XTSE", "BRL": "BVMF", "EUR": "XETR", "GBP": "XLON", "CHF": "XSWX", "JPY": "XTKS",

@@ -13,6 +13,7 @@ from typing import Any, get_args, get_type_hints
 
 import msgspec
 
+from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.code import read_code
 from quorum.connectors.files.strictyaml import read_yaml
 from quorum.connectors.files.trust import trust
@@ -22,7 +23,6 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.parse import parse_book, with_values
 from quorum.schemas.errors import BookError
-from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.overrides import assignments, overridden, setting_paths
 from quorum.storage.book.promptfile import prompt_of
 from quorum.storage.book.reading import reading

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import yaml
 
+from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.docstrings import setting_docs
 from quorum.connectors.files.strictyaml import parse_yaml
 from quorum.connectors.files.wholefile import atomic_write
@@ -21,7 +22,6 @@ from quorum.schemas.book.jsonschema import book_schema, entry_of, settings_in, s
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError, FileAccess
 from quorum.schemas.jsonschema import Schema
-from quorum.storage.book.calendars import with_calendars
 from quorum.storage.book.fitting import Fitted, Traded
 from quorum.storage.book.reading import reading
 

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 
 from quorum.agents.common.calendar import Calendar
+from quorum.connectors.files.calendars import stored
 from quorum.schemas.book.hours import TradingHours
 from quorum.schemas.book.settings import bounded
-from quorum.storage.book.calendars import stored
 
 generator = pytest.importorskip("deploy.calendars", reason="run `make crosscheck`")
 EXCHANGES, library_calendar = generator.EXCHANGES, generator.library_calendar

@@ -21,7 +21,7 @@ from quorum.replay.settings import Sources
 from quorum.replay.sweep import SharedData
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.storage.archive.history import histories
 from quorum.storage.book.files import load_book
 from quorum.storage.history import History
@@ -473,3 +473,32 @@ def test_adjusted_closes_compile(tmp_path: Path) -> None:
     graph = History(load_book(only_actions_move(tmp_path))).graph
     assert graph
     assert not Compiled(graph).compile()
+
+
+def test_a_resting_add_survives_a_split_that_leaves_its_target_between_ticks(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 3 + [25] * 3, splitFactor=on_day_3(4, 1))
+    wants = "last or [Want(0.5, stop=60.03, target=140.01), Want(1, limit=80)]"
+    book = write_book(tmp_path, [STOCK], wants, instruments=[{"id": STOCK, "lot_size": 1, "tick_size": "0.01"}])
+    (tmp_path / "rule.py").write_text(
+        f"from quorum import Want, rule\n@rule\ndef add(bar, last):\n    return {wants}\n"
+    )
+    summary_of(book)
+    orders = RunDir(tmp_path / "run").events("orders", OrderRequested)
+    assert [each.limit_price for each in orders if each.role == "entry"] == [None, 80]
+
+
+def test_the_exit_price_includes_what_a_split_has_paid_out(tmp_path: Path) -> None:
+    bars(tmp_path, [10] * 3 + [100, 120, 120], splitFactor=on_day_3(0.1, 1))
+    replayed(tmp_path, "LONG if bar.close < 11 else FLAT", risk={"order_quantity": 19})
+    (trip,) = csv.DictReader((tmp_path / "run/round_trips.csv").read_text().splitlines())
+    assert float(trip["exit_price"]) == pytest.approx((0.9 * 100 + 120) / 1.9)
+
+
+def test_an_ex_date_of_lean_is_no_holiday(tmp_path: Path) -> None:
+    (path := tmp_path / "equity/usa/factor_files/acme.csv").parent.mkdir(parents=True)
+    path.write_text("20240524,0.99,1,100\n20501231,1,1,0\n")  # the Friday before Memorial Day
+    assert quorum("import", path, "--instrument", STOCK, "--into", tmp_path / "archive").code == 0
+    bars(tmp_path, [100] * 45)
+    replayed(tmp_path)
+    (dividend,) = RunDir(tmp_path / "run").events("orders", ActionApplied)
+    assert moment(dividend.occurred_at).startswith("2024-05-28")

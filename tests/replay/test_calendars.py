@@ -13,13 +13,13 @@ from quorum.agents.common.calendar import SessionClock, calendar_of
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.records import BARS, CLOSE
 from quorum.agents.desk import Desk
+from quorum.connectors.files import calendars
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.decisions import BreakerTripped, PositionWanted
 from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.topics import TOPIC_OF
 from quorum.storage.archive import sources
-from quorum.storage.book import calendars
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
 from tests.cli.commands import quorum, refusal

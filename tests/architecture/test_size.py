@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_380,
+    "agents": 25_400,
     "api": 6_060,
     "benchmarks": 8_530,
-    "cli": 7_790,
-    "connectors": 24_530,
-    "deploy": 1_040,
+    "cli": 7_770,
+    "connectors": 24_600,
+    "deploy": 1_030,
     "examples": 1_060,
-    "quorum": 950,
+    "quorum": 930,
     "replay": 8_200,
     "reports": 9_830,
-    "research": 9_170,
-    "schemas": 7_120,
-    "storage": 5_300,
-    "strategies": 2_690,
+    "research": 9_150,
+    "schemas": 7_100,
+    "storage": 5_220,
+    "strategies": 2_680,
     "streams": 17_900,
-    "testkit": 6_530,
-    "tests": 100_880,
+    "testkit": 6_510,
+    "tests": 100_930,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -21,7 +21,7 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.topics import CONTROL, Topic
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, Topic
 from quorum.streams.journal.intake import PUBLIC, Head, head_of
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader, blocked
@@ -60,6 +60,8 @@ class _Source(msgspec.Struct):
     """Next offset to return."""
     latest: int = 0
     """Newest time so far, in ns. It never goes back, so a partition keeps its order."""
+    after_record: int = 0
+    """Offset after the last record that was read; 0 before the first."""
     held_bytes: int = 0
     is_paused: bool = False
     blocked_at: int = -1
@@ -120,6 +122,12 @@ class Inputs:
     def position(self) -> Position:
         """The next offset to return from each of `places`."""
         return tuple([source.taken for source in self._sources.values()])
+
+    @property
+    def checkpoint(self) -> Position:
+        """The `position` without the transaction markers after the last fills, which a restored topic lacks."""
+        sources = self._sources.values()
+        return tuple([min(x.taken, x.after_record) if x.topic in FILL_TOPICS else x.taken for x in sources])
 
     def current_ends(self) -> Position:
         """Ask Kafka where the inputs end. Any thread may call this. Raises KafkaError."""
@@ -232,7 +240,7 @@ class Inputs:
                 self._step_over(source)
                 sought.add(id(source))
                 continue
-            source.read = offset + 1
+            source.read = source.after_record = offset + 1
             if source.topic not in PUBLIC and is_moved(message):
                 continue
             value, written_ms = message.value(), message.timestamp()[1]

@@ -251,7 +251,7 @@ class Sequencer(Part):
             for book in self._start_times:
                 self._journal.append_clock(book, now, entries)
             self._next_tick = now - now % TICK_NS + TICK_NS
-            self._meter.lags(inputs.ends(), self._journal.offsets)
+            self._meter.lags(inputs.lags())
         self._meter.processed(record.topic for record in records)
         began_s = time.monotonic()  # after the records: fewer transactions would not make those cheaper
         if entries or self._letters or began_s > self._written_s + SAVE_S:

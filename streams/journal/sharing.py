@@ -37,8 +37,9 @@ ENDS_S = 1.0
 class _Batch:
     """The records of one read, in order, and the positions before and after them."""
 
-    def __init__(self, records: list[tuple[Record, Head]], start: Position, end: Position) -> None:
-        self._records, self.start, self.end, self.size = records, start, end, BATCH_BYTES
+    def __init__(self, records: list[tuple[Record, Head]], start: Position, inputs: Inputs) -> None:
+        self._records, self.size = records, BATCH_BYTES
+        self.start, self.end, self.checkpoint = start, inputs.position, inputs.checkpoint
         self._prices: dict[str, list[int]] = {}
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
@@ -104,7 +105,7 @@ class Readers:
 
 
 class Subscription:
-    """The inputs of one sequencer. Keeps `offsets` at the next offset to return from each partition."""
+    """The inputs of one sequencer. Keeps `offsets` where a successor has to go on in each partition."""
 
     def __init__(
         self,
@@ -119,6 +120,7 @@ class Subscription:
         self._kafka, self._readers, self._topics = kafka, readers, topics
         self._offsets, self._is_relevant, self._clock = offsets, is_relevant, clock
         self._position: Position = ()
+        self._checkpoint: Position = ()
         self.is_behind = False
         """Whether more records are known to be waiting."""
 
@@ -127,7 +129,7 @@ class Subscription:
         reader = _Reader(Inputs(self._kafka, self._topics, self._offsets, start, self._clock))
         self.close()
         reader.taken[self], self._reader, self.is_behind = 0, reader, reader.is_behind
-        self._advance(reader.start)
+        self._advance(reader.start, reader.start)
         with self._readers.lock:
             self._readers.open.append(reader)
 
@@ -168,12 +170,13 @@ class Subscription:
                 reader.is_behind = True
             self.is_behind = reader.is_behind or reader.has_batches_for(self)
 
-    def ends(self) -> list[tuple[str, int, int]]:
-        """Return topic, partition and end offset of each input, as of a recent read.
+    def lags(self) -> list[tuple[str, int, int]]:
+        """Return topic, partition and number of offsets left of each input whose end is known, as of a recent read.
 
         The consumer is not asked, because any call to it waits while another sequencer polls.
         """
-        return self._reader.fetched_ends
+        taken = dict(zip(self._reader.inputs.places, self._position, strict=True))
+        return [(topic, n, max(end - taken[topic, n], 0)) for topic, n, end in self._reader.fetched_ends if end >= 0]
 
     def _choose_reader(self) -> None:
         """Move to a reader with at least as many sequencers, if there is one here. Replace one that is of no use."""
@@ -216,7 +219,7 @@ class Subscription:
             records = reader.inputs.poll(wait_s if reader.inputs.is_behind or not ends else 0.0)
             if time.monotonic() > reader.fetched_at_s + ENDS_S:
                 reader.fetched_ends, reader.fetched_at_s = list(reader.inputs.ends()), time.monotonic()
-            batch = _Batch(records, reader.end, reader.inputs.position)
+            batch = _Batch(records, reader.end, reader.inputs)
         finally:
             with self._readers.lock:
                 if batch is not None and batch.end != reader.end:
@@ -232,7 +235,7 @@ class Subscription:
             batches = list(islice(reader.batches, first, None)) if first >= 0 else []
             self.is_behind = first < 0 or reader.is_behind or _is_stalled(reader)
         records: list[Record] = []
-        position, taken = self._position, 0
+        taken = 0
         for batch in batches:
             if len(records) >= MAX_RECORDS:
                 self.is_behind = True
@@ -241,16 +244,17 @@ class Subscription:
             if not all(map(le, self._position, batch.start)):  # it has read some of these with another reader
                 found = [x for x in found if x.offset >= offsets[x.topic][str(x.partition)]]
             records += found
-            position, taken = batch.end, taken + 1
+            taken += 1
         if taken:
-            self._advance(tuple(map(max, self._position, position)))
+            last = batches[taken - 1]
+            self._advance(tuple(map(max, self._position, last.end)), tuple(map(max, self._checkpoint, last.checkpoint)))
             with self._readers.lock:
                 reader.taken[self] += taken
         return records
 
-    def _advance(self, position: Position) -> None:
-        self._position = position
-        for (topic, n), offset in zip(self._reader.inputs.places, position, strict=True):
+    def _advance(self, position: Position, checkpoint: Position) -> None:
+        self._position, self._checkpoint = position, checkpoint
+        for (topic, n), offset in zip(self._reader.inputs.places, checkpoint, strict=True):
             self._offsets.setdefault(topic, {})[str(n)] = offset
 
 

@@ -130,12 +130,10 @@ class SequencerMeter:
         for letter in letters:
             REFUSED.labels(letter.position.partition("/")[0], reason_class(letter.reason)).inc()
 
-    def lags(self, ends: Iterable[tuple[str, int, int]], offsets: Mapping[str, Mapping[str, int]]) -> None:
-        """Update the lag of input partitions from their ends (topic, partition, next offset) and the offsets taken."""
-        for topic, partition, end in ends:
-            next_offset = offsets.get(topic, {}).get(str(partition))
-            if next_offset is not None and end >= 0:
-                SEQUENCER_LAG.labels(self._partition, topic, str(partition)).set(max(0, end - next_offset))
+    def lags(self, lags: Iterable[tuple[str, int, int]]) -> None:
+        """Update the lag of input partitions, each given as topic, partition and number of offsets."""
+        for topic, partition, lag in lags:
+            SEQUENCER_LAG.labels(self._partition, topic, str(partition)).set(lag)
 
     def forget(self) -> None:
         """Remove the gauges of a journal partition that has left this worker."""

@@ -178,7 +178,7 @@ class PaperExecutor(Part):
         """Replace accounts by what their books hold at the end of the journal, once that contains all fills."""
         kafka, partition = self._kafka, self._partition
         log.warning("the journal was restored; accounts are rebuilt once it has all fills", extra={"books": names})
-        while newest_position(kafka, partition).offsets.get(PAPER_FILLS, {}).get(str(partition), 0) < self._fills_end:
+        while self._has_unjournaled_fills():
             yield JOURNAL_POLL_S
         # Before the journal is read: all that these offsets skip follows from entries that the new accounts reflect.
         bounds = self._bounds()
@@ -205,6 +205,11 @@ class PaperExecutor(Part):
             else:
                 log.warning("account rebuilt from its book", extra={"book": name, "seq": book.seq})
         self._next_snapshot = 0.0
+
+    def _has_unjournaled_fills(self) -> bool:
+        """Offsets alone do not show it, because those of a book that has moved here count a transaction marker."""
+        read = newest_position(self._kafka, self._partition).offsets.get(PAPER_FILLS, {}).get(str(self._partition), 0)
+        return read < self._fills_end and any(True for _ in read_back(self._kafka, PAPER_FILLS, self._partition, read))
 
     def _new_book(self, name: str) -> PaperBook:
         preset = self._preset_books.get(name)  # only a rehearsal has one

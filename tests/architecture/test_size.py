@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_100,
     "storage": 5_220,
     "strategies": 2_680,
-    "streams": 17_900,
+    "streams": 17_920,
     "testkit": 6_510,
-    "tests": 100_930,
+    "tests": 100_960,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

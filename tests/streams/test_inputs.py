@@ -192,7 +192,24 @@ def test_a_sequencer_is_behind_while_another_is_stuck_in_their_reader(monkeypatc
         other.turn()
         assert other.inputs.is_behind
         monkeypatch.delattr(inputs.Inputs, "ends")  # a real consumer would make it wait for the other thread
-        assert len(other.inputs.ends()) == TICKS.partitions
+        assert len(other.inputs.lags()) == TICKS.partitions
         monkeypatch.setattr(inputs.Inputs, "ends", lambda _: (), raising=False)
 
     stage.run(watch)
+
+
+def test_the_lag_counts_the_offsets_left_where_the_end_is_known(monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(1)
+    stage.write_backlog()
+
+    def follow() -> None:
+        for end, lag in ((RECORDS + 10, 10), (RECORDS - 1, 0)):
+            monkeypatch.setattr(inputs.Inputs, "ends", lambda _, end=end: [(TICKS.name, 0, end), (TICKS.name, 1, -1)])
+            follower = Follower(stage, "A")
+            follower.begin()
+            follower.catch_up()
+            follower.turn(2)
+            assert follower.inputs.lags() == [(TICKS.name, 0, lag)]
+            follower.inputs.close()
+
+    stage.run(follow)

@@ -111,12 +111,9 @@ def test_counts_records_by_topic_and_dead_letters_by_reason() -> None:
 
 def test_exports_the_input_lag_until_the_sequencer_stops() -> None:
     meter = SequencerMeter(5)
-    ends = [("ticks", 0, 110), ("ticks", 1, 7), ("bars", 0, -1001), ("news", 0, 5)]
-    meter.lags(ends, {"ticks": {"0": 100, "1": 9}, "bars": {"0": 4}})
+    meter.lags([("ticks", 0, 10), ("ticks", 1, 0)])
     assert value("quorum_sequencer_lag_offsets", journal="5", topic="ticks", partition="0") == 10
     assert value("quorum_sequencer_lag_offsets", journal="5", topic="ticks", partition="1") == 0
-    for topic in ("bars", "news"):
-        assert value("quorum_sequencer_lag_offsets", journal="5", topic=topic, partition="0") is None
     meter.forget()
     assert value("quorum_sequencer_lag_offsets", journal="5", topic="ticks", partition="0") is None
 

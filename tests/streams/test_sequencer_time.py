@@ -88,7 +88,7 @@ class Inputs:
 
     close = extend_backlog
 
-    def ends(self) -> Iterator[tuple[str, int, int]]:
+    def lags(self) -> Iterator[tuple[str, int, int]]:
         return iter(())
 
 

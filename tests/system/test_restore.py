@@ -35,7 +35,7 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
-from quorum.streams.kafka.reading import Reader, read_events
+from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafkalog import KafkaLog
@@ -303,3 +303,18 @@ def test_an_audit_names_the_decisions_whose_entries_were_lost_and_verifies_the_r
     orders.write_text('"quantity":"9'.join(orders.read_text().rsplit('"quantity":"', 1)))
     with pytest.raises(DivergedError, match=r"orders\.jsonl differs"):
         audit(tmp_path)
+
+
+def test_the_journal_has_read_no_further_than_the_last_fill() -> None:
+    """A restore leaves out the marker after it, and gives that offset to the next fill."""
+
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            with stage.running(PaperExecutor(KAFKA, N)):
+                while not events(PAPER_FILLS):
+                    stage.trade(1)
+            stage.trade(3)
+        *_, last = read_back(KAFKA, PAPER_FILLS, N, 0)
+        assert newest_position(KAFKA, N).offsets[PAPER_FILLS][str(N)] - 1 == last.offset() == stage.end(PAPER_FILLS) - 2
+
+    Stage().play(scene)

@@ -344,7 +344,8 @@ class Okx(OneMarket):
     def listing(self, p: Row) -> list[Row]:
         if p["instType"] != ("SPOT" if self.is_spot else "SWAP"):
             return []
-        row: Row = dict(instType=p["instType"], lotSz=self.m.lot_size, tickSz=self.m.tick_size, minSz="0.001")
+        least = max(self.m.min_quantity, self.m.lot_size)
+        row: Row = dict(instType=p["instType"], lotSz=self.m.lot_size, tickSz=self.m.tick_size, minSz=least)
         return [row | dict(state="live", uly=f"{self.m.base}-USDT", settleCcy="" if self.is_spot else "USDT", ctVal=1)]
 
     def wallet(self, _: Row) -> list[Row]:

@@ -97,8 +97,9 @@ class Simulation:
         traded = {currency for market in markets for currency in (market.base, market.quote)}
         if fee_in not in {"quote", "received", *balances} - traded:
             raise VenueError(f"fees in {fee_in}: use quote, received, or a currency with a balance and no market")
-        if fee_in != "quote" and not exchange.startswith("binance"):
-            raise VenueError(f"fees in {fee_in}: {exchange} charges them in the quote currency; leave the option out")
+        offered = ("quote", "received") if issubclass(wire, OneMarket) and markets[0].kind == "spot" else ("quote",)
+        if fee_in not in offered and not exchange.startswith("binance"):
+            raise VenueError(f"fees in {fee_in}: not simulated in this market; use {' or '.join(offered)}")
         for fault, rate in fault_rates.items():
             if fault not in FAULTS or not 0 <= rate <= 1:
                 raise VenueError(f"fault {fault}={rate}: give a rate from 0 to 1 for one of {', '.join(FAULTS)}")
@@ -202,14 +203,16 @@ def _market(exchange: str, symbol: str, price: Decimal, fee_bps: Decimal) -> Mar
     found = re.fullmatch(r"([A-Z0-9]+)/([A-Z]+)" + ("" if is_spot else r":\2"), symbol)
     if found is None or (issubclass(wire, OneMarket) and not example.endswith(f":{found[2]}")):
         raise VenueError(f"symbol {symbol}: {exchange} needs one like {example}")
+    lot_size = Decimal(10) ** min(0, -price.adjusted() - 1)
     return Market(
         instrument=f"{symbol}@{exchange}",
         kind="spot" if is_spot else "perpetual",
         base=found[1],
         quote=found[2],
-        lot_size=Decimal(10) ** min(0, -price.adjusted() - 1),
+        lot_size=lot_size,
         tick_size=max(UNIT, Decimal(10) ** (price.adjusted() - 6)),
-        min_notional=Decimal(5),
+        min_quantity=100 * lot_size if wire is Okx else Decimal(0),
+        min_notional=Decimal(0 if wire is Okx else 5),  # OKX's format has no minimum value
         maker_bps=fee_bps,
         taker_bps=fee_bps,
         has_oco=is_spot,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 from contextlib import closing, suppress
+from decimal import Decimal
 from pathlib import Path
 from pkgutil import resolve_name
 from types import SimpleNamespace
@@ -23,6 +24,7 @@ from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
 from quorum.testkit.venue.dialects import Hyperliquid
 from quorum.testkit.venue.server import Request, Response, serve
+from quorum.testkit.venue.simulation import Simulation
 from tests.connectors.venues.rig import Clock, Rig, account_at
 from tests.connectors.venues.rigs import RIGS
 from tests.streams.accounts import LIMITS, REAL_BOOK
@@ -134,3 +136,23 @@ def test_what_may_be_a_real_account_is_refused(exchange: str, changes: Any, word
         result = run(rig, exchange, tmp_path, **changes)
     assert (words in f"{result.output} {result.exception}", bool(result.exit_code)) == (True, True)
     assert not rig.engine.orders
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("exchange", "symbol", "fee_in"),
+    [("okx", "BTC/USDT:USDT", "quote"), ("okx", "BTC/USDT", "received"), ("bybit", "BTC/USDT", "received")],
+)
+def test_a_simulated_market_at_another_price_is_certified(
+    exchange: str, symbol: str, fee_in: str, tmp_path: Path
+) -> None:
+    settings: Any = {"fee_bps": Decimal(10), "fee_in": fee_in, "volatility_pct": 0, "seed": 0, "clock": Clock()}
+    simulation = Simulation(exchange, {symbol: Decimal(500)}, {}, {}, **settings)
+    engine, market = simulation.engine, simulation.markets[symbol]
+    instrument = Instrument(id=f"{symbol}@test", kind="perpetual" if ":" in symbol else "spot")
+    venue: Any = SimpleNamespace(instruments=[instrument])
+    rig: Any = Rig(engine, simulation.dialect.faults, venue, simulation.dialect)
+    rig.move = lambda _: engine.set_price(market.instrument, Decimal(499))
+    result = run(rig, exchange, tmp_path)
+    assert result.exit_code == 0, result.output
+    assert engine.fills[0].fee_currency == ("BTC" if fee_in == "received" else "USDT")

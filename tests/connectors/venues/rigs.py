@@ -49,8 +49,8 @@ RIGS: dict[str, Callable[..., AbstractContextManager[Rig]]] = {
     "coinbase": partial(ccxt_rig, "coinbase", CoinbaseVenue, Coinbase, DOLLAR_SPOT),
     "bybit": partial(ccxt_rig, "bybit", BybitVenue, Bybit, PERPETUAL, unique_ids="all"),
     "bybit-spot": partial(ccxt_rig, "bybit", BybitVenue, Bybit, SPOT, unique_ids="all"),
-    "okx": partial(ccxt_rig, "okx", OkxVenue, Okx, PERPETUAL),
-    "okx-spot": partial(ccxt_rig, "okx", OkxVenue, Okx, SPOT),
+    "okx": partial(ccxt_rig, "okx", OkxVenue, Okx, replace(PERPETUAL, min_quantity=Decimal("0.001"))),
+    "okx-spot": partial(ccxt_rig, "okx", OkxVenue, Okx, replace(SPOT, min_quantity=Decimal("0.001"))),
     "hyperliquid": partial(_hyperliquid, replace(PERPETUAL, instrument="BTC/USDC:USDC@test", **_USDC)),
     "hyperliquid-spot": partial(_hyperliquid, replace(SPOT, instrument="BTC/USDC@test", **_USDC)),
     "alpaca": partial(

@@ -162,6 +162,7 @@ def test_control_sets_prices_pays_funding_and_explains_mistakes() -> None:
         ({"balance": ["USDT"]}, "--balance USDT"),
         ({"fault": ["fire=1"]}, "lost_before"),
         ({"fee_in": "BNB"}, "with a balance"),
+        ({"exchange": "bybit", "fee_in": "received"}, "use quote$"),
     ],
 )
 def test_bad_options_are_explained(options: dict[str, Any], words: str) -> None:

@@ -290,7 +290,7 @@ def _on_answer(state: State, answer: m.Answer) -> None:
     is_of_round = bool(state.round) and _endpoint(state, state.round[0]) == _endpoint(state, command)
     if isinstance(result, m.Failure):
         if result.unreadable:
-            markets.on_unreadable(state, m.instrument_of(command), result.unreadable)
+            _on_unreadable(state, command, result)
         if isinstance(command, m.Place | m.ReadQuote):  # markets take seconds to download, so a stop goes first
             state.recheck_markets(max(RECONCILE_NS, state.now + WATCH_NS - state.markets_read_at))
         if is_of_round:
@@ -301,6 +301,22 @@ def _on_answer(state: State, answer: m.Answer) -> None:
         reconcile.on_read(state, result)
     for inst in state.instruments.values():
         trades.book_trades(state, inst)
+
+
+def _on_unreadable(state: State, command: m.Command, failure: m.Failure) -> None:
+    """Rule out entries, and go on protecting the position. Such an answer never proves that something is absent."""
+    markets.on_unreadable(state, m.instrument_of(command), failure.unreadable)
+    match command:
+        case m.ReadTrades(instrument):
+            trades.on_incomplete(state, state.instruments[instrument], failure.trades)
+        case m.ReadOrders(instrument):
+            for placed in state.instruments[instrument].live.values():
+                placed.find_at = min(placed.find_at, placed.found_at + POLL_NS)
+        case m.Place((first, *_)) if first.order_type == "stop":
+            inst = state.instruments[first.instrument]
+            placed = inst.live[first.id]
+            is_move = placed.order.request.replaces and not placed.order.is_accepted  # it falls back on the old stop
+            placed.seems_refused = inst.may_repeat_stop and not (placed.is_repeated or is_move)
 
 
 def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per command

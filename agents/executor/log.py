@@ -188,7 +188,7 @@ def apply(state: State, event: Event) -> None:
         state.pnl_today = pnl_before
 
 
-def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> None:
+def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> None:  # noqa: C901 # one case per event
     match event:
         case OrderAccepted() if event.order in inst.orders:
             inst.orders[event.order].is_accepted = True
@@ -211,6 +211,8 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
             inst.booked[event.id] = event.occurred_at
             inst.funding_until = max(inst.funding_until, event.occurred_at)
             _pay(state, event.amount, event.amount)
+        case DifferenceFound(about="trades", halts=False):
+            inst.may_lack_trades = True
         case AccountReconciled():
             _agree(state, inst, event)
     _note_share(inst, event.occurred_at)
@@ -229,7 +231,7 @@ def margined_cost(state: State) -> Decimal:
 
 def _agree(state: State, inst: InstrumentState, event: AccountReconciled) -> None:
     at = event.occurred_at
-    inst.opened_at, inst.agreed_at = inst.opened_at or at, at
+    inst.opened_at, inst.agreed_at, inst.may_lack_trades = inst.opened_at or at, at, False
     inst.trades_until, inst.funding_until = max(inst.trades_until, at), max(inst.funding_until, at)
     if event.balance is not None:
         state.balance = event.balance - margined_cost(state)
@@ -314,7 +316,8 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
     inst.booked[event.id], inst.last_price = event.occurred_at, event.price
-    if not any(placed.reported > placed.booked for placed in inst.live.values() if placed.placement.id != event.cause):
+    others = (placed for placed in inst.live.values() if placed.placement.id != event.cause)
+    if not (inst.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
         inst.trades_until = max(inst.trades_until, event.occurred_at)
     placed = inst.known(event.cause)
     order = placed.order if placed else inst.orders.get(event.order)

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
-from quorum.schemas.venue import Placement
+from quorum.schemas.venue import Placement, TradeReport
 
 
 class Place(Struct, frozen=True):
@@ -112,6 +112,8 @@ class Failure(Struct, frozen=True):
 
     unreadable: str = ""
     """The venue's answer, if the adapter did not understand it."""
+    trades: tuple[TradeReport, ...] = ()
+    """The trades that it could read in that answer."""
 
 
 class Answer(Struct, frozen=True):

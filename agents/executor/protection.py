@@ -185,7 +185,7 @@ def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
     if is_due:
         held = abs(inst.position)
         part = "the position" if cover.quantity == held else f"{plain(cover.quantity)} of the {plain(held)} held"
-        text = f"{part} is being closed, because its stop could not be placed ({order.last_reason})"
+        text = f"{part} is being closed, because its stop could not be placed ({order.last_reason or 'unknown error'})"
         advice = "Check how many stop orders the account may place, and that whatever is still held has a stop."
         report(state, Difference("stop", inst.market.instrument, text, advice))
     if inst.watch(order, cover.trigger, state.now):
@@ -427,7 +427,8 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
     slices = [placed for placed in slices if not _may_overlap(inst, placed.order)]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
     if inst.may_repeat_stop:  # one that may be lost is not waited for; if it turns up, one goes
-        leaving += [p for p in slices if p.may_be_lost and p not in leaving][:1]
+        lost = [p for p in slices if p.may_be_lost and p not in leaving]
+        leaving += lost[: MAX_FAILURES - 1 if any(p.seems_refused for p in lost) else 1]
     yield from _repairs(state, inst, cover)
     slices = [placed for placed in slices if placed not in leaving]
     lacking = cover.quantity - total(placed.left for placed in slices)
@@ -463,7 +464,7 @@ def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task
         placement = placed.placement
         legs = [leg for name in (placement.id, placed.partner) if (leg := inst.live.get(name))]
         may_repeat = inst.market.has_unique_ids and state.now < placement.send_by
-        if may_repeat and placed.may_be_lost and not placed.is_repeated:
+        if may_repeat and placed.may_be_lost and not (placed.is_repeated or placed.seems_refused):
             yield Task(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
         elif placement.trigger_price != cover.trigger and placement.parent:
             yield Task(Rank.CANCEL, placed)

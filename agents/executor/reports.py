@@ -50,6 +50,8 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
     """Apply a lookup. That the venue does not know an order counts only once the request can no longer arrive."""
     inst = state.instruments[placement.instrument]
     placed = inst.live.get(placement.id) or inst.past[placement.id]
+    if listed is None and placed.seems_refused and placed.status == "sent" and not placed.found_at:
+        _fail(state, placed.order)
     placed.found_at, placed.found_turn = state.asked_at, state.turn
     deadline = _deadline(inst, placement)
     if listed is not None:
@@ -62,7 +64,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
 
 def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order = placed.order
-    order.failures += placed.status == "sent" and order.role == "stop"
+    order.failures += placed.status == "sent" and order.role == "stop" and not placed.seems_refused
     order.unplaced += placed.status == "sent"
     inst.is_contested |= placed.status == "open" and order.role == "stop"
     if order.role == "exit" and order.unplaced >= MAX_LOST and not inst.is_guarded:

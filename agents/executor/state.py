@@ -179,6 +179,9 @@ class Placed(Struct, eq=False):
     """What the venue has been asked for, as long as no cancel has followed."""
     is_repeated: bool = False
     """Whether it has been sent again under the same id, or may have been before a restart."""
+    seems_refused: bool = False
+    """Whether it is a stop that may be repeated, and whose answer was not understood. It has failed once a lookup
+    misses it, but is still looked up until it can no longer arrive."""
 
     @property
     def is_unseen(self) -> bool:
@@ -254,6 +257,9 @@ class InstrumentState(Struct):
     trades_until: int = 0
     funding_until: int = 0
     """Trades and funding are booked up to here. Reads advance both times ahead of the log."""
+    may_lack_trades: bool = False
+    """Whether a list of trades was reported as incomplete since book and venue agreed. A fill then does not show that
+    the earlier ones are booked."""
 
     entry_ban: str = ""
     """Why the worker allows no entries in this instrument; empty if it does."""

@@ -47,17 +47,7 @@ def on_push(inst: InstrumentState) -> None:
 
 def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
     """Book the new trades whose orders are known, and keep the others until theirs are."""
-    since = inst.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
-    for trade in trades:
-        name = _event_id(state, inst, "fill", trade.id)
-        if name in inst.booked:
-            _book_coin_fee(state, inst, trade)  # a crash may have come between the two events
-        elif _event_id(state, inst, "other", trade.id) in inst.booked:
-            continue
-        elif trade.at >= since and (trade.at > inst.opened_at or _placement_of(inst, trade)):
-            if name not in inst.unbooked and _placement_of(inst, trade) is None:
-                inst.seek()
-            inst.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
+    _sight(state, inst, trades)
     is_behind = inst.is_pushed and not inst.unbooked and any(p.order.role == "entry" for p in inst.live.values())
     inst.traded_at, inst.traded_turn, inst.is_pushed = state.now, state.turn, False
     book_trades(state, inst)
@@ -70,6 +60,43 @@ def on_trades(state: State, inst: InstrumentState, trades: Sequence[TradeReport]
     inst.booked = {name: at for name, at in inst.booked.items() if at > _horizon(inst)}
     for placed in () if inst.unbooked else list(inst.live.values()):
         signal(state, placed, "trades_read")
+
+
+def on_incomplete(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
+    """Book the trades of known orders from a list that lacks some rows, and have the holdings confirm the position.
+
+    The others wait for a whole list, and so does one that closes more than is booked: its entry may be what is lacking.
+    """
+    if trades:  # a stop may be waiting for the holdings, so the reconciliation does not try this list again
+        state.skipped.add(inst.market.instrument)
+    for trade in trades:
+        placed, name = _placement_of(inst, trade), _event_id(state, inst, "fill", trade.id)
+        if not placed or (placed.order.role != "entry" and trade.quantity > inst.closable(trade.side)):
+            continue
+        was_seen = name in inst.unbooked
+        _sight(state, inst, [trade])
+        if name in inst.unbooked and not was_seen:
+            if not inst.may_lack_trades:
+                text = "fills are being booked from a list of trades that is only partly understood"
+                advice = "Check that the position at the venue is the book's, and that all of it has a stop."
+                report(state, Difference("trades", trade.instrument, text, advice, halts=False))
+            book_trades(state, inst)
+            inst.doubt()
+            state.reconcile_at = min(state.reconcile_at, state.now)
+
+
+def _sight(state: State, inst: InstrumentState, trades: Sequence[TradeReport]) -> None:
+    since = inst.trades_until - OVERLAP_NS  # older ones may be booked and forgotten
+    for trade in trades:
+        name = _event_id(state, inst, "fill", trade.id)
+        if name in inst.booked:
+            _book_coin_fee(state, inst, trade)  # a crash may have come between the two events
+        elif _event_id(state, inst, "other", trade.id) in inst.booked:
+            continue
+        elif trade.at >= since and (trade.at > inst.opened_at or _placement_of(inst, trade)):
+            if name not in inst.unbooked and _placement_of(inst, trade) is None:
+                inst.seek()
+            inst.unbooked.setdefault(name, Sighting(trade, state.now, state.turn))
 
 
 def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingReport]) -> None:

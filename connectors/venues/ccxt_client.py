@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import re
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from decimal import Decimal
@@ -75,7 +76,9 @@ class Client:
         self._placing: Sequence[Placement] = ()
         self._statuses: list[int | None] = []
         """Of the request that carried the order and of any after it. None: no readable response."""
-        self._cost_ns = self._paid_until = self._barred_until = self._patient_until = 0
+        self._cost_ns = self._paid_until = self._patient_until = 0
+        self._host, self._barred_until = "", Counter[str]()
+        """The host of the last request, and until when each host's rate limit bars requests."""
         self._gives_way: Callable[[], bool] = bool
         self.patience_s = 0.0
         """Time after which a request counts as hanging. With 0, none does."""
@@ -133,7 +136,7 @@ class Client:
         if isinstance(error, _LateError):
             return Refusal(kind="late", reason="the time to send the order has passed")
         if isinstance(error, (ccxt.OperationFailed, VenueError)) or HTTPStatus.TOO_MANY_REQUESTS in self._statuses:
-            wait_s = max(0, self._barred_until - self._clock()) / NS_PER_S
+            wait_s = max(0, self._barred_until[self._host] - self._clock()) / NS_PER_S
             return Refusal(kind="busy", reason=reason, retry_after_s=wait_s)
         if isinstance(error, ccxt.DuplicateOrderId) or "duplicate" in reason.lower():
             return Refusal(kind="duplicate", reason=reason)
@@ -146,9 +149,12 @@ class Client:
         """Return where a request goes for which ccxt has built an address."""
         return f"{self._url.rstrip('/')}/{_ORIGIN.sub('', url).lstrip('/')}" if self._url else url
 
-    def focus(self, row: Mapping[str, object]) -> None:
+    def focus(self, row: object) -> None:
         """Quote only this row of the answer in an error. An alert has no room for a page."""
-        self.answer = str({name: value for name, value in _masked(row).items() if value not in ("", None)})
+        if isinstance(row, Mapping):
+            self.answer = str({name: value for name, value in _masked(row).items() if value not in ("", None)})
+        else:
+            self.answer = json.dumps(row, default=str)
 
     def failure(self, error: Exception) -> VenueError:
         """Return an UnreadableError if an answer has broken a parser or has an unknown code, else a VenueError."""
@@ -192,10 +198,10 @@ class Client:
             time.sleep(min(wait_s, TIMEOUT_MS / 1000))
 
     def _request(self, method: str, url: str, **more: Any) -> Any:  # noqa: ANN401 - the signature of requests
-        self.status, self.answer = None, ""
+        self.status, self.answer, self._host = None, "", urlsplit(url).netloc
         is_read = method == "GET" or url.endswith("/info")  # Hyperliquid posts its queries
         is_order = self._admit("GET" if is_read else method, f"{url} {more.get('data')} {more.get('files')}")
-        if self._clock() < self._barred_until:  # Binance bans clients that keep asking
+        if self._clock() < self._barred_until[self._host]:  # Binance bans clients that keep asking
             raise ccxt.RateLimitExceeded("waiting for as long as the exchange has asked")
         if is_order and not self._statuses:
             self._statuses.append(None)
@@ -210,8 +216,9 @@ class Client:
             sent = self._public((more.get("data") or b"").decode() or address.query, lambda form: dict(parse_qsl(form)))
             answer = self._public(body, lambda _: None)
             self.note({"request": f"{method} {address.path}", "params": sent, "status": self.status, "answer": answer})
-        if wait_s := retry_delay_s(response.headers, self._clock()):
-            self._barred_until = self._clock() + int(wait_s * NS_PER_S)
+        is_outage = response.status_code >= HTTPStatus.INTERNAL_SERVER_ERROR  # its end is a guess, and stops need it
+        if not is_outage and (wait_s := retry_delay_s(response.headers, self._clock())):
+            self._barred_until[self._host] = self._clock() + int(wait_s * NS_PER_S)
         if response.ok and (response.is_redirect or not _is_json(response.content, may_be_empty=method == "DELETE")):
             raise ccxt.BadResponse("the response is not JSON")  # ccxt would read it as an empty list
         if is_order:

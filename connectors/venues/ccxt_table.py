@@ -7,7 +7,7 @@ pass an unknown status on. Here, an answer that does not fit the table is an err
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal
 from functools import reduce
@@ -75,16 +75,11 @@ class TableVenue(CcxtVenue):
             return next((each.id for each in self._read("order", instrument, self._report, number=venue_order)), "")
         return ""
 
-    def trades(self, instrument: str, since: int) -> list[TradeReport]:
-        with self._connected():
-            trades = {each.id: each for each in self._since("trades", instrument, self._fill, since) if each}
-            return sorted(trades.values(), key=lambda trade: (trade.at, len(trade.id), trade.id))
-
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
         with self._giving_way(), self._connected():
             is_paid = self._markets[instrument].kind == "perpetual"
-            payments = self._since("funding", instrument, self._payment, since) if is_paid else ()
-            return sorted(set(payments), key=lambda payment: payment.at)
+            rows = self._since("funding", instrument, since // NS_PER_MS) if is_paid else ()
+            return sorted(set(self._each(rows, instrument, self._payment)), key=lambda payment: payment.at)
 
     def holdings(self) -> Holdings:
         with self._giving_way(), self._connected():
@@ -154,7 +149,13 @@ class TableVenue(CcxtVenue):
         calls = filter(self.CALLS.get, ("open stops", "open"))  # a stop that triggers in between is in one of them
         return [report for call in calls for report in self._read(call, instrument, self._report)]
 
+    def _trades(self, instrument: str, since_ms: int) -> list[Row]:
+        return list(self._since("trades", instrument, since_ms))
+
     # Rows
+
+    def _listed_trade(self, instrument: str, row: Row) -> TradeReport | None:
+        return next(self._each([row], instrument, self._fill), None)
 
     def _report(self, instrument: str, row: Row) -> OrderReport:
         quantity, filled = self._number(row, "order", "quantity"), self._number(row, "order", "filled")
@@ -234,13 +235,16 @@ class TableVenue(CcxtVenue):
             values |= {"id": order.id, "reduce_only": None if self._is_spot else order.reduce_only}
         return values | {name: self.WORDS.get(word, word) for name, word in words.items()}
 
-    def _since(self, call: str, instrument: str, read: Callable[[str, Row], T], since: int) -> Iterator[T]:
-        first_ms = max(since // NS_PER_MS, self._now_ms() - HISTORY_MS)
+    def _since(self, call: str, instrument: str, since_ms: int) -> Iterator[Row]:
+        first_ms = max(since_ms, self._now_ms() - HISTORY_MS)
         for start in range(first_ms, max(first_ms, self._now_ms()) + 1, self.SPAN_MS - SLACK_MS):
-            yield from self._read(call, instrument, read, since=start, after=self.exchange.iso8601(start - 1))
+            yield from self._rows(call, instrument, since=start, after=self.exchange.iso8601(start - 1))
 
     def _read(self, call: str, instrument: str, read: Callable[[str, Row], T], **more: object) -> Iterator[T]:
-        for row in self._rows(call, instrument, None, **more):
+        return self._each(self._rows(call, instrument, None, **more), instrument, read)
+
+    def _each(self, rows: Iterable[Row], instrument: str, read: Callable[[str, Row], T]) -> Iterator[T]:
+        for row in rows:
             self._client.focus(row)
             if self._is_about(instrument, row):
                 yield read(instrument, row)

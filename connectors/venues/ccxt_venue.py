@@ -26,7 +26,7 @@ from quorum.connectors.venues.ccxt_client import Client, exact
 from quorum.connectors.venues.ccxt_pushes import follow, streaming
 from quorum.connectors.venues.credentials import Credentials
 from quorum.connectors.venues.hanging import GaveWayError
-from quorum.connectors.venues.protocol import PATIENCE_S, Venue
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
@@ -199,10 +199,13 @@ class CcxtVenue(Venue):
             return self._open_orders(instrument)
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
+        def read(row: Row) -> TradeReport | None:
+            with self._connected():
+                return self._listed_trade(instrument, row)
+
         with self._connected():
-            rows = {row["id"]: row for row in self._trades(instrument, since // NS_PER_MS)}
-            trades = [self._trade(instrument, row) for row in rows.values()]
-            return sorted(trades, key=lambda trade: (trade.at, len(trade.id), trade.id))
+            rows = self._trades(instrument, since // NS_PER_MS)
+        return read_trades(rows, read)
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
         with self._giving_way(), self._connected():
@@ -446,6 +449,11 @@ class CcxtVenue(Venue):
         step_ms = span_ms - SLACK_MS
         starts = range(max(since_ms, now_ms - HISTORY_MS), max(since_ms, now_ms) + 1, step_ms)
         return [row for start in starts for row in read(start, start + step_ms - 1)]
+
+    def _listed_trade(self, instrument: str, row: Row) -> TradeReport | None:
+        """Read a row of `_trades`. Return None if it is no trade in the instrument."""
+        self._client.focus(row.get("info", row))
+        return self._trade(instrument, row)
 
     def _trade(self, instrument: str, row: Row) -> TradeReport:
         market = self._markets[instrument]

@@ -26,7 +26,7 @@ from urllib.parse import urlsplit
 from msgspec.structs import replace
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import PATIENCE_S, Venue, reads_strictly
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
 from quorum.schemas.base import NS_PER_MS, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
@@ -222,22 +222,25 @@ class MetaTraderVenue(Venue):
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         """Return the deals. Swaps are charged on the deal that closes a position, so they count as its fee."""
         currency = self._call("account_info")["currency"]
-        return [
-            TradeReport(
-                id=str(deal["ticket"]),
-                venue_order=str(deal["order"]),
-                instrument=instrument,
-                side="sell" if deal["type"] else "buy",
-                quantity=deal["volume"],
-                price=deal["price"],
-                fee=-(deal["commission"] + deal["fee"] + deal["swap"]),
-                fee_currency=currency,
-                at=self._utc(deal["time_msc"]),
-            )
-            for deal in self._call("history_deals_get", *self._span(since))
-            if deal["symbol"] == _symbol(instrument) and deal["type"] in {0, 1}
-            if self._utc(deal["time_msc"] + 1) > since
-        ]
+        deals = self._call("history_deals_get", *self._span(since))
+        return read_trades(deals, lambda deal: self.trade_of(deal, instrument, since, currency))
+
+    def trade_of(self, deal: dict[str, Any], instrument: str, since: int, currency: str) -> TradeReport | None:
+        """Return a deal if it is a trade in an instrument from a time on."""
+        is_trade = deal["symbol"] == _symbol(instrument) and deal["type"] in {0, 1}
+        if not is_trade or self._utc(deal["time_msc"] + 1) <= since:
+            return None
+        return TradeReport(
+            id=str(deal["ticket"]),
+            venue_order=str(deal["order"]),
+            instrument=instrument,
+            side="sell" if deal["type"] else "buy",
+            quantity=deal["volume"],
+            price=deal["price"],
+            fee=-(deal["commission"] + deal["fee"] + deal["swap"]),
+            fee_currency=currency,
+            at=self._utc(deal["time_msc"]),
+        )
 
     def holdings(self) -> Holdings:
         """Return the balance and the positions."""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import wraps
+from inspect import isfunction
 from threading import Event, Semaphore
 from typing import Any, Protocol, TypeVar
 
@@ -27,6 +28,14 @@ MAX_ANSWER_CHARS = 2_000
 PATIENCE_S = 1.0
 """Time after which a request counts as hanging. A stop's is then given up, to be looked up and repeated."""
 T = TypeVar("T")
+
+
+class IncompleteError(UnreadableError):
+    """A list of trades has a row that is not understood. `trades` are the other rows."""
+
+    def __init__(self, reason: str, trades: Sequence[TradeReport]) -> None:
+        super().__init__(reason)
+        self.trades = trades
 
 
 class Venue(Protocol):
@@ -79,7 +88,7 @@ class Venue(Protocol):
         """Return all open orders in an instrument, including stops and other people's."""
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
-        """Return all trades from a time on, reading as many pages as it takes."""
+        """Return all trades from a time on, reading as many pages as it takes. May raise IncompleteError."""
 
     def funding(self, instrument: str, since: int) -> list[FundingReport]:
         """Return all funding payments from a time on. By default, there are none."""
@@ -91,6 +100,21 @@ class Venue(Protocol):
     def close(self) -> None:
         """Close the connection. Resting orders stay. By default, no connection is kept."""
         return
+
+
+def read_trades(rows: Iterable[T], read: Callable[[T], TradeReport | None]) -> list[TradeReport]:
+    """Return the trades among rows, each once, oldest first. Raise IncompleteError if a row is unreadable."""
+    found, reason = {}, ""
+    for row in rows:
+        try:
+            if trade := read(row):
+                found[trade.id] = trade
+        except UnreadableError as error:
+            reason = reason or str(error)
+    trades = sorted(found.values(), key=lambda trade: (trade.at, len(trade.id), trade.id))
+    if reason:
+        raise IncompleteError(reason, trades)
+    return trades
 
 
 def reads_strictly(adapter: type[T]) -> type[T]:
@@ -118,7 +142,7 @@ def reads_strictly(adapter: type[T]) -> type[T]:
 
         return call
 
-    for name in vars(adapter).keys() & vars(Venue).keys():
-        if not name.startswith("_"):
-            setattr(adapter, name, checked(getattr(adapter, name)))
+    for name, method in list(vars(adapter).items()):
+        if isfunction(method) and not name.startswith("_"):
+            setattr(adapter, name, checked(method))
     return adapter

@@ -18,7 +18,7 @@ from quorum.agents.executor import messages as m
 from quorum.agents.executor import unlogged
 from quorum.agents.executor.core import restore, step, unsafe_to_leave
 from quorum.agents.executor.state import Difference, State
-from quorum.connectors.venues.protocol import Venue
+from quorum.connectors.venues.protocol import IncompleteError, Venue
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.account import Account
 from quorum.schemas.errors import UnreadableError, VenueError
@@ -179,7 +179,9 @@ def _attempt(book: str, venue: Venue, command: m.Command) -> object:
 
 
 def _answer(now: int, command: m.Command, result: object) -> m.Answer:
-    if isinstance(result, VenueError):
+    if isinstance(result, IncompleteError):
+        result = m.Failure(str(result), tuple(result.trades))
+    elif isinstance(result, VenueError):
         result = m.Failure(str(result) if isinstance(result, UnreadableError) else "")
     return m.Answer(now, command, result)
 

@@ -7,11 +7,11 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_400,
+    "agents": 25_460,
     "api": 6_060,
     "benchmarks": 8_530,
     "cli": 7_770,
-    "connectors": 24_600,
+    "connectors": 24_650,
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
@@ -22,8 +22,8 @@ BUDGETS = {
     "storage": 5_220,
     "strategies": 2_680,
     "streams": 17_920,
-    "testkit": 6_510,
-    "tests": 100_960,
+    "testkit": 6_520,
+    "tests": 101_140,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -282,7 +282,8 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
     order.placements += 1
     if order.is_limit_exit:  # the stops return before it is tried again
         order.passed_at = inst.quoted_at = 0
-    order.is_triggered |= order.role in PROTECTIVE and event.order_type == "market"
+    if order.role in PROTECTIVE and event.order_type == "market":
+        order.is_triggered, order.is_rebuffed = True, False
 
 
 def _change(inst: InstrumentState, event: PlacementChanged) -> None:

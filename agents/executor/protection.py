@@ -156,8 +156,15 @@ def _reject_moves(state: State, inst: InstrumentState) -> None:
             old = inst.orders.get(order.request.replaces)
             if old is None or old.is_triggered:
                 end(state, order, OrderRejected, NOT_RESTING)
+            elif _outlasts_position(inst):
+                end(state, order, OrderRejected, "the venue does not show the position")
             elif order.failures > inst.market.has_oco:  # after an OCO order, the stop is tried alone
                 end(state, order, OrderRejected, order.last_reason)
+
+
+def _outlasts_position(inst: InstrumentState) -> bool:
+    """Return whether stops stay although the venue shows no position: it may be wrong, and they can open none."""
+    return ZERO < abs(inst.position) <= inst.shortfall and inst.takes_unlogged_stops
 
 
 def _awaits_venue(inst: InstrumentState, cover: Cover) -> bool:
@@ -176,6 +183,8 @@ def _stands_in(inst: InstrumentState, old: Order, cover: Cover) -> bool:
 def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
     order = cover.order
     if order.is_triggered:
+        if order.is_rebuffed:
+            inst.watch(order, cover.trigger, state.now)
         return
     may_be_short = any(
         (each.kind, each.instrument, rounds) == ("position", inst.market.instrument, 1)
@@ -304,12 +313,13 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     awaited = (p for p in inst.live.values() if p.may_be_lost and not (inst.is_guarded or inst.may_repeat_stop))
     is_blocked = _is_pinned(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
     if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
-        stops = [each for each in stops if not (each.order.is_triggered or _displaces(inst, closer, each.order))]
+        stops = [each for each in stops if each.order.may_rest and not _displaces(inst, closer, each.order)]
     for placed in inst.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
             stop = inst.live.get(placed.partner) if placed.order.role == "target" else placed
-            if stop is None or not any(
-                cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops
+            if stop is None or not (
+                _outlasts_position(inst)
+                or any(cover.order is stop.order or _stands_in(inst, stop.order, cover) for cover in stops)
             ):
                 yield Task(Rank.CANCEL, placed, instead=_moved(inst, placed, stops))
         elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
@@ -317,7 +327,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     if inst.may_close:
         if closer and quantity and _has_room(inst, closer, quantity):
             yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
-        for cover in (each for each in stops if inst.market.has_stops and not each.order.is_triggered):
+        for cover in (each for each in stops if inst.market.has_stops and each.order.may_rest):
             yield from rest(state, inst, cover, active)
     yield from _rest_limits(state, inst, active, closer, quantity)
     if (limits := _held_limits(state, inst)) or active:
@@ -455,7 +465,7 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
                 and quantity >= cover.quantity
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
-        yield Task(Rank.PROTECT, drafts, max(stop.retry_at, _blocked_until(inst)))
+        yield Task(Rank.PROTECT, drafts, max(0 if stop.is_rebuffed else stop.retry_at, _blocked_until(inst)))
 
 
 def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:

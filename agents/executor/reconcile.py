@@ -14,9 +14,10 @@ from decimal import Decimal
 from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, total
-from quorum.agents.executor.log import margined_cost, report, write
+from quorum.agents.executor.log import margined_cost, report, signal, write
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
+from quorum.agents.executor.reports import is_edited
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,
     MAX_FAILURES,
@@ -85,6 +86,7 @@ def _compare(state: State, holdings: Holdings) -> None:
             works = inst.is_reachable and inst.market.status == "trading"  # if not, stuck orders are no surprise
             found += [replace(each, halts=works) for each in _stuck(state, inst)]
             found += [*_forgotten(inst), *_position(state, inst, holdings.locked.get(key, ZERO))]
+            found += _altered(state, inst) if inst.is_reachable and not inst.actions else ()
     is_halted = any(each.halts for each in found)
     balance = None if is_halted else _comparable_balance(state, holdings)
     drift = None if balance is None else _drift(state, balance)
@@ -97,7 +99,8 @@ def _compare(state: State, holdings: Holdings) -> None:
         state.balance, drift = None, None
     for inst in () if is_halted else state.instruments.values():
         _agree(state, inst, None if drift else balance)
-    is_in_doubt = 1 in state.differences.values() or any(inst.unexplained for inst in state.instruments.values())
+    is_in_doubt = 1 in state.differences.values()
+    is_in_doubt |= any(inst.unexplained or inst.shortfall for inst in state.instruments.values())
     state.reconciled_at = state.now
     state.reconcile_at = state.now + (POLL_NS if is_in_doubt or state.skipped else RECONCILE_NS)
     derivatives = (inst for inst in state.instruments.values() if inst.market.kind != "spot" and inst.is_reachable)
@@ -168,6 +171,29 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
             name = derived_id(key, f"{state.book}/transfer", state.now)
             write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
         inst.shortfall, inst.unexplained = ZERO, inst.held - inst.other - inst.position
+
+
+def _altered(state: State, inst: InstrumentState) -> Iterator[Difference]:
+    """Yield the stops that rest with other terms, and have them replaced the second time.
+
+    Venues shrink reduce-only orders to the position, so a smaller one counts only if it leaves some of that bare.
+    """
+    stops = [each for each in inst.live.values() if each.order.role == "stop" and each.is_steady]
+    resting = total(each.altered.quantity if each.altered else each.left for each in stops)
+    is_bare = covered(inst.position, inst.held) - resting >= inst.market.lot_size
+    for placed in stops:
+        if (shown := placed.altered) and (is_bare or is_edited(inst, placed, shown)):
+            sent = placed.placement
+            text = (
+                f"the stop for {sent.quantity} at {sent.trigger_price} has been changed at the venue"
+                f" to {plain(shown.quantity)} at {shown.trigger_price or sent.trigger_price}"
+            )
+            advice = "A running executor replaces it. Check that it has, and do not edit the book's orders."
+            found = Difference("stop", inst.market.instrument, text, advice)
+            can_return = inst.may_close and inst.market.status == "trading" and not (inst.blocker or state.cut_off_at)
+            if found in state.differences and can_return and not inst.shortfall:
+                signal(state, placed, "cancel")
+            yield found
 
 
 def _forgotten(inst: InstrumentState) -> Iterator[Difference]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from decimal import Decimal
 
 from quorum.agents.common.money import plain
 from quorum.agents.common.snapshot import NEVER
@@ -24,6 +25,9 @@ from quorum.agents.executor.state import (
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderRejected
 from quorum.schemas.venue import OrderReport, Placement, Refusal
+
+ROUNDING = Decimal("0.001")
+"""Share of a trigger by which a venue may round it."""
 
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
@@ -162,6 +166,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
         inst.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
+        _note_rebuff(placed)
         has_price_left = placed.order.is_limit_exit and placed.is_immediate
         may_be_flat = placed.order.role == "stop" and inst.lost_closer
         if has_price_left or may_be_flat:  # neither is a failure
@@ -175,12 +180,14 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
 
 def _compare_terms(state: State, inst: InstrumentState, placed: Placed, listed: OrderReport) -> None:
     """Record an amendment that has taken effect, and notice one that someone else has made."""
-    if (
-        listed.status != "open"
-        or listed.filled
-        or placed.booked
-        or not (listed.trigger_price and inst.market.amends_stops)
-    ):
+    before, placed.altered = placed.altered, None
+    if listed.status != "open" or listed.filled or placed.booked or placed.placement.order_type != "stop":
+        return
+    if placed.status == "open" and (is_edited(inst, placed, listed) or 0 < listed.quantity < placed.left):
+        placed.altered = listed
+        if before is None:
+            state.reconcile_at = min(state.reconcile_at, state.now)
+    if not (listed.trigger_price and inst.market.amends_stops):
         return
     new, terms = placed.amendment, (listed.quantity, listed.trigger_price)
     if placed.status == "open":
@@ -191,12 +198,20 @@ def _compare_terms(state: State, inst: InstrumentState, placed: Placed, listed: 
         placed.amendment, placed.cancel_at = None, 0
 
 
+def is_edited(inst: InstrumentState, placed: Placed, listed: OrderReport) -> bool:
+    """Return whether a stop has grown or moved. For shares, brokers do that themselves at splits and dividends."""
+    sent, shown = placed.placement.trigger_price, listed.trigger_price
+    has_moved = bool(sent and shown and abs(shown - sent) > max(inst.market.tick_size, sent * ROUNDING))
+    return inst.market.kind != "margin" and (has_moved or listed.quantity > placed.placement.quantity)
+
+
 def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:
     order = placed.order
     signal(state, placed, "refusal", reason=refusal.reason)
     if refusal.kind in ("busy", "late") or order.is_ended:
         order.unplaced += 1
         return
+    _note_rebuff(placed)
     if refusal.kind == "invalid":  # the trading filters may have changed
         state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
     elif refusal.kind == "funds":  # the account may have lost some of the position
@@ -215,6 +230,11 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         inst.trigger(order)
     else:
         _fail(state, order)
+
+
+def _note_rebuff(placed: Placed) -> None:
+    """Give a stop one try at resting after each market order that fails, so that neither keeps the other waiting."""
+    placed.order.is_rebuffed = placed.order.role == "stop" and placed.is_immediate
 
 
 def _fail(state: State, order: Order) -> None:

@@ -85,6 +85,8 @@ class Order(Struct, eq=False):
     retry_at: int = 0
     passed_at: int = 0
     """Since when the price has been beyond the trigger, or an exit's limit; 0 if it is not."""
+    is_rebuffed: bool = False
+    """Whether it is a triggered stop whose market order has failed. It rests again until the next try."""
     refused_cancel: str = ""
     """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported: bool = False
@@ -118,6 +120,11 @@ class Order(Struct, eq=False):
     def is_wanted(self) -> bool:
         """Whether the desk still wants it."""
         return not (self.is_ended or self.cancel_reason)
+
+    @property
+    def may_rest(self) -> bool:
+        """Whether a stop belongs at the venue, unless a closing order needs its place."""
+        return not self.is_triggered or (self.is_rebuffed and not self.passed_at)
 
     @property
     def is_market_exit(self) -> bool:
@@ -177,6 +184,8 @@ class Placed(Struct, eq=False):
     """Time and `State.turn` of the latest lookup."""
     amendment: Amendment | None = None
     """What the venue has been asked for, as long as no cancel has followed."""
+    altered: OrderReport | None = None
+    """The latest report of a resting stop, if that shows other terms than were sent."""
     is_repeated: bool = False
     """Whether it has been sent again under the same id, or may have been before a restart."""
     seems_refused: bool = False

@@ -105,13 +105,21 @@ def _stops(state: State, inst: InstrumentState) -> Iterator[Task]:
     protection.keep_stops(inst)
     for cover in protection.covers(inst):
         stop, series = cover.order, own_series(state, inst, cover.order)
-        if stop.role != "stop" or stop.unlogged_id(state.book, series) in inst.live:
+        if stop.role != "stop" or not _free_next_id(state, inst, stop, series):
             continue
         if inst.takes_unlogged_stops:
             yield from (Task(Rank.CANCEL, p) for p in inst.placed(stop) if p.status == "canceling" and not is_closing)
         for task in protection.rest(state, inst, cover, []):
             if inst.takes_unlogged_stops or (task.rank is Rank.PROTECT and series == stop.series()):
                 yield task._replace(what=_next_look(state, inst) or task.what)
+
+
+def _free_next_id(state: State, inst: InstrumentState, stop: Order, series: str) -> bool:
+    """Pass over the id of a stop that may be lost, if it may be repeated. Return whether the next id is free."""
+    last = inst.live.get(stop.unlogged_id(state.book, series))
+    if last and last.may_be_lost and inst.may_repeat_stop and inst.takes_unlogged_stops:
+        stop.unlogged[series] = stop.unlogged.get(series, 0) + 1
+    return stop.unlogged_id(state.book, series) not in inst.live
 
 
 def _next_look(state: State, inst: InstrumentState) -> Command | None:

@@ -100,7 +100,8 @@ def test_a_fault_leaves_one_stop_that_is_found_afterwards(case: Case, fault: Fau
     assert case.stops() == [(2, 90)]
     case.restart()
     assert_logged(case)
-    assert len(case.engine.orders) == 2
+    is_repeat_taken = fault == "delayed" and case.markets[BTC].has_reduce_only  # elsewhere, one locks the other out
+    assert len(case.engine.orders) == 2 + is_repeat_taken
 
 
 def test_a_stop_that_waited_for_the_log_is_not_sent_as_well(case: Case) -> None:

@@ -211,6 +211,7 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
     if refusal.kind in ("busy", "late") or order.is_ended:
         order.unplaced += 1
         return
+    was_rebuffed = order.is_rebuffed
     _note_rebuff(placed)
     if refusal.kind == "invalid":  # the trading filters may have changed
         state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
@@ -228,7 +229,7 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:
         inst.trigger(order)
-    else:
+    elif not was_rebuffed:  # its market order has counted
         _fail(state, order)
 
 

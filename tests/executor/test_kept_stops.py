@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from quorum.agents.executor.messages import Kill
 from quorum.streams.executor.driver import compare
 from tests.agents.builders import BTC
+from tests.executor.simulation import Session
 from tests.executor.test_duties import Case, every_kind
 from tests.executor.test_moved_stops import move_stop
 from tests.executor.test_without_log import assert_logged, cut_off, fill, stand_by
@@ -76,6 +77,10 @@ def test_rounding_a_dividend_or_one_wrong_list_is_no_edit(kind: str, trigger: st
         case.run(seconds)
     case.run(30)
     assert (case.differences(), len(case.engine.orders)) == ([], 2)
+
+
+def test_a_stop_that_cannot_return_is_not_counted_as_a_refused_close() -> None:
+    Session(486, partitions=True).run()
 
 
 def show_positions(case: Case, positions: dict[str, Decimal]) -> None:

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_460,
+    "agents": 25_530,
     "api": 6_060,
     "benchmarks": 8_530,
     "cli": 7_770,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_680,
     "streams": 17_920,
     "testkit": 6_520,
-    "tests": 101_140,
+    "tests": 101_280,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

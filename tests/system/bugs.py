@@ -79,8 +79,8 @@ BUGS = {
     "timeout-means-refused": Bug(
         "venue",
         "streams.executor.driver",
-        "result = m.Failure(",
-        "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(",
+        "result = m.Failure(str(result) if",
+        "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
     ),
     "no-fencing-at-venue": Bug(
         "venue", "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'

@@ -24,6 +24,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import Account
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.errors import VenueError
+from quorum.schemas.events.execution import Side
 from quorum.schemas.venue import (
     Access,
     Holdings,
@@ -58,6 +59,7 @@ REFUSALS: dict[int, Literal["busy", "invalid"]] = {
 """Codes that end a new order. Any other code, such as 399, 404, 2109 or 10349, may be a remark on a live one."""
 BID, ASK = 1, 2
 CANCEL_OTHERS_WITH_BLOCK = 1
+SIDES: dict[str, Side] = {"BOT": "buy", "SLD": "sell"}
 ADDED_LIQUIDITY = 1
 
 
@@ -219,7 +221,7 @@ class IbVenue(Venue):
                     id=_uncorrected(execution.execId),
                     venue_order=str(execution.permId),
                     instrument=instrument,
-                    side="buy" if execution.side == "BOT" else "sell",
+                    side=SIDES[execution.side],
                     quantity=_decimal(execution.shares),
                     price=_decimal(execution.price),
                     fee=_decimal(fee.commission if fee else 0),

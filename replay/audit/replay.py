@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
 from quorum.agents.series.evaluate import Runtime
+from quorum.connectors.files.parquet import read_parquet
 from quorum.replay.audit.log import Audited, CheckedLog, LogEndedError, shown
 from quorum.replay.audit.verdicts import AuditGateway, JournaledPredictions, trusted_predictions
 from quorum.replay.backtest import Backtest, Data
@@ -137,7 +138,7 @@ def _difference(recorded: Path, rebuilt: Path) -> str:
 
 def _table_difference(recorded: Path, rebuilt: Path) -> str:
     try:
-        actual = pq.read_table(recorded)
+        actual = read_parquet(recorded.read_bytes(), recorded)
     except (OSError, pa.ArrowException) as error:
         raise ArchiveError(f"{recorded}: cannot be read: {error}") from None
     expected = pq.read_table(rebuilt)

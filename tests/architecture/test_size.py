@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_680,
     "streams": 17_920,
     "testkit": 6_520,
-    "tests": 101_280,
+    "tests": 101_300,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -19,6 +19,7 @@ import pytest
 from quorum.connectors.archive import listing
 from quorum.connectors.files import parquet, unpacking
 from quorum.connectors.store.protocol import FolderStore
+from quorum.replay.audit.replay import _table_difference
 from quorum.schemas.errors import ArchiveError
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
 
@@ -90,6 +91,13 @@ def test_replay_rejects_a_decompression_bomb_in_the_archive(tmp_path: Path) -> N
     assert len(table) > 1
     error = refusal("replay", EXAMPLES / "btc.yaml", "--archive", archive, "--out", tmp_path / "run")
     assert error.startswith(f"{file}: unpacks to more than 100 times")
+
+
+@pytest.mark.usefixtures("small")
+def test_an_audit_does_not_unpack_a_bomb_among_the_outputs(tmp_path: Path) -> None:
+    (file := tmp_path / "equity.parquet").write_bytes(one_text_in_every_row())
+    with pytest.raises(ArchiveError, match="unpacks to more"):
+        _table_difference(file, file)
 
 
 @pytest.mark.usefixtures("small")

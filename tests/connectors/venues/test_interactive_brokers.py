@@ -40,6 +40,14 @@ def test_a_message_that_is_not_understood_is_quoted_and_blocks_no_stop(
         rig.venue.open_orders(rig.instrument)
 
 
+def test_an_execution_of_an_unknown_side_is_not_taken_for_a_sale(rig: Rig) -> None:
+    rig.place(rig.order())
+    execution = rig.dialect._execution
+    rig.dialect._execution = lambda *given: ["COVER" if field == "BOT" else field for field in execution(*given)]
+    with pytest.raises(UnreadableError, match="COVER"):
+        rig.venue.trades(rig.instrument, 0)
+
+
 def test_ids_that_restart_lower_neither_replace_nor_cancel_another_order(rig: Rig) -> None:
     bought, stop = rig.order(), rig.order("sell", stop=4900)
     reports = [rig.place(bought), rig.place(stop)]

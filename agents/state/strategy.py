@@ -266,6 +266,11 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     """Number of times that the venue has not taken a moved stop or target."""
     pauses: dict[str, int] = {}
     """Times until which a `stop`, a `target`, a `part`, a `close` or a `leftover` is not tried again."""
+    prices: Annotated[dict[str, Decimal], per_new_share] = {}
+    """Prices and distances that exits remember, by names of their own choice."""
+    quantities: Annotated[dict[str, Decimal], in_new_shares] = {}
+    numbers: dict[str, int | float] = {}
+    """What they remember that no split changes, such as times and counts."""
     due: int = NEVER
     """Time of its next `Close`, or of the end of a pause."""
 

@@ -70,7 +70,10 @@ def _restate_goal(state: WeightsState, split: ActionApplied) -> None:
 def _restate(position: ManagedPosition, split: ActionApplied) -> None:
     for name, hint in get_type_hints(ManagedPosition, include_extras=True).items():
         for restated in getattr(hint, "__metadata__", ()):
-            setattr(position, name, restated(getattr(position, name), split))
+            if isinstance(value := getattr(position, name), dict):
+                value.update({key: restated(each, split) for key, each in value.items()})
+            else:
+                setattr(position, name, restated(value, split))
 
 
 def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:

@@ -3,7 +3,7 @@
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
 
-An exit is a function of the position and of its setting's value. It yields moves, and changes only its own fields of
+An exit is a function of the position and of its setting's value. It yields moves, and changes only what it remembers in
 `ManagedPosition`. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
 several times at every price of an open position, unless the row says that it `plans_ahead`.
 """

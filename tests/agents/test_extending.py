@@ -17,9 +17,10 @@ from deploy.reference import documents
 from quorum.agents.common.frame import Frame
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
 from tests.agents.answers import filled, proposal
-from tests.agents.builders import BTC, ETH, bar, make_book
+from tests.agents.builders import BTC, ETH, bar, make_book, make_input
 from tests.agents.scenarios.test_breaker_table import Stage
 from tests.agents.scenarios.test_exits import Position
 from tests.agents.scene import all_of, only
@@ -40,6 +41,7 @@ def test_a_breaker_and_an_exit_take_one_file_and_one_row_each(tmp_path: Path) ->
             text = head.sub(rf"\g<0>{indent(code, '    ')}", path.read_text("utf-8"))
         path.write_text(text if section else code, "utf-8")
     script = "from tests.agents.test_extending import *; use_the_breaker(); use_the_exits(); read_the_reference()"
+    script += "; use_the_exit_with_state()"
     environment = os.environ | {"PYTHONPATH": f"{tmp_path}{os.pathsep}{ROOT}", "QUORUM_KERNELS": "interpreted"}
     subprocess.run([sys.executable, "-c", script], cwd=tmp_path, env=environment, check=True)
 
@@ -81,6 +83,15 @@ def use_the_exits() -> None:
     for value, named in ((-1, "close_at_atr"), (2, "stop_atr")):
         with pytest.raises(BookError, match=named):
             make_book(exits={"close_at_atr": value})
+
+
+def use_the_exit_with_state() -> None:
+    position = Position({"close_stalled_min": 2})
+    assert [position.trade_at(price) for price in (102, 101)] == [[], []]
+    position.send(make_input(ActionTaken, position.minute, BTC, action="split", new_shares=2, old_shares=1))
+    assert position.trade_at(51.5) == [], "it beats 102 before the split"
+    position.restart()
+    assert [position.trade_at(price) for price in (51, 51.2)] == [[], ["early exit 200"]]
 
 
 def read_the_reference() -> None:

@@ -15,6 +15,9 @@ def on_action_applied(risk: Risk, event: ActionApplied) -> tuple[Event, ...]:
     if event.action == "delisting":
         risk.impose(Constraint("delisting", DELISTED, "flat", event.key))
         return ()
+    if event.action == "split":
+        samples = state.breakers.samples.items()
+        state.breakers.samples = {key: values for key, values in samples if key.partition(" ")[2] != event.key}
     state.rolling.moves[k].reshape(-1, 3)[:, 1:] *= event.factor
     state.rolling.prices[k] *= event.factor
     state.fills.prices[k] *= event.factor

@@ -209,6 +209,14 @@ PerShare = Annotated[Decimal, per_new_share]
 Shares = Annotated[Decimal, in_new_shares]
 
 
+class ExitMemory(msgspec.Struct):
+    """What one exit remembers of a position, by names of its own choice. A split restates prices and quantities."""
+
+    prices: dict[str, Decimal] = {}
+    quantities: dict[str, Decimal] = {}
+    numbers: dict[str, bool | int | float | Decimal] = {}
+
+
 class ManagedPosition(msgspec.Struct, kw_only=True):
     """What is remembered of a position, from its first fill until it is closed.
 
@@ -266,11 +274,8 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     """Number of times that the venue has not taken a moved stop or target."""
     pauses: dict[str, int] = {}
     """Times until which a `stop`, a `target`, a `part`, a `close` or a `leftover` is not tried again."""
-    prices: Annotated[dict[str, Decimal], per_new_share] = {}
-    """Prices and distances that exits remember, by names of their own choice."""
-    quantities: Annotated[dict[str, Decimal], in_new_shares] = {}
-    numbers: dict[str, int | float] = {}
-    """What they remember that no split changes, such as times and counts."""
+    memories: dict[str, ExitMemory] = {}
+    """By the exit's setting, while that is on."""
     due: int = NEVER
     """Time of its next `Close`, or of the end of a pause."""
 

@@ -1,4 +1,4 @@
-"""Lets the rule, the last vote, a rebalance and a managed position follow a split, and `adjusted_close` a dividend.
+"""Adjusts the strategy's state for splits and dividends.
 
 Nobody knows which numbers in a user's indicator are prices. So a rule goes on seeing the price of the share that the
 book began with, and the levels that it returns are converted back.
@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import get_type_hints
 
-from quorum.agents.common.actions import new_lots, with_levels
-from quorum.agents.common.money import ZERO, add, magnitude, subtract
+from quorum.agents.common.actions import in_new_shares, new_lots, with_levels
+from quorum.agents.common.money import ZERO, add, exact, magnitude, subtract
 from quorum.agents.common.position import sign
 from quorum.agents.series.bars import HAS_ENDED
 from quorum.agents.state.strategy import Ladder, ManagedPosition, WeightsState
@@ -70,10 +70,10 @@ def _restate_goal(state: WeightsState, split: ActionApplied) -> None:
 def _restate(position: ManagedPosition, split: ActionApplied) -> None:
     for name, hint in get_type_hints(ManagedPosition, include_extras=True).items():
         for restated in getattr(hint, "__metadata__", ()):
-            if isinstance(value := getattr(position, name), dict):
-                value.update({key: restated(each, split) for key, each in value.items()})
-            else:
-                setattr(position, name, restated(value, split))
+            setattr(position, name, restated(getattr(position, name), split))
+    for memory in position.memories.values():  # prices as floats, so that one equal to the last price stays equal
+        memory.prices = {name: exact(float(price) * split.factor) for name, price in memory.prices.items()}
+        memory.quantities = {name: in_new_shares(quantity, split) for name, quantity in memory.quantities.items()}
 
 
 def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:

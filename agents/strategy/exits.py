@@ -214,8 +214,11 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 def on_book_changed(strategy: Strategy, event: BookChanged) -> Iterator[Event]:
     """Apply the new settings. A position opened without `exits` is left alone: its first fill is unknown."""
     for key, k in strategy.index_of.items():
-        if key in strategy.state.exits.positions:
-            yield from _plan_next_move(strategy, event, strategy.state.exits.positions[key])
+        if position := strategy.state.exits.positions.get(key):
+            position.memories = {
+                name: kept for name, kept in position.memories.items() if name in strategy.exits_in_use
+            }
+            yield from _plan_next_move(strategy, event, position)
         elif strategy.view.portfolio.quantity(k):
             text = f"{key}: `exits` and the rule manage the next position; the open one keeps its stop and target"
             yield strategy.emit(AlertRaised, event, key, severity="warning", text=text)

@@ -3,8 +3,8 @@
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
 
-An exit is a function of the position and of its setting's value. It yields moves, and changes only what it remembers in
-`ManagedPosition`. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
+An exit is a function of the position and of its setting's value. It yields moves, and changes only what it remembers of
+the position. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
 several times at every price of an open position, unless the row says that it `plans_ahead`.
 """
 
@@ -17,10 +17,10 @@ from typing import Literal, NamedTuple
 from quorum.agents.common.calendar import Clock
 from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.state.strategy import ManagedPosition
+from quorum.agents.state.strategy import ExitMemory, ManagedPosition
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument
-from quorum.schemas.book.exits import ExitSettings, TakeProfit
+from quorum.schemas.book.exits import EXITS, ExitSettings, TakeProfit
 from quorum.schemas.events.execution import ExitKind
 
 ANY_PRICE = Decimal("-Infinity")
@@ -43,6 +43,12 @@ class OpenPosition(NamedTuple):
     """Time of the event that is being answered, in ns."""
     clock: Clock
     """Measures the instrument's trading time."""
+
+    def memory(self, setting: str) -> ExitMemory:
+        """Return what the exit with this setting remembers. Raises KeyError if there is no such exit."""
+        if setting not in EXITS:
+            raise KeyError(f"{setting} is not the setting of an exit")
+        return self.position.memories.setdefault(setting, ExitMemory())
 
     def atrs(self, count: float) -> Decimal:
         """Return a distance in whole ticks, at least one, with the sign of `count`."""

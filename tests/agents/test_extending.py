@@ -15,6 +15,8 @@ import pytest
 
 from deploy.reference import documents
 from quorum.agents.common.frame import Frame
+from quorum.agents.risk.breakers.board import breach
+from quorum.schemas.book.exits import ExitSettings
 from quorum.schemas.book.jsonschema import settings_in
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.actions import ActionTaken
@@ -59,6 +61,10 @@ def use_the_breaker() -> None:
     stage.change(max_fees=11)
     stage.send(filled(btc, 100, "1", fee="4", number=3))
     assert [(trip.key, trip.value) for trip in stage.trips()] == [(BTC, 12)]
+    stage.send(split := make_input(ActionTaken, 3, BTC, action="split", per_share=2.0))
+    assert stage.desk.risk.state.breakers.samples == {f"fee {ETH}": [4]}
+    with pytest.raises(KeyError, match="fea"):
+        breach(stage.desk.risk, split, "fea", 100)
     for wrong in ({"max_fees": -1}, {"actions": {"fee": "close"}}):
         with pytest.raises(BookError, match="max_fees"):
             make_book(breakers=wrong)
@@ -88,10 +94,17 @@ def use_the_exits() -> None:
 def use_the_exit_with_state() -> None:
     position = Position({"close_stalled_min": 2})
     assert [position.trade_at(price) for price in (102, 101)] == [[], []]
-    position.send(make_input(ActionTaken, position.minute, BTC, action="split", new_shares=2, old_shares=1))
+    position.send(make_input(ActionTaken, position.minute, BTC, action="split", per_share=2.0))
     assert position.trade_at(51.5) == [], "it beats 102 before the split"
     position.restart()
     assert [position.trade_at(price) for price in (51, 51.2)] == [[], ["early exit 200"]]
+    position = Position({"close_stalled_min": 2, "max_hold_min": 100})
+    assert [position.trade_at(price) for price in (102, 101)] == [[], []]
+    both = position.desk.book.exits
+    position.change(ExitSettings(max_hold_min=100))
+    assert position.trade_at(101) == []
+    position.change(both)
+    assert [position.trade_at(101) for _ in range(2)] == [[], ["early exit 100"]], "it has started again"
 
 
 def read_the_reference() -> None:

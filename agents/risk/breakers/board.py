@@ -36,7 +36,10 @@ def _scope(risk: Risk, cause: Event, breaker: Breaker, instrument: str) -> str:
 
 
 def sample(risk: Risk, cause: Event, breaker: Breaker, value: float, count: int, instrument: str = "") -> list[float]:
-    """Remember a value, and return the latest `count` in the breaker's scope, oldest first. A resume drops them."""
+    """Remember a value, and return the latest `count` in the breaker's scope, oldest first.
+
+    A resume drops them. A split drops those of its instrument, which may be prices or quantities.
+    """
     instrument = _scope(risk, cause, breaker, instrument)
     latest = risk.state.breakers.samples.setdefault(f"{breaker} {instrument}" if instrument else breaker, [])
     latest.append(value)
@@ -47,9 +50,9 @@ def sample(risk: Risk, cause: Event, breaker: Breaker, value: float, count: int,
 def breach(risk: Risk, cause: Event, breaker: Breaker, value: float, instrument: str = "") -> list[Event]:
     """Trip a breaker if it is on and `value` is above its limit.
 
-    If it is open, only note the breach, so that a lasting condition causes no flood.
+    If it is open, only note the breach, so that a lasting condition causes no flood. Raises KeyError if it has no row.
     """
-    limit = risk.book.breakers.limit(breaker)
+    limit = getattr(risk.book.breakers, BREAKERS[breaker].setting)
     if limit is None or value <= limit:
         return []
     instrument = _scope(risk, cause, breaker, instrument)

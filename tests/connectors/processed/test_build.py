@@ -22,7 +22,6 @@ from tests.connectors.processed.lakes import write_lake
 from tests.connectors.processed.trades import AT
 
 KEYS = ("BTC/USDT@binance", "ETH/USDT@binance")
-TEN_HOURS = 10 * 60 * NS_PER_MIN
 MIDNIGHT = AT + 14 * 60 * NS_PER_MIN
 
 

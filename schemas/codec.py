@@ -33,8 +33,6 @@ MAX_RECORD_BYTES = 1_000_000
 _encoder = msgspec.json.Encoder(decimal_format="string", order="deterministic")
 encode: Callable[[msgspec.Struct], bytes] = _encoder.encode
 """Return the canonical bytes of an event or a record."""
-encode_lines: Callable[[Sequence[msgspec.Struct]], bytes] = _encoder.encode_lines
-"""Return the canonical bytes of several events, each followed by a line break. A third cheaper than one by one."""
 
 _ESCAPE, _DELETE = b"\\\x7f"
 """The only characters besides printable ones in canonical ASCII JSON. As integers, because `in` finds those faster."""
@@ -137,6 +135,11 @@ class Catalogue:
                 reason = f"not a record of version {v}: its upcaster raised {type(error).__name__}: {error}"
                 raise RefusedError(kind, "v", reason, event_id) from error
         return record
+
+
+def encode_lines(events: Sequence[msgspec.Struct]) -> bytes:
+    """Return the canonical bytes of several events, each followed by a line break. A third cheaper than one by one."""
+    return _encoder.encode_lines(list(events))  # msgspec 0.22 never frees its iterator over anything but a list
 
 
 def prepare_decoding(base: type[msgspec.Struct] = msgspec.Struct) -> None:

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+import tracemalloc
 from collections.abc import Iterable
 from decimal import Decimal
 from pathlib import Path
@@ -18,7 +19,7 @@ from hypothesis import strategies as st
 
 from quorum.schemas.base import Event, Record
 from quorum.schemas.checks import check
-from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode
+from quorum.schemas.codec import MAX_RECORD_BYTES, decode, encode, encode_lines
 from quorum.schemas.events.control import RulesChanged
 from quorum.schemas.events.decisions import ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import OrderFilled
@@ -136,3 +137,13 @@ def test_the_encoding_does_not_depend_on_the_hash_seed() -> None:
         encodings.append(written[1])
     assert len(set(orders)) > 1, "the seeds must shuffle the set, or this shows nothing"
     assert len(set(encodings)) == 1
+
+
+def test_encoding_the_lines_of_a_tuple_leaves_nothing_in_memory() -> None:
+    parts = (sparse(OrderFilled),)
+    tracemalloc.start()
+    for _ in range(2_000):
+        encode_lines(parts)
+    left, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert left < 20_000

@@ -13,6 +13,8 @@ import pyarrow.parquet as pq
 from quorum.connectors.files.unpacking import FREE_BYTES, check_unpacked
 
 _NUMBER_BYTES = 8
+_SMALL_BYTES = 1 << 20
+"""Up to this size, threads cost more than they save."""
 
 
 def read_parquet(
@@ -24,11 +26,30 @@ def read_parquet(
     """
     source = data if isinstance(data, pa.NativeFile) else pa.BufferReader(data)
     metadata, packed = pq.read_metadata(source), source.size()
-    numbers = metadata.num_rows * metadata.num_columns * _NUMBER_BYTES
-    check_unpacked(place, max(numbers, _stored_bytes(metadata)), packed)
+    check_unpacked(place, metadata.num_rows * metadata.num_columns * _NUMBER_BYTES, packed)
     texts = [name for name in repeated_texts(metadata) if name not in coded]
-    file = pq.ParquetFile(source, metadata=metadata, read_dictionary=[*texts, *coded], pre_buffer=True)
-    return decode_dictionaries(file.read(columns=columns), texts, place, packed)
+    is_large = packed > _SMALL_BYTES
+    file = open_parquet(source, place, packed, [*texts, *coded], metadata, pre_buffer=is_large)
+    return decode_dictionaries(file.read(columns, use_threads=is_large), texts, metadata, place, packed)
+
+
+def open_parquet(
+    source: object,
+    place: object,
+    packed: int,
+    coded: Sequence[str],
+    metadata: pq.FileMetaData | None = None,
+    *,
+    pre_buffer: bool = False,
+) -> pq.ParquetFile:
+    """Open a file of `packed` bytes for reading in batches. Raises ArchiveError if its pages expand beyond the limit.
+
+    `coded` must include the `repeated_texts` that will be read. With `pre_buffer`, bytes are fetched in few requests,
+    and stay in memory until the last row is read.
+    """
+    file = pq.ParquetFile(source, metadata=metadata, read_dictionary=coded, pre_buffer=pre_buffer)
+    check_unpacked(place, _stored_bytes(file.metadata), packed)
+    return file
 
 
 def repeated_texts(metadata: pq.FileMetaData) -> list[str]:
@@ -38,13 +59,17 @@ def repeated_texts(metadata: pq.FileMetaData) -> list[str]:
     return [field.name for field in metadata.schema.to_arrow_schema() if _is_text(field.type)]
 
 
-def decode_dictionaries(table: pa.Table, texts: Sequence[str], place: object, packed: int) -> pa.Table:
-    """Return a table with the dictionary columns `texts` as plain text. Raises ArchiveError as `read_parquet` does."""
+def decode_dictionaries(
+    table: pa.Table, texts: Sequence[str], metadata: pq.FileMetaData, place: object, packed: int
+) -> pa.Table:
+    """Return a table whose dictionary columns `texts` have their stored types. Raises as `read_parquet` does."""
     found = [(name, table[name]) for name in texts if name in table.column_names]
     found = [(name, column) for name, column in found if pa.types.is_dictionary(column.type)]
     check_unpacked(place, sum(_length(column) for _, column in found), packed)
     for name, column in found:
-        table = table.set_column(table.column_names.index(name), name, column.cast(column.type.value_type))
+        field = metadata.schema.to_arrow_schema().field(name)
+        plain = column if pa.types.is_dictionary(field.type) else column.cast(column.type.value_type)
+        table = table.set_column(table.column_names.index(name), field, plain.cast(field.type))
     return table
 
 

@@ -12,9 +12,9 @@ from typing import NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from quorum.connectors.archive.folders import encoded, joined
+from quorum.connectors.archive.folders import ROW_GROUP_ROWS, encoded, joined
 from quorum.connectors.lake.chains import Partition, read_partition
-from quorum.connectors.lake.layout import compactions_folder, hour_of
+from quorum.connectors.lake.layout import compactions_folder, hour_of, read_file
 from quorum.connectors.lake.links import Compaction, File, Merge, digest_of, file_of
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR
@@ -84,7 +84,7 @@ def _next_key(chain: Partition, ending: str) -> str:
 def _write(store: Store, chain: Partition, merge: Merge) -> None:
     """Write the merged file, and add the merge to the chain."""
     table = _joined([_read(store, file) for file in merge.replaced])
-    data = encoded(table)
+    data = _readable(store, merge.into, table)
     store.put(merge.into, data)
     compaction = Compaction(
         topic=chain.topic,
@@ -100,12 +100,22 @@ def _write(store: Store, chain: Partition, merge: Merge) -> None:
     chain.add_merge(compaction, digest_of(content))
 
 
+def _readable(store: Store, name: str, table: pa.Table) -> bytes:
+    """Encode a merged file. A flood of equal records stays uncompressed, or readers would refuse the whole hour."""
+    try:
+        read_file(store, name, data := encoded(table))
+    except StoreError:
+        pq.write_table(table, file := pa.BufferOutputStream(), ROW_GROUP_ROWS, compression="none", use_dictionary=False)
+        read_file(store, name, data := file.getvalue().to_pybytes())
+    return data
+
+
 def _read(store: Store, file: File) -> pa.Table:
     data = store.get(file.name)
     if data is None or digest_of(data) != file.sha256:
         what = "is missing" if data is None else "is damaged"
         raise StoreError(f"{store.where}/{file.name}: {what}; run `quorum ops lake verify`")
-    return pq.read_table(pa.BufferReader(data))
+    return read_file(store, file.name, data)
 
 
 def _clear(store: Store, chain: Partition, plan_key: str, merge: Merge) -> None:

@@ -15,10 +15,12 @@ import numpy.typing as npt
 import pyarrow as pa
 
 from quorum.connectors.archive.folders import HOUR, encoded, folder_of
+from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.lake.kafkarecord import KafkaRecord
+from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_HOUR, NS_PER_MS
 from quorum.schemas.checks import EARLIEST_NS, LATEST_NS
-from quorum.schemas.errors import StoreError
+from quorum.schemas.errors import ArchiveError, StoreError
 
 REFUSED = "_refused"
 RECORD_COLUMNS = pa.schema(
@@ -68,6 +70,24 @@ def hour_of(key: str) -> int:
         return timegm(strptime(folder, HOUR)) // 3_600
     except ValueError:
         raise StoreError(f"{key}: is not in the folder of an hour; run `quorum ops lake verify`") from None
+
+
+def read_file(store: Store, name: str, data: bytes | None, columns: Sequence[str] | None = None) -> pa.Table:
+    """Return the rows in a file's `data`. Raises StoreError if it is missing, is no lake file, or expands too much."""
+    if data is None:
+        raise StoreError(f"{store.where}/{name}: is missing; run `quorum ops lake verify` to see what else is")
+    try:
+        table = read_parquet(data, f"{store.where}/{name}", columns)
+        return table.select(columns) if columns else table
+    except ArchiveError as error:
+        raise StoreError(str(error)) from None
+    except (pa.ArrowException, OSError, KeyError) as error:
+        raise foreign(store, name, error) from None
+
+
+def foreign(store: Store, name: str, error: Exception) -> StoreError:
+    """Return the error for a file that the lake cannot have written."""
+    return StoreError(f"{store.where}/{name}: is not a lake file: {' '.join(str(error).split())}")
 
 
 class DataFile(NamedTuple):

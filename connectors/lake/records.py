@@ -16,7 +16,6 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import EVENTS, joined
 from quorum.connectors.lake import journal
@@ -30,10 +29,12 @@ from quorum.connectors.lake.layout import (
     DataFile,
     by_hour,
     by_timestamp,
+    foreign,
     kind_of_file,
     name_of,
     raw_records,
     raw_table,
+    read_file,
     table_of,
     values_of,
 )
@@ -120,7 +121,8 @@ def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, 
         return raw_table(manifests[0].partition, [])
     by_kind: dict[str, list[pa.Table]] = {}
     for name, data in zip(names, get_all(store, names), strict=True):
-        by_kind.setdefault(kind_of_file(name), []).append(_table(store, name, data))
+        columns = journal.LINE_COLUMNS if kind_of_file(name) == journal.TOPIC else None
+        by_kind.setdefault(kind_of_file(name), []).append(read_file(store, name, data, columns))
     try:
         tables = {
             kind: _between(joined(parts), manifests[0].first, manifests[-1].next) for kind, parts in by_kind.items()
@@ -129,21 +131,7 @@ def read_table(store: Store, manifests: Sequence[Manifest], moved: Mapping[str, 
             return journal.records(tables)
         return pa.concat_tables([_records_in(kind, table) for kind, table in tables.items()]).sort_by("offset")
     except (pa.ArrowException, KeyError) as error:
-        raise _foreign(store, " or ".join(names), error) from None
-
-
-def _table(store: Store, name: str, data: bytes | None) -> pa.Table:
-    if data is None:
-        raise StoreError(f"{store.where}/{name}: is missing; run `quorum ops lake verify` to see what else is")
-    columns = journal.LINE_COLUMNS if kind_of_file(name) == journal.TOPIC else None
-    try:
-        return pq.ParquetFile(pa.BufferReader(data), pre_buffer=False).read(columns, use_threads=False)
-    except (pa.ArrowException, OSError) as error:
-        raise _foreign(store, name, error) from None
-
-
-def _foreign(store: Store, name: str, error: Exception) -> StoreError:
-    return StoreError(f"{store.where}/{name}: is not a lake file: {' '.join(str(error).split())}")
+        raise foreign(store, " or ".join(names), error) from None
 
 
 def _between(table: pa.Table, first: int, next_: int) -> pa.Table:

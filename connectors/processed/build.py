@@ -16,10 +16,9 @@ import msgspec
 import numpy as np
 import pyarrow as pa
 import pyarrow.compute as pc
-import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import DAY, HOUR, SCHEMAS, encoded, folder_of
-from quorum.connectors.lake.layout import hour_of, kind_of_file
+from quorum.connectors.lake.layout import hour_of, kind_of_file, read_file
 from quorum.connectors.processed.bars import INTERVALS, TRADE_COLUMNS, bars_of, is_late
 from quorum.connectors.processed.sentiment import SCHEMA, TEXT_COLUMNS, article_text, sentiment_of
 from quorum.connectors.store.protocol import Store
@@ -164,12 +163,7 @@ class _Raw:
             of = kind_of_file(listed.key)
             if of.startswith("_") or (kind and of != kind):
                 continue
-            data = self._store.get(listed.key) or b""
-            try:
-                yield pq.read_table(pa.BufferReader(data), columns=list(columns)).select(list(columns))
-            except (pa.ArrowException, OSError, KeyError) as error:
-                reason = " ".join(str(error).split())
-                raise StoreError(f"{self._store.where}/{listed.key}: is not a lake file: {reason}") from None
+            yield read_file(self._store, listed.key, self._store.get(listed.key), columns)
 
 
 def _hours(store: Store, topic: str) -> list[int]:

@@ -12,13 +12,13 @@ from datetime import date
 import numpy as np
 import numpy.typing as npt
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import DAY, SCHEMAS, encoded
+from quorum.connectors.files.parquet import read_parquet
 from quorum.connectors.processed.bars import INTERVALS
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.base import NS_PER_S
-from quorum.schemas.errors import StoreError
+from quorum.schemas.errors import ArchiveError, StoreError
 
 NAMES = (
     "sma_20 sma_50 sma_200 ema_12 ema_26 rsi_14 atr_14 adx_14 macd macd_signal bollinger_upper bollinger_lower vwap"
@@ -40,11 +40,11 @@ def build_indicators(store: Store, follower: Callable[[int], Follower], start: d
         followers: dict[str, Follower] = {}
         for file in sorted(each.key for each in store.list(folder) if each.key.endswith("/bars.parquet")):
             try:
-                bars = pq.read_table(pa.BufferReader(store.get(file) or b"")).cast(SCHEMAS["bars"])
+                bars = read_parquet(store.get(file) or b"", file).cast(SCHEMAS["bars"])
                 keys = bars["key"].cast(pa.string()).unique().to_pylist()
                 followers |= {key: follower(length_ns // NS_PER_S) for key in keys if key not in followers}
                 table = _with_indicators(bars, {key: followers[key] for key in keys})
-            except (pa.ArrowException, OSError, ValueError) as error:
+            except (pa.ArrowException, ArchiveError, OSError, ValueError) as error:
                 reason = " ".join(str(error).split())
                 raise StoreError(f"{store.where}/{file}: is unusable; build that day again: {reason}") from None
             if start is None or file >= folder + start.strftime(DAY):

@@ -13,7 +13,6 @@ from typing import Any, get_args
 
 import msgspec
 import pyarrow as pa
-import pyarrow.parquet as pq
 from msgspec.structs import replace
 
 from quorum.agents.common.frame import Frame
@@ -141,7 +140,7 @@ def _table_difference(recorded: Path, rebuilt: Path) -> str:
         actual = read_parquet(recorded.read_bytes(), recorded)
     except (OSError, pa.ArrowException) as error:
         raise ArchiveError(f"{recorded}: cannot be read: {error}") from None
-    expected = pq.read_table(rebuilt)
+    expected = read_parquet(rebuilt.read_bytes(), rebuilt)
     if actual.schema != expected.schema or len(actual) != len(expected):
         return f"it has {len(actual):,} rows of {', '.join(actual.column_names)} instead of {len(expected):,}"
     columns = [name for name in actual.column_names if not actual[name].equals(expected[name])]

@@ -24,7 +24,7 @@ import pyarrow.json as pa_json
 import pyarrow.parquet as pq
 
 from quorum.connectors.archive.folders import DEPTH, EVENT_KINDS, EVENTS, MARKET_KINDS, SCHEMAS, with_depth
-from quorum.connectors.files.parquet import decode_dictionaries, repeated_texts
+from quorum.connectors.files.parquet import decode_dictionaries, open_parquet, repeated_texts
 from quorum.connectors.files.unpacking import lines, unpacked
 from quorum.connectors.store.cache import SMALL_BYTES, Local, Mirrored, Opened
 from quorum.schemas.codec import decode
@@ -128,7 +128,7 @@ def keys(file: SourceFile) -> set[str]:
         return {str(pair[0]) for pair in bounds if pair is not None}
     if file.form == "parquet" and not (file.mirror or file.refused):
         with suppress(OSError, KeyError, ValueError, pa.ArrowException):  # reading all columns says what is wrong
-            batches = pq.ParquetFile(file.path, read_dictionary=["key"]).iter_batches(READ_ROWS, columns=["key"])
+            batches = open_parquet(file.path, file.place, file.size, ["key"]).iter_batches(READ_ROWS, columns=["key"])
             distinct = (pc.dictionary_decode(each["key"].unique()) for each in batches)
             found = {key for each in distinct for key in each.to_pylist()}
             if all(type(key) is str for key in found):
@@ -212,8 +212,7 @@ def _parquet(
         known = footer(opened, file.size) if opened else pq.read_metadata(content)
     texts = [] if file.kind in MARKET_KINDS else [name for name in repeated_texts(known) if name != "key"]
     try:
-        # With pre_buffer, the file's bytes would stay in memory until its last row is read.
-        source = pq.ParquetFile(content, metadata=known, read_dictionary=["key", *texts], pre_buffer=False)
+        source = open_parquet(content, file.place, file.size, ["key", *texts], known)
     except KeyError:
         raise ArchiveError(f"{file.place}: column key is missing") from None
     with source:
@@ -222,7 +221,7 @@ def _parquet(
             table = whole
             if file.refused:
                 table = whole.filter(~np.isin(whole[OFFSET].to_numpy(), list(file.refused))).drop_columns(OFFSET)
-            yield Part(row, decode_dictionaries(table, texts, file.place, file.size) if texts else table)
+            yield Part(row, decode_dictionaries(table, texts, known, file.place, file.size) if texts else table)
 
 
 def _validate(texts: pa.Table | pa.ChunkedArray) -> None:

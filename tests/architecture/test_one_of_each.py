@@ -71,6 +71,12 @@ ONES = {
         "client = confluent_kafka.Consumer(config)",
         "streams/kafka/reading.py",
     ),
+    "Parquet reader": One(
+        "connectors.files.parquet, which limits what a file expands to",
+        r"ParquetFile(?:Format)?\(|ParquetDataset\(|(?:pq|parquet)\.read_table\(|\.(?:read|scan)_parquet\(",
+        "table = pq.read_table(path)",
+        "connectors/files/parquet.py connectors/query/database.py",
+    ),
     "worker loop": One(
         "streams.supervision.Part and supervise",
         r"(?s)def (?!_?await_)(?:(?!def ).)*while not \(?[\w.]*stop\w*\.(?:is_set|wait)\("  # a start may wait

@@ -18,10 +18,16 @@ import pytest
 
 from quorum.connectors.archive import listing
 from quorum.connectors.files import parquet, unpacking
+from quorum.connectors.lake.chains import read_partition
+from quorum.connectors.lake.compact import compact
+from quorum.connectors.lake.kafkarecord import KafkaRecord
+from quorum.connectors.lake.records import read_table
+from quorum.connectors.processed.build import build
 from quorum.connectors.store.protocol import FolderStore
 from quorum.replay.audit.replay import _table_difference
-from quorum.schemas.errors import ArchiveError
+from quorum.schemas.errors import ArchiveError, StoreError
 from tests.cli.commands import EXAMPLES, SESSION, quorum, refusal
+from tests.connectors.lake.lakes import START_NS, fill, segments, small_lake
 
 FREE = 1 << 20
 ZEROS = bytes(64 * FREE)
@@ -82,12 +88,13 @@ def test_import_rejects_a_decompression_bomb(name: str, make: Callable[[], bytes
 
 
 @pytest.mark.usefixtures("small")
-def test_replay_rejects_a_decompression_bomb_in_the_archive(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("topic", "column"), [("news", "text"), ("bars", "key")])
+def test_replay_rejects_a_decompression_bomb_in_the_archive(topic: str, column: str, tmp_path: Path) -> None:
     archive = Path(shutil.copytree(EXAMPLES / "archive", tmp_path / "archive"))
-    file = next((archive / "news").rglob("*.parquet"))
+    file = next((archive / topic).rglob("*.parquet"))
     table = pq.read_table(file)
     texts = pa.DictionaryArray.from_arrays(np.zeros(len(table), np.int32), ["x" * 8 * FREE])
-    pq.write_table(table.set_column(table.column_names.index("text"), "text", texts), file, compression="zstd")
+    pq.write_table(table.set_column(table.column_names.index(column), column, texts), file, compression="zstd")
     assert len(table) > 1
     error = refusal("replay", EXAMPLES / "btc.yaml", "--archive", archive, "--out", tmp_path / "run")
     assert error.startswith(f"{file}: unpacks to more than 100 times")
@@ -110,6 +117,34 @@ def test_columns_of_a_bomb_are_not_read_whole_or_by_ranges(
     file = listing.ArchiveFile("a.parquet", "news", "a", (tmp_path / "a.parquet").write_bytes(make()))
     with pytest.raises(ArchiveError, match=r"a\.parquet: unpacks to more"):
         listing.read_columns(FolderStore(tmp_path), file, ["text"])
+
+
+@pytest.mark.usefixtures("small")
+@pytest.mark.parametrize("make", [one_text_in_every_row, pages_of_zeros])
+def test_a_bomb_in_a_lake_is_not_unpacked(make: Callable[[], bytes], tmp_path: Path) -> None:
+    fill(store := FolderStore(tmp_path), "ticks", 0, segments("ticks", 1))
+    next(tmp_path.rglob("trades-*.parquet")).write_bytes(make())
+    with pytest.raises(StoreError, match=r"trades-.*: unpacks to more"):
+        read_table(store, [link.manifest for link in read_partition(store, "ticks", 0).links], {})
+    with pytest.raises(StoreError, match=r"trades-.*: unpacks to more"):
+        build(store)
+
+
+@pytest.mark.usefixtures("small")
+def test_records_that_would_merge_into_a_bomb_stay_readable(tmp_path: Path) -> None:
+    records = [KafkaRecord(n, START_NS // 10**6, 1, None, b"", bytes(FREE // 2)) for n in range(4)]
+    fill(store := FolderStore(tmp_path), "ticks", 0, [(n, n + 1, [each]) for n, each in enumerate(records)])
+    assert compact(store, "ticks", 0, 2 * START_NS).merges == 1
+    chain = read_partition(store, "ticks", 0)
+    table = read_table(store, [link.manifest for link in chain.links], chain.moved)
+    assert table["value"].to_pylist() == [each.value for each in records]
+
+
+def test_texts_that_were_measured_keep_their_types(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    small_lake(tmp_path)
+    monkeypatch.setattr(parquet, "FREE_BYTES", 0)
+    for path in tmp_path.rglob("*.parquet"):
+        assert parquet.read_parquet(path.read_bytes(), path) == pq.ParquetFile(path).read()
 
 
 @pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])

@@ -33,6 +33,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import Side
 from quorum.schemas.fields import LATEST_NS
+from quorum.storage.spool import Scratch
 from quorum.strategies.shared import SharedIndicators
 
 KNOWN = {
@@ -199,13 +200,12 @@ class Shortcut:
         at, has_filled = self._times[following], before != reached
         opens, ends = has_filled & (reached != 0), has_filled & (before != 0)
         costs = _floats(accounts[1:, 1][opens], instrument.lot_size) * _floats(fills[opens], instrument.tick_size)
-        holdings = Holdings(
-            since=at[opens].tolist(),
-            cost=costs.tolist(),
-            until=[*at[ends].tolist(), LATEST_NS],
-            approved_at=self._times[rows].repeat(abs(wanted - before)).tolist(),
-            expired_at=at[(wanted != reached) & (rows < following)].tolist(),
-        )
+        holdings = Holdings(Scratch())
+        holdings.since.extend(at[opens].tobytes())
+        holdings.cost.extend(costs.tobytes())
+        holdings.until.extend(at[ends].tobytes())
+        holdings.approved_at.extend(self._times[rows].repeat(abs(wanted - before)).tobytes())
+        holdings.expired_at.extend(at[(wanted != reached) & (rows < following)].tobytes())
         entries, exits, orders = int(opens.sum()), int(ends.sum()), len(holdings.approved_at)
         counted = Outcome(
             setting={}, orders=orders, fills=entries + exits, fees=fees / scale, trades=exits, ends_open=entries > exits

@@ -1,11 +1,13 @@
-"""Sorts more records than should stay in memory, through a temporary file."""
+"""Keeps the records and numbers of a long run in temporary files."""
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Iterator
-from functools import cached_property
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property, reduce
 from itertools import chain
+from operator import iadd
 from os import SEEK_END
 from tempfile import TemporaryFile
 from threading import Lock
@@ -17,31 +19,93 @@ from msgspec import Struct, msgpack
 
 S = TypeVar("S", bound=Struct)
 B = TypeVar("B", bound=Struct)
-BATCH_RECORDS = 512
-"""Number of records that are written at once. Fewer never reach a file."""
+N = TypeVar("N", int, float)
+BATCH_RECORDS, BATCH_NUMBERS = 512, 4_096
+"""How many are written at once. Fewer never reach a file."""
+
+
+class Scratch:
+    """A temporary file, which the first write creates."""
+
+    def __init__(self) -> None:
+        self._lock = Lock()
+
+    @cached_property
+    def _file(self) -> IO[bytes]:
+        file = TemporaryFile(prefix="quorum-")  # noqa: SIM115 - it lasts as long as this object
+        finalize(self, file.close)
+        return file
+
+    def write(self, data: bytes) -> tuple[int, int]:
+        """Append bytes, and return their offset and size. Raises OSError if the disk is full."""
+        with self._lock:
+            return self._file.seek(0, SEEK_END), self._file.write(data)
+
+    def read(self, offset: int, size: int) -> bytes:
+        """Return the bytes of one write."""
+        with self._lock:
+            self._file.seek(offset)
+            return self._file.read(size)
+
+
+class Column(Generic[N]):
+    """An `array` that only grows, and of which only the end stays in memory. Many columns should share a file."""
+
+    def __init__(self, typecode: str, file: Scratch | None = None) -> None:
+        self._unwritten: array[N] = array(typecode)
+        self._file, self._batches, self._written = file or Scratch(), list[tuple[int, int]](), 0
+
+    def append(self, number: N) -> None:
+        """Add a number."""
+        if len(self._unwritten) >= BATCH_NUMBERS:
+            self._write()
+        self._unwritten.append(number)
+
+    def extend(self, numbers: Iterable[N] | bytes) -> None:
+        """Add numbers, or their bytes. They stay in one batch, and in memory at least until the next call."""
+        if len(self._unwritten) >= BATCH_NUMBERS:
+            self._write()
+        if isinstance(numbers, bytes):
+            self._unwritten.frombytes(numbers)
+        else:
+            self._unwritten.extend(numbers)
+
+    def _write(self) -> None:
+        self._batches.append(self._file.write(self._unwritten.tobytes()))
+        self._written, self._unwritten = self._written + len(self._unwritten), self._unwritten[:0]
+
+    def batches(self) -> Iterator[array[N]]:
+        """Yield copies of the numbers, in order."""
+        for batch in self._batches:
+            yield array(self._unwritten.typecode, self._file.read(*batch))
+        yield self._unwritten[:]
+
+    def whole(self) -> array[N]:
+        """Return a copy of all numbers."""
+        return reduce(iadd, self.batches())
+
+    def __iter__(self) -> Iterator[N]:
+        return chain.from_iterable(self.batches())
+
+    def __len__(self) -> int:
+        return self._written + len(self._unwritten)
 
 
 class Spool(Generic[S]):
     """Records in the order of a unique key. Reading holds only the batches whose ranges of keys overlap."""
 
     def __init__(self, kind: type[S], key: Callable[[S], Any]) -> None:
-        self._key, self._kind, self._lock = key, kind, Lock()
+        self._key, self._kind, self._file = key, kind, Scratch()
         self._unwritten: list[S] = []
         self._batches: list[tuple[Any, int, int]] = []
         """Lowest key, offset and size in bytes."""
-
-    @cached_property
-    def _file(self) -> IO[bytes]:
-        file = TemporaryFile(prefix="quorum-")  # noqa: SIM115 - it lasts as long as the spool
-        finalize(self, file.close)
-        return file
 
     def append(self, record: S) -> None:
         """Add a record, which must not change afterwards. Raises OSError if the disk is full."""
         self._unwritten.append(record)
         if len(self._unwritten) >= BATCH_RECORDS:
-            lowest, offset = min(map(self._key, self._unwritten)), self._file.seek(0, SEEK_END)
-            self._batches.append((lowest, offset, self._file.write(msgpack.encode(self._unwritten))))
+            lowest = min(map(self._key, self._unwritten))
+            self._batches.append((lowest, *self._file.write(msgpack.encode(self._unwritten))))
             self._unwritten = []
 
     def __iter__(self) -> Iterator[S]:
@@ -59,7 +123,5 @@ class Spool(Generic[S]):
             waiting.sort(key=self._key)
             count = bisect_left(waiting, lowest, key=self._key)
             yield waiting[:count]
-            with self._lock:
-                self._file.seek(offset)
-                waiting = waiting[count:] + decode(self._file.read(size))
+            waiting = waiting[count:] + decode(self._file.read(offset, size))
         yield sorted(waiting + last, key=self._key)

@@ -5,7 +5,6 @@ Counts are complete; lists stop at `LISTED`.
 
 from __future__ import annotations
 
-from array import array
 from collections import defaultdict
 from collections.abc import Mapping
 from decimal import Decimal
@@ -27,6 +26,7 @@ from quorum.schemas.events.verdicts import VerdictFailed, VerdictGiven
 from quorum.schemas.topics import EVENT_TYPES
 from quorum.storage.log import JOURNAL
 from quorum.storage.rundir import RunDir
+from quorum.storage.spool import Column
 
 LISTED = 100
 """Maximum length of each list; the first entries are kept."""
@@ -120,7 +120,7 @@ class Decisions:
         self.kept_out: list[decisions.NewsDiscarded | decisions.NewsFlagged] = []
         self.refusals: list[decisions.TradeRejected] = []
         self.breakers: list[decisions.BreakerTripped | decisions.BreakerReset] = []
-        self._confidences: dict[str, array[float]] = defaultdict(lambda: array("d"))
+        self._confidences: dict[str, Column[float]] = defaultdict(lambda: Column("d"))
         self._latency_ms: dict[str, int] = defaultdict(int)
 
     def complete(self, measured: Mapping[str, Calibration]) -> Decisions:

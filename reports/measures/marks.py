@@ -20,6 +20,7 @@ from quorum.reports.measures.curves import Curve, counted_days, daily_returns, r
 from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.storage.spool import Column
 
 
 class Marks(NamedTuple):
@@ -59,7 +60,7 @@ class Marking:
     """Collects a run's equity marks."""
 
     def __init__(self) -> None:
-        self._times, self._amounts = array("q"), array("d")
+        self._times, self._amounts = Column[int]("q"), Column[float]("d")
         self._positions: dict[str, PositionChanged] = {}
         self._last: PositionChanged | None = None
         self._mark: tuple[Decimal, ...] = ()
@@ -82,9 +83,9 @@ class Marking:
         If anything was booked after it, the book is valued once more at `closes`, the last prices by instrument.
         """
         start, opening = max(first_clock, priced.first), (book.cash, book.cash, ZERO, ZERO, ZERO, ZERO)
-        first, width = bisect_right(self._times, start), len(opening)
-        times = array("q", [start]) + self._times[first:]
-        amounts = array("d", map(float, opening)) + self._amounts[first * width :]
+        times, amounts = self._times.whole(), self._amounts.whole()
+        first, width = bisect_right(times, start), len(opening)
+        times[:first], amounts[: first * width] = array("q", [start]), array("d", map(float, opening))
         if (last := self._last) and not (self._is_marked and len(times) > 1):
             mark = self._mark if len(times) > 1 else opening
             times.append(max(times[-1], priced.last, start + 1))

@@ -7,6 +7,7 @@ without a value is None, never NaN or infinity. Run as a module, this prints the
 from __future__ import annotations
 
 import sys
+from array import array
 from collections.abc import Callable, Sequence
 from itertools import groupby
 from math import fsum, isfinite, nan, sqrt
@@ -96,12 +97,12 @@ def _deepest(curve: Curve) -> Drawdown:
     return deepest_drawdown(curve.times, curve.values) or Drawdown(0.0, 0, 0, None, 0.0)
 
 
-def _wins(activity: Activity) -> list[float]:
-    return [net for net in activity.nets if net > 0]
+def _wins(activity: Activity) -> Sequence[float]:
+    return array("d", (net for net in activity.nets if net > 0))
 
 
-def _losses(activity: Activity) -> list[float]:
-    return [net for net in activity.nets if net < 0]
+def _losses(activity: Activity) -> Sequence[float]:
+    return array("d", (net for net in activity.nets if net < 0))
 
 
 def _longest_losing_streak(activity: Activity) -> int:

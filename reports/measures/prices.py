@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from itertools import chain
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import pyarrow as pa
@@ -17,6 +18,7 @@ from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.zones import HOUR_S
 from quorum.storage.rundir import Prices
+from quorum.storage.spool import Column
 
 State = tuple[Ints, Ints, Floats, Floats]
 """By instrument: end of the current interval (0 before the first row), last time, last price, and latest bar."""
@@ -34,17 +36,17 @@ class FirstCandles(NamedTuple):
 
 
 class PriceSampler:
-    """Collects price samples frame by frame. Memory grows with the number of intervals, not of events."""
+    """Collects price samples frame by frame, in temporary files."""
 
     def __init__(self, book: Book, *, has_candles: bool = False) -> None:
         """Sample once per `mark_every_min` of the book."""
         self._instruments = [instrument.id for instrument in book.instruments]
         self._every = book.mark_every_min * NS_PER_MIN
         self._bar_s, self._periods = book.features.bar_s, bar_periods(book)
-        self._samples: list[Samples] = []
+        self._samples = [Column[Any](typecode) for typecode in "hqd"]
         self._candle_s = has_candles * (self._bar_s if HOUR_S % self._bar_s else HOUR_S)
-        self._candles = [np.zeros((1, 7))]
-        """The first row is a placeholder, and the last part is the candle that may still grow."""
+        self._candles, self._growing = Column[float]("d"), np.zeros(7)
+        """The first candle is a placeholder."""
         self._rows = 0
         count = len(self._instruments)
         bars = np.zeros((count, len(Forming._fields)))
@@ -56,30 +58,32 @@ class PriceSampler:
         instruments, times, prices = np.empty(rows, np.int64), np.empty(rows, np.int64), np.empty(rows)
         samples = instruments, times, prices
         candles = FirstCandles(self._candle_s, np.empty((rows + 2 if self._candle_s else 1, 7)))
-        candles.rows[:1] = self._candles.pop()
+        candles.rows[0] = self._growing
         found, last = sample(
             frame.columns, rows, self._every, self._bar_s, self._periods, self._state, samples, candles
         )
-        self._candles += (part.copy() for part in (candles.rows[:last], candles.rows[last : last + 1]) if len(part))
-        if found:
-            self._samples.append((instruments[:found].astype(np.int16), times[:found].copy(), prices[:found].copy()))
+        self._candles.extend(candles.rows[:last].tobytes())
+        self._growing[:] = candles.rows[last]
+        kept = instruments[:found].astype(np.int16).tobytes(), times[:found].tobytes(), prices[:found].tobytes()
+        for column, values in zip(self._samples, kept, strict=True):
+            column.extend(values)
 
     def prices(self) -> Prices:
         """Return the samples by instrument. A first price that is also the last of its interval is there once."""
         ends, last_times, last_prices, _ = self._state
         seen = np.flatnonzero(ends).astype(np.int16)
-        parts = *self._samples, (seen, last_times[seen], last_prices[seen])
-        counts = np.sum([np.bincount(k, minlength=len(ends)) for k, _, _ in parts], axis=0)
+        parts = zip(*(map(np.asarray, column.batches()) for column in self._samples), strict=True)
+        counts = np.sum([np.bincount(k, minlength=len(ends)) for k in self._samples[0].batches()], axis=0) + (ends != 0)
         starts, times, prices = counts.cumsum() - counts, np.empty(counts.sum(), np.int64), np.empty(counts.sum())
         stops = starts.copy()
-        for part in parts:
+        for part in chain(parts, [(seen, last_times[seen], last_prices[seen])]):
             _distribute(part, starts, stops, times, prices)
         spans = zip(self._instruments, starts, stops, strict=True)
         return {name: (times[lo:hi], prices[lo:hi]) for name, lo, hi in spans}
 
     def candles(self) -> FirstCandles:
         """Return the candles so far."""
-        return FirstCandles(self._candle_s, np.concatenate(self._candles)[1:])
+        return FirstCandles(self._candle_s, np.append(self._candles.whole(), self._growing).reshape(-1, 7)[1:])
 
     def write(self, path: Path) -> Prices:
         """Write the samples as Parquet: instrument, time (ns), price. Return what `RunDir.prices` would read."""

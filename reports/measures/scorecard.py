@@ -18,6 +18,7 @@ from quorum.reports.measures.calibration import DIGITS, Calibration, calibration
 from quorum.reports.measures.intervals import effective_size, wilson
 from quorum.schemas.base import NS_PER_MS
 from quorum.schemas.events.accounting import VOTE_NAME, OutcomeMeasured
+from quorum.storage.spool import Column
 
 Table = dict[str, NDArray[Any]]
 OUTCOME = {"at": "i8", "until": "i8", "symbol": "i2", "timeframe": "i1", "regime": "i1", "buy": "?"}
@@ -102,7 +103,7 @@ class Outcomes:
 
     def __init__(self, events: Iterable[OutcomeMeasured] = ()) -> None:
         self._symbols, self._models = (defaultdict[str, int](count().__next__) for _ in range(2))
-        self._rows, self._packed = list[tuple[Any, ...]](), bytearray()
+        self._rows, self._packed = list[tuple[Any, ...]](), Column[int]("B")
         for event in events:
             self.on_outcome_measured(event)
 
@@ -110,17 +111,18 @@ class Outcomes:
         row = outcome_row(event, self._symbols[event.instrument])
         self._rows.append((*row, self._models[event.model], event.action == "HOLD"))
         if len(self._rows) >= _PACKED_ROWS:
-            self._records()
+            self._packed.extend(np.array(self._rows, _RECORD).tobytes())
+            self._rows = []
 
-    def _records(self) -> NDArray[Any]:
-        self._packed += np.array(self._rows, _RECORD).tobytes()
-        self._rows = []
-        return np.frombuffer(self._packed, _RECORD)
+    def _batches(self) -> Iterator[NDArray[Any]]:
+        yield from (np.frombuffer(each, _RECORD) for each in self._packed.batches())
+        yield np.array(self._rows, _RECORD)
 
     def _by_model(self) -> Iterator[tuple[str, NDArray[Any]]]:
-        records = self._records()
         for name in sorted(self._models, key=lambda name: (name == VOTE_NAME, name)):
-            if len(own := records[(records["model"] == self._models[name]) & ~records["hold"]]):
+            if len(
+                own := np.concatenate([x[(x["model"] == self._models[name]) & ~x["hold"]] for x in self._batches()])
+            ):
                 yield name, own
 
     def calibrations(self) -> dict[str, Calibration]:
@@ -143,9 +145,9 @@ class Outcomes:
 
     def regimes(self, instrument: str) -> tuple[NDArray[np.int64], NDArray[np.object_]]:
         """Return the times of an instrument's predictions, ascending, and the regime at each."""
-        records = self._records()
-        is_own = (records["symbol"] == self._symbols.get(instrument, -1)) & (records["regime"] < len(REGIMES))
-        at, codes = records["at"][is_own], records["regime"][is_own]
+        symbol = self._symbols.get(instrument, -1)
+        own = (x[(x["symbol"] == symbol) & (x["regime"] < len(REGIMES))] for x in self._batches())
+        at, codes = np.hstack([np.stack((x["at"], x["regime"])) for x in own])
         order = np.lexsort((np.argsort(REGIMES).argsort()[codes], at))
         return at[order], np.array(REGIMES, object)[codes[order]]
 

@@ -1,8 +1,7 @@
 """Folds a run's log into everything that its outputs need, in one pass.
 
 A replay hands its events over as it writes them, and an audit reads them from the files, in the same order. Events are
-forgotten once no order can follow from them, and fills and round trips wait in temporary files. What stays in memory
-is a few numbers for each trade, mark and prediction.
+forgotten once no order can follow from them, and fills, round trips, marks and predictions wait in temporary files.
 """
 
 from __future__ import annotations

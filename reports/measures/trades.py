@@ -6,7 +6,6 @@ The core's `OpenTrade` decides where a round trip ends, so breakers, similar tra
 
 from __future__ import annotations
 
-from array import array
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from decimal import Decimal
@@ -31,7 +30,7 @@ from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import PARTIAL_EXITS, Booking, FundingPaid, OrderFilled, OrderRequested
 from quorum.storage.rundir import Prices
-from quorum.storage.spool import Spool
+from quorum.storage.spool import Column, Spool
 
 EQUITY_STEP = Decimal("0.00000001")
 TRADES_EXPLAINED = 75
@@ -280,7 +279,7 @@ class Trading:
         self._notable: list[RoundTrip] = []
         """The first and the largest of the earlier ones."""
         self._earlier = Spool(RoundTrip, _BY_OPENING)
-        self._nets, self._spans = array("d"), array("q")
+        self._nets, self._spans = Column[float]("d"), Column[int]("q")
         """Of each closed round trip: its result once it is final; its opening, closing and instrument."""
         self._places = {name: k for k, name in enumerate(sorted(each.id for each in book.instruments))}
         self.positions: dict[str, PositionChanged] = {}
@@ -497,12 +496,12 @@ class Trading:
 
     def activity(self, equity: Floats, gross_exposure: Floats, orders: int, start: int, end: int) -> Activity:
         """Return the totals from `start` to `end`, in ns. `equity` and `gross_exposure` cover the same time."""
-        since, until, places = np.array(self._spans).reshape(-1, 3).T
-        nets = np.append(self._nets, [float(trip.net) for trip in self.closed])
+        since, until, places = np.asarray(self._spans.whole()).reshape(-1, 3).T
+        nets = np.append(self._nets.whole(), [float(trip.net) for trip in self.closed])
         opened = np.array([trip.opened_at for trip in self._open.values()], np.int64)
         return Activity(
-            nets=nets[np.lexsort((places, until))].tolist(),
-            holding_ns=(until - since).tolist(),
+            nets=nets[np.lexsort((places, until))].data,
+            holding_ns=(until - since).data,
             fees=float(self.fees),
             traded_notional=float(self.traded_notional),
             equity=equity,

@@ -290,7 +290,7 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
             yield "offset", ""
     if market.calendar:
         return
-    arrived = np.array(market.holdings.approved_at, np.int64) + market.book.venue.latency_ms * NS_PER_MS
+    arrived = np.asarray(market.holdings.approved_at.whole()) + market.book.venue.latency_ms * NS_PER_MS
     arrived = arrived[arrived < market.at[-1]]
     following = market.at.searchsorted(arrived, "right")
     into = arrived - np.maximum(market.at[following] - market.bar_ns, market.at[np.maximum(following - 1, 0)])
@@ -301,10 +301,12 @@ def _of_long_bars(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]
 
 
 def _of_borrowing(market: _Market, *, closes: bool) -> Iterator[tuple[str, str]]:
-    shorts = [(min(each.until, market.end), each) for each in market.holdings.held if each.cost < 0]
-    owed = sum(-each.cost * (until - each.since) for until, each in shorts) * float(market.instrument.multiplier)
-    fee = BORROW_RATE * owed / (365 * NS_PER_DAY)
-    is_overnight = any(until // NS_PER_DAY > each.since // NS_PER_DAY for until, each in shorts)
+    owed, is_overnight = 0.0, False
+    for short in (each for each in market.holdings.held if each.cost < 0):
+        until = min(short.until, market.end)
+        owed -= short.cost * (until - short.since)
+        is_overnight |= until // NS_PER_DAY > short.since // NS_PER_DAY
+    fee = BORROW_RATE * (owed * float(market.instrument.multiplier)) / (365 * NS_PER_DAY)
     fees = market.book.venue.at(market.instrument.id)
     is_notable = (closes and is_overnight) or fee >= NOTABLE_SHARE * float(market.book.cash)
     if is_notable and not (fees.borrow_pct or fees.swap_short_pct):

@@ -5,17 +5,16 @@ A stored log and a sweep process the same events in the same order, so they give
 
 from __future__ import annotations
 
-from array import array
 from collections import Counter, defaultdict
-from collections.abc import Iterator, MutableSequence
-from dataclasses import dataclass, field
+from collections.abc import Iterator
 from decimal import Decimal
 from functools import partial
+from itertools import chain
 from typing import NamedTuple
 
 import msgspec
 
-from quorum.agents.common.money import total
+from quorum.agents.common.money import subtract
 from quorum.agents.common.rejections import When, proposed_again
 from quorum.agents.market.actions import NOT_APPLIED
 from quorum.agents.strategy.ladders import STOP_WAITS
@@ -41,6 +40,7 @@ from quorum.schemas.events.execution import AT_LIMIT, PASSED, PAYMENTS, OrderCan
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import LATEST_NS
+from quorum.storage.spool import Column, Scratch
 
 FUNDING_NS = 8 * 60 * NS_PER_MIN
 """Most venues charge funding at 00:00, 08:00 and 16:00 UTC, and some in between as well."""
@@ -79,29 +79,23 @@ class Held(msgspec.Struct, gc=False):
     until: int
 
 
-_times = partial(array, "q")
-
-
-@dataclass
 class Holdings:
     """What happened in one instrument. Times are in ns."""
 
-    since: MutableSequence[int] = field(default_factory=_times)
-    cost: MutableSequence[float] = field(default_factory=lambda: array("d"))
-    until: MutableSequence[int] = field(default_factory=_times)
-    """These three are the columns of `held`."""
-    turns: MutableSequence[int] = field(default_factory=_times)
-    """Times at which it stopped being flat and was flat again, alternately."""
-    approved_at: MutableSequence[int] = field(default_factory=_times)
-    expired_at: MutableSequence[int] = field(default_factory=_times)
-    unapplied_at: list[int] = field(default_factory=list)
-    """Times of the corporate actions that the book could not apply."""
-    refused: Counter[str] = field(default_factory=Counter)
-    """Numbers of refused entries, by reason and limit."""
-    exit_at: int = 0
-    """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
-    _size: Decimal = Decimal(0)
-    _size_after_exit: Decimal = Decimal(0)
+    def __init__(self, file: Scratch) -> None:
+        times = partial(Column[int], "q", file)
+        self.since, self.cost, self.until = times(), Column[float]("d", file), times()
+        """The columns of `held`. An open position has no `until`."""
+        self.turns = times()
+        """Times at which it stopped being flat and was flat again, alternately."""
+        self.approved_at, self.expired_at, self.funded_at = times(), times(), times()
+        self.unapplied_at: list[int] = []
+        """Times of the corporate actions that the book could not apply."""
+        self.refused = Counter[str]()
+        """Numbers of refused entries, by reason and limit."""
+        self.exit_at = 0
+        """When the oldest market exit that is not filled yet was approved; 0 if there is none."""
+        self._size = self._size_after_exit = Decimal(0)
 
     def approve(self, trade: TradeApproved) -> None:
         """Note an entry or an exit."""
@@ -112,7 +106,7 @@ class Holdings:
     def book(self, change: PositionChanged) -> None:
         """End the open position, and begin the one that a change leaves."""
         if self._size:
-            self.until[-1] = change.observed_at
+            self.until.append(change.observed_at)
         if bool(change.quantity) != bool(self._size):
             self.turns.append(change.observed_at)
         self._size = abs(change.quantity)
@@ -121,16 +115,16 @@ class Holdings:
         if change.quantity:
             self.since.append(change.observed_at)
             self.cost.append(float(change.quantity) * float(change.average_price))
-            self.until.append(LATEST_NS)
 
     @property
     def held(self) -> Iterator[Held]:
         """The positions, in order."""
-        return map(Held, self.since, self.cost, self.until)
+        return map(Held, self.since, self.cost, chain(self.until, [LATEST_NS]))
 
     def was_held(self, at: int) -> bool:
         """Return whether a position was open just after a time."""
-        return any(since <= at < until for since, until in zip(self.since, self.until, strict=False))
+        ends = chain(self.until, [LATEST_NS])
+        return any(since <= at < until for since, until in zip(self.since, ends, strict=False))
 
 
 IDLE_SHARE = 0.1
@@ -179,7 +173,7 @@ class TradingWatch:
         self.waited = self.unheld = 0
         """Numbers of rebalances whose increases waited, and of weights that had no position by the next rebalance."""
         self._weights: dict[str, float] = {}
-        self.holdings: dict[str, Holdings] = defaultdict(Holdings)
+        self.holdings: dict[str, Holdings] = defaultdict(partial(Holdings, Scratch()))
         self.actions: dict[str, list[ActionApplied]] = {}
         """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
@@ -187,11 +181,10 @@ class TradingWatch:
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
         self._projection = Projection()
-        self._dividends = Decimal(0)
+        self._dividends = self._funding = Decimal(0)
         self._forced: list[PositionChanged] = []
         self.overnight: dict[str, float] = {}
         """What nights have cost, by the reason."""
-        self._funding: list[PositionChanged] = []
 
     def apply(self, event: Event) -> None:
         """Process the next event; other types are ignored."""
@@ -203,7 +196,8 @@ class TradingWatch:
 
     def on_position_changed(self, event: PositionChanged) -> None:
         if event.reason == "funding":
-            self._funding.append(event)
+            self._funding = subtract(self._funding, event.realised_pnl)
+            self.holdings[event.instrument].funded_at.append(event.observed_at)
         elif event.reason == "dividend":
             self._dividends += event.realised_pnl
         elif event.reason and event.reason in PAYMENTS:
@@ -351,8 +345,8 @@ class TradingWatch:
             return msgspec.UNSET
         forced = [forced_by(event.order) for event in self._forced]
         return Derivatives(
-            funding_paid=float(total(-event.realised_pnl for event in self._funding)),
-            funding_payments=len(self._funding),
+            funding_paid=float(self._funding),
+            funding_payments=sum(len(each.funded_at) for each in self.holdings.values()),
             liquidations=forced.count("liquidation"),
             settlements=forced.count("settlement"),
         )
@@ -374,11 +368,11 @@ class TradingWatch:
     def unfunded(self, book: Book, end: int) -> dict[str, str]:
         """Return a sentence for each perpetual that was held without a rate at a funding time before `end`, in ns."""
         found = {}
-        funded = {(event.instrument, (event.observed_at + FUNDING_NS // 2) // FUNDING_NS) for event in self._funding}
         for name in (each.id for each in book.instruments if each.kind == "perpetual"):
+            funded = {(at + FUNDING_NS // 2) // FUNDING_NS for at in self.holdings[name].funded_at}
             turns = [*self.holdings[name].turns, end]
             held = [time for times in map(_funding_times, turns[::2], turns[1::2]) for time in times]
-            if free := [time for time in held if (name, time) not in funded]:
+            if free := [time for time in held if time not in funded]:
                 found[name] = (
                     f"{name} had no funding rate at {len(free):,} of the {len(held):,} funding times at which it was"
                     f" held, first at {moment(free[0] * FUNDING_NS)} UTC, and paid nothing then; add rates with"

@@ -36,7 +36,20 @@ class Numbered(msgspec.Struct):
 def forget_early(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(tally, "RECENT", 1)
     patch.setattr(spool, "BATCH_RECORDS", 3)
+    patch.setattr(spool, "BATCH_NUMBERS", 3)
     patch.setattr(log, "BATCH_EVENTS", 5)
+
+
+@given(st.lists(st.integers(0, 100)))
+def test_columns_that_share_a_file_can_be_read_while_they_grow(numbers: list[int]) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        forget_early(patch)
+        once, twice = spool.Column[int]("q", file := spool.Scratch()), spool.Column[float]("d", file)
+        for count, number in enumerate(numbers, 1):
+            once.append(number)
+            twice.extend((number, number))
+            assert [*once] == twice.whole().tolist()[::2] == numbers[:count]
+            assert len(once) == len(twice) / 2 == count
 
 
 @given(st.lists(st.integers(0, 100), unique=True))
@@ -107,9 +120,10 @@ def test_a_vote_that_was_forgotten_is_found_in_the_log(tmp_path: Path, monkeypat
 
 
 @pytest.mark.slow
-def test_a_fill_and_a_mark_leave_only_numbers_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_fill_and_a_mark_leave_nothing_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tally, "RECENT", 1)
-    monkeypatch.setattr(spool, "BATCH_RECORDS", 50)
+    monkeypatch.setattr(spool, "BATCH_RECORDS", 100)
+    monkeypatch.setattr(spool, "BATCH_NUMBERS", 250)
     sizes = []
     for count in (2, 500, 1_500):
         run = RunDir(busy(tmp_path / str(count), count).write())
@@ -118,4 +132,4 @@ def test_a_fill_and_a_mark_leave_only_numbers_in_memory(tmp_path: Path, monkeypa
         sizes.append(tracemalloc.get_traced_memory()[0])
         tracemalloc.stop()
         assert kept.trading.fills == count
-    assert (sizes[2] - sizes[1]) / 1_000 < 250, "their events take thousands of bytes"
+    assert (sizes[2] - sizes[1]) / 1_000 < 40, "their numbers alone take over 100 bytes"

@@ -9,6 +9,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import pyarrow as pa
 from msgspec.structs import replace
 
 from quorum.console import fetch_progress
@@ -50,6 +51,7 @@ def run_sweep(
         for outcome in running:
             outcomes.append(outcome)
             advance(1)
+    pa.default_memory_pool().release_unused()  # the verdict needs the room that the market data had
     record_trials(outcome.trial for outcome in outcomes)
     choice = choice_of_sweep(book, outcomes)
     verdict = choice.verdict() if choice else NO_RESULT

@@ -16,8 +16,8 @@ from quorum.research.luck.sharpe import NORMAL
 
 NOISE = 1e-12
 """Returns that vary by less than this are rounding errors."""
-COLUMNS_AT_ONCE = 2000
-"""Bounds the resampled means to 32 MB."""
+COLUMNS_AT_ONCE = 128
+"""Bounds the resampled means to 2 MB."""
 
 
 def overfitting_probability(returns: Floats, parts: int = 10, metric: Literal["sharpe", "mean"] = "sharpe") -> float:

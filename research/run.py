@@ -92,7 +92,7 @@ class Run(Displayed):
 
     @cached_property
     def fills(self) -> Table:
-        """One row per fill or delisting, as in trades.csv."""
+        """One row per fill, delisting or cash in lieu, as in trades.csv."""
         return Table.of(FILLS, self._results.fills())
 
     @cached_property

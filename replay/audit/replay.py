@@ -108,7 +108,7 @@ def check_figures(run_dir: Path, prices: PriceSampler, facts: dict[str, object])
         if REPORT in made and (run_dir / EARNINGS).is_file():
             page = again / REPORT
             page.write_bytes(with_kept_earnings(page.read_bytes(), run_dir / EARNINGS, summary.log_sha256))
-        made += (WEIGHTS,) if (again / WEIGHTS).is_file() else ()
+        made += (WEIGHTS,) if (again / WEIGHTS).is_file() or (run_dir / WEIGHTS).is_file() else ()
         for name in made:
             if not (run_dir / name).is_file():
                 raise DivergedError(f"{run_dir / name}: missing, although the run has a {SUMMARY}")
@@ -227,16 +227,21 @@ class Repeated:
     def _repeat(self) -> None:
         engine = self._engine
         engine.stop = self._was_stopped and not self._rows
-        end = 0
+        end = priced_at = 0
         for frame in engine:
             self._prices.process(frame, engine.rows)
-            end = engine.desk.portfolio.state.due
+            end, priced_at = engine.desk.portfolio.state.due, frame.observed_at.max(initial=priced_at)
             if self._was_stopped and engine.rows == self._rows:
                 engine.process_until(self._last_seq - 1)
                 engine.stop = True
         self._log.settle()
-        if self._stated is not None and not self._was_stopped:
-            self._left_out |= any(text.observed_at <= end for text in islice(self._texts, 1))
+        if self._stated is not None and not self._was_stopped and (unread := next(self._texts, None)):
+            if unread.observed_at <= priced_at:
+                raise DivergedError(
+                    f"{self._source.root}: the run did not read {type(unread).__name__} {unread.id!r}, which is within"
+                    " its period; use --archive to name the one that was replayed"
+                )
+            self._left_out |= unread.observed_at <= end
 
     def _frames(self) -> Iterator[Frame]:
         """Yield the archive's frames up to the last row that the run read. The archive may have grown since."""
@@ -267,6 +272,8 @@ class Repeated:
         held = [replace(each, path=path) for each in self._source.inputs()]
         if held != stated.run.archive:
             self._trusted.append("what summary.json and its caveats say about the archive, which has changed since")
+            if self._left_out:
+                self._trusted.append("that the data ended where the run does; the archive now goes on")
             told = {name: getattr(stated.run, name) for name in OF_ARCHIVE}
             facts = {name: told.get(name, fact) for name, fact in facts.items() if name not in IF_ANY}
             facts |= {name: told[name] for name in IF_ANY if told[name]}

@@ -69,13 +69,13 @@ class Booked(Change):
     is_priced: bool = False
     """Whether `price` is the market's, and not the position's average."""
     bought: Decimal = ZERO
-    """Signed change of the position by a fill or a delisting."""
+    """Signed change of the position by a fill, or by what a delisting or a split pays out."""
     reasoning: str = ""
     verdict_ids: str = ""
 
 
 class Fill(msgspec.Struct, frozen=True, gc=False):
-    """One fill or delisting, and the book's equity at that moment."""
+    """One fill or payout of shares, and the book's equity at that moment."""
 
     booked: Booked
     equity: Decimal
@@ -113,8 +113,8 @@ class Bookings(Spool[Booked]):
                 booked.verdict_ids = " ".join(vote.verdict for vote, _ in reason.votes if vote.verdict)
         elif isinstance(event, ActionApplied):
             booked.price, booked.is_priced = event.price, True
-            if event.action == "delisting":
-                booked.bought, booked.reasoning = event.held.copy_negate(), DELISTED
+            booked.bought = event.quantity - in_new_shares(event.held, event)
+            booked.reasoning = DELISTED if event.action == "delisting" else "a split paid cash in lieu of a fraction"
         self.append(booked)
 
 
@@ -334,7 +334,7 @@ class Trading:
         return [*trips[:TRADES_EXPLAINED], *trips[-TRADES_EXPLAINED:], *_largest(trips)]
 
     def valued(self, bookings: Bookings, prices: Prices) -> Iterator[Fill]:
-        """Yield the fills and delistings, each with the equity after it."""
+        """Yield the fills and payouts of shares, each with the equity after it."""
         cash, held, priced = defaultdict(Decimal, self._cash), dict[str, Decimal](), dict[str, Booked]()
         values, worth, valued_at, home = dict[str, Decimal](), ZERO, 0, self._rates.home
         for booked in bookings:
@@ -348,7 +348,7 @@ class Trading:
             if at == valued_at and name in held:  # a rebalance has thousands of fills at one time
                 value = self._value(name, at, held[name], priced[name], prices)
                 worth, values[name] = worth - values.get(name, ZERO) + value, value
-            if booked.order or booked.reason == "delisting":
+            if booked.bought:
                 if at != valued_at:
                     values = {each: self._value(each, at, x, priced[each], prices) for each, x in held.items() if x}
                     worth, valued_at = sum(values.values(), ZERO), at

@@ -36,7 +36,15 @@ from quorum.schemas.events.decisions import (
     TradeApproved,
     TradeRejected,
 )
-from quorum.schemas.events.execution import AT_LIMIT, PASSED, PAYMENTS, OrderCanceled, OrderExpired, forced_by
+from quorum.schemas.events.execution import (
+    AT_LIMIT,
+    PASSED,
+    PAYMENTS,
+    OrderCanceled,
+    OrderExpired,
+    OrderFilled,
+    forced_by,
+)
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.weights import PortfolioScaled, WeightsWanted
 from quorum.schemas.fields import LATEST_NS
@@ -87,7 +95,7 @@ class Holdings:
         self.since, self.cost, self.until = times(), Column[float]("d", file), times()
         """The columns of `held`. An open position has no `until`."""
         self.turns = times()
-        """Times at which it stopped being flat and was flat again, alternately."""
+        """Times at which it stopped being flat and was flat again at the venue, alternately."""
         self.approved_at, self.expired_at, self.funded_at = times(), times(), times()
         self.unapplied_at: list[int] = []
         """Times of the corporate actions that the book could not apply."""
@@ -103,12 +111,12 @@ class Holdings:
         if trade.reduce_only and self._size and not trade.limit_price:
             self.exit_at, self._size_after_exit = self.exit_at or trade.observed_at, self._size - trade.quantity
 
-    def book(self, change: PositionChanged) -> None:
+    def book(self, change: PositionChanged, traded_at: int) -> None:
         """End the open position, and begin the one that a change leaves."""
         if self._size:
             self.until.append(change.observed_at)
         if bool(change.quantity) != bool(self._size):
-            self.turns.append(change.observed_at)
+            self.turns.append(traded_at)
         self._size = abs(change.quantity)
         if not self._size or self._size <= self._size_after_exit:
             self.exit_at = 0
@@ -178,6 +186,8 @@ class TradingWatch:
         """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
         """The order that filled last, by instrument."""
+        self._traded_at: dict[str, int] = {}
+        """Times of the fills whose position has not come yet. A book learns of a fill only when its bar closes."""
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
         self._projection = Projection()
@@ -194,6 +204,9 @@ class TradingWatch:
     def on_halt(self, event: BreakerTripped | BreakerReset | BookPaused | KillSwitchPulled | BookResumed) -> None:
         self._projection.apply(event)
 
+    def on_order_filled(self, event: OrderFilled) -> None:
+        self._traded_at[event.id] = event.occurred_at
+
     def on_position_changed(self, event: PositionChanged) -> None:
         if event.reason == "funding":
             self._funding = subtract(self._funding, event.realised_pnl)
@@ -205,8 +218,8 @@ class TradingWatch:
         else:
             if not event.quantity and forced_by(event.order):
                 self._forced.append(event)
-            self.holdings[event.instrument].book(event)
             at = event.observed_at
+            self.holdings[event.instrument].book(event, self._traded_at.pop(event.cause, at))
             if not self._projection.positions and self._last_fill:
                 self._longest_pause = max(self._longest_pause, at - self._last_fill)
             self._last_fill, self._filling[event.instrument] = at, event.order

@@ -120,7 +120,7 @@ class Results(NamedTuple):
     summary: Summary
 
     def fills(self) -> Iterator[Fill]:
-        """Return the fills and delistings by time. Read them in the decimal context of the accounts."""
+        """Return the fills and payouts of shares by time. Read them in the decimal context of the accounts."""
         return self.trading.valued(self.bookings, self.prices)
 
 

@@ -142,6 +142,23 @@ def test_a_waiting_entry_follows_a_split_and_a_fraction_is_paid_out(tmp_path: Pa
     bars(tmp_path, [100, 50, 50, 150, 150, 150])
     actions(tmp_path, (1, "ACME,split,2"), (3, "ACME,split,1-for-3"))
     assert (replayed(tmp_path)["end_equity"], positions(tmp_path)) == (100_000, [2000, 666])
+    paid = trades(tmp_path)[-1]
+    assert (paid["action"], float(paid["quantity"]), float(paid["price"])) == ("SELL", 2 / 3, 150)
+
+
+def test_an_audit_notices_what_a_run_has_left_out_of_a_changed_archive(tmp_path: Path) -> None:
+    bars(tmp_path, [100] * 5)
+    replayed(tmp_path)
+    (planted := tmp_path / "run/weights.csv").touch()
+    audit = "audit", tmp_path / "run", "--code", *tmp_path.glob("*.py")
+    assert "no such file" in quorum(*audit).err
+    planted.unlink()
+    bars(tmp_path, [100] * 5 + [90])
+    longer = quorum(*audit)
+    assert (longer.code, "goes on" in " ".join(longer.out.split())) == (0, True)
+    actions(tmp_path, (3, "ACME,dividend,5"))
+    withheld = quorum(*audit)
+    assert (bool(withheld.code), "did not read ActionTaken" in withheld.err) == (True, True)
 
 
 @pytest.mark.slow

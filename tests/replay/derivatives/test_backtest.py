@@ -90,6 +90,15 @@ def test_the_report_names_the_liquidation_and_the_missing_rate(folder: Path) -> 
     assert "owed its broker" not in page
 
 
+def test_missing_rates_count_from_the_fill_and_not_from_the_close_of_its_bar(tmp_path: Path) -> None:
+    bars = [f"{START + n * 24 * HOUR},{p},{p},{p},{p}" for n, p in enumerate(range(100, 105))]
+    (tmp_path / "bars.csv").write_text("\n".join(["ts,open,high,low,close", *bars]))
+    (tmp_path / "book.yaml").write_text(BOOK.replace("3600", "86400"))
+    succeed("import", "bars", tmp_path / "bars.csv", "--instrument", PERP, "--into", tmp_path / "archive")
+    succeed("replay", tmp_path / "book.yaml", "--out", tmp_path / "run")
+    assert "held, first at 2024-01-05 08:00" in (tmp_path / "run/summary.json").read_text()
+
+
 @pytest.mark.slow
 def test_a_sweep_and_a_run_without_a_log_warn_too_and_an_audit_agrees(folder: Path) -> None:
     book = folder / "book.yaml"

@@ -116,6 +116,10 @@ class KafkaError(LogError):
     """A Kafka cluster cannot be reached or rejects a record, or a Kafka setting is invalid."""
 
 
+class UnconfirmedError(KafkaError):
+    """The broker has neither confirmed nor rejected a record, so it may have arrived."""
+
+
 class StoppedError(QuorumError):
     """An agent raised an exception. The error names the agent, the event and the journal position."""
 

@@ -10,7 +10,7 @@ from zlib import crc32
 from confluent_kafka import KafkaException, Message
 
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.operations import RecordRefused
 from quorum.schemas.topics import CONTROL, DEAD_LETTERS, JOURNAL, TOPIC_OF
 from quorum.streams.desk.snapshots import restore
@@ -65,8 +65,16 @@ class KafkaLog(EventLog):
             bounds = bounds_of(self.kafka, [(JOURNAL, partition_of(command.key)), (DEAD_LETTERS, 0)])
         except KafkaError as error:
             raise KafkaError(f"{NOT_SENT}; try again: {error}") from None
-        self.publisher().publish([command])
-        starts = {place: high for place, (_, high) in bounds.items()}
+        try:
+            self.publisher().publish([command])
+        except UnconfirmedError as error:
+            return Outcome(unknown=str(error))
+        try:
+            return self._await_entry(command, {place: high for place, (_, high) in bounds.items()}, until)
+        except self.errors as error:
+            return Outcome(unknown=str(error))
+
+    def _await_entry(self, command: Command, starts: dict[Place, int], until: float) -> Outcome:
         with Reader(self.kafka, starts, group="operator", reset="earliest") as reader:
             while time.monotonic() < until:
                 for message in reader.gather(POLL_S, 1_000):

@@ -94,7 +94,10 @@ def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audi
         if span.began and unproven:
             running.restore(span.began)
         elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None, runtime)):
-            raise DivergedError(f"the state rebuilt up to journal entry {span.first - 1} differs from the saved one")
+            raise DivergedError(
+                f"the state rebuilt up to journal entry {span.first - 1} differs from the one saved at the upgrade;"
+                " it was altered, or the two versions keep it differently"
+            )
         try:
             seq = _repeat(running, journal, span, log)
         except QuorumError as error:

@@ -38,6 +38,8 @@ class Registry(Part):
         """The names of the retired books."""
         self.files = dict(self._running)
         """What each book's file said at the last start that applied it, or else the book's first settings."""
+        self.unreadable: dict[str, str] = {}
+        """Why this version cannot read the latest settings of a book, by name."""
         self._started_at: dict[str, int] = {}
 
     def book(self, name: str) -> Book:
@@ -83,6 +85,7 @@ class Registry(Part):
             try:
                 book = book_of(event.settings)
             except BookError as error:  # written by another version of the software
+                self.unreadable[event.book] = str(error)
                 log.error(  # noqa: TRY400 - one sentence
                     "book ignored: this version cannot read its settings",
                     extra={"book": event.book, "error": str(error)},
@@ -91,6 +94,7 @@ class Registry(Part):
             if book.name != event.book:
                 log.error("settings ignored: they are another book's", extra={"book": event.book})
                 return
+            self.unreadable.pop(book.name, None)
             self.files = {book.name: book} | self.files
             if event.file:
                 with suppress(zlib.error, UnicodeError, BookError):  # the book runs whatever was sent along

@@ -12,7 +12,7 @@ from confluent_kafka import KafkaException, Message, Producer
 
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
@@ -131,4 +131,4 @@ class Publisher:
             undelivered = sum(producer.flush(CONFIRM_S) for producer in self._producers)
         self._check()
         if undelivered:
-            raise KafkaError(f"the broker did not confirm {undelivered} events; check that it runs")
+            raise UnconfirmedError(f"the broker did not confirm {undelivered} events; check that it runs")

@@ -70,8 +70,10 @@ class Start(NamedTuple):
 def start_of(registry: Registry, file: Book) -> Start:
     """Return a new book as it is, and a running one with only the edits of its file since the last start.
 
-    Raises BookError if they contradict the other settings, or if those have code that is not trusted.
+    Raises BookError if they contradict the other settings, or if those are unreadable or have code that is not trusted.
     """
+    if why := registry.unreadable.get(file.name):
+        raise BookError(f"{file.name} cannot continue: {why}; close it with the version that started it, and rename it")
     running = next((book for book in registry.books if book.name == file.name), None)
     if running is None:
         return Start(file, file)

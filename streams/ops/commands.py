@@ -59,6 +59,13 @@ def command(event_log: EventLog, unsigned: Command, wait_s: float, *, sign: bool
 
 def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float) -> Outcome:
     """Follow the book until the command, its journal entry `seq`, has taken effect or the time is up."""
+    try:
+        return _follow(event_log, event, seq, until)
+    except event_log.errors as error:  # to the caller, that would mean that nothing was sent
+        return Outcome(seq=seq, unknown=str(error))
+
+
+def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Outcome:
     with event_log.watcher(FOLLOWED) as watcher:
         while True:
             view = watcher.overview.books.get(event.key) or BookView(book=event.key)

@@ -38,6 +38,8 @@ class Outcome(msgspec.Struct, frozen=True):
     """What risk has approved of a trade, or that it awaits confirmation."""
     obstacles: tuple[str, ...] = ()
     """What keeps the book's executors from closing what is `left`."""
+    unknown: str = ""
+    """Why the command could not be followed any further. It may have taken effect."""
 
     def with_decisions(self, event: Command, decisions: Iterable[Event]) -> Outcome:
         """Add risk's decisions on a request or a confirmation. A rejection beside an approval is of another trade."""
@@ -77,6 +79,11 @@ class Outcome(msgspec.Struct, frozen=True):
         match self.status:
             case "refused":
                 return f"{kind} for {book} was refused: {self.refused}"
+            case _ if self.unknown:
+                return (
+                    f"{kind} for {book} was sent (id {event.id}) and may have taken effect, so look at the venue before"
+                    f" you repeat it or act there; it could not be followed: {self.unknown}"
+                )
             case "sent":
                 return (
                     f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; it takes "

@@ -150,7 +150,7 @@ def test_an_audit_notices_what_a_run_has_left_out_of_a_changed_archive(tmp_path:
     bars(tmp_path, [100] * 5)
     replayed(tmp_path)
     (planted := tmp_path / "run/weights.csv").touch()
-    audit = "audit", tmp_path / "run", "--code", *tmp_path.glob("*.py")
+    audit = "audit", tmp_path / "run", "--code", next(tmp_path.glob("*.py"))
     assert "no such file" in quorum(*audit).err
     planted.unlink()
     bars(tmp_path, [100] * 5 + [90])

@@ -1,7 +1,8 @@
 """Time whole commands beside other engines, and print each ratio with its target: `make bench`.
 
 A missed target is a result. The exit status is 1 if a ratio is a third worse than in `recorded.json`, if a peer trades
-differently, or if a case cannot run. benchmarks/README.md describes the cases.
+differently, or if a case cannot run. benchmarks/README.md describes the cases. `--memory YEARS` instead prints the
+peak memory of replays over one year and over so many.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import numpy as np
+import pyarrow as pa
 import pyarrow.parquet as pq
 import yaml
 from pyarrow.csv import read_csv
@@ -143,6 +145,14 @@ class Cases:
         """Measure the lag of the slowest book."""
         return Timed(Used(float(np.percentile(books.measure(self._broker).lags_s, 99))), 1.0)
 
+    def peaks(self, years: int) -> Iterator[str]:
+        """Yield a table of the peak memory of `minutes` and `voters`, over the first year and over all."""
+        pq.write_table(_repeated(years), bars := self._folder / "years.parquet")
+        yield f"| case | 1 year | {years} years |\n|---|--:|--:|"
+        for name, book in (("minutes", self._book(bars, {})), ("voters", self._example(QUORUM, "long", bars))):
+            short, long = self._replay(self._warm(book), "--to=2019-01-01"), self._replay(book)
+            yield f"| {name} | {short.mb:,.0f} MB | {long.mb:,.0f} MB |"
+
     @cached_property
     def _broker(self) -> str:
         return self._stack.enter_context(live.warm_broker())
@@ -165,12 +175,12 @@ class Cases:
     def _voted(self) -> Used:
         return measured(*QUORUM, "replay", self._warm(self._example(QUORUM, "now")), "--out", self._folder / "voted")
 
-    def _example(self, command: Sequence[str], name: str) -> Path:
+    def _example(self, command: Sequence[str], name: str, bars: Path = YEAR) -> Path:
         """Write the example book and its archive. Without tweets, two of its voters would never take a side."""
         book, archive = yaml.safe_load((self._old / "examples/btc.yaml").read_text()), self._folder / name
         for section, setting in (each.split(".") for each in REMOVED.split() if command is QUORUM):
             del book.get(section, book)[setting]
-        measured(*command, "import", "bars", YEAR, "--instrument", INSTRUMENT, "--into", archive)
+        measured(*command, "import", "bars", bars, "--instrument", INSTRUMENT, "--into", archive)
         measured(*command, "import", "tweets", TWEETS, "--source=bitcoin", "--from=2018-01-01", "--into", archive)
         return _written(book, {"breakers.max_drawdown_pct": None}, archive)
 
@@ -212,6 +222,14 @@ ROWS: dict[Callable[[Cases], Timed], tuple[str, str, float]] = {
     Cases.lag: ("Kafka, lag of 200 books, p99", "one second", 0.3),
 }
 """Each case with its title, what it is compared with, and the ratio to reach."""
+
+
+def _repeated(years: int) -> pa.Table:
+    """Return the year's bars so many times. Every other year runs backwards, so that the price never jumps."""
+    bars = pq.read_table(YEAR)
+    ways, times = (bars, bars[::-1].rename_columns({"open": "close", "close": "open"})), bars["ts"].to_numpy()
+    parts = (ways[n % 2].set_column(0, "ts", [times + np.timedelta64(365 * n, "D")]) for n in range(years))
+    return pa.concat_tables(part.select(bars.column_names) for part in parts)
 
 
 def _written(book: dict[str, Any], changes: dict[str, Any], archive: Path) -> Path:
@@ -256,4 +274,8 @@ def run(names: Sequence[str]) -> Iterator[str]:
 if __name__ == "__main__":
     parser, every = argparse.ArgumentParser(description=__doc__), [case.__name__ for case in ROWS]
     parser.add_argument("--only", nargs="+", choices=every, default=every, help="cases to measure")
-    sys.exit("\n".join(run(parser.parse_args().only)) or 0)
+    parser.add_argument("--memory", type=int, metavar="YEARS", help="compare peak memory with that of a longer run")
+    if not (options := parser.parse_args()).memory:
+        sys.exit("\n".join(run(options.only)) or 0)
+    with ExitStack() as opened:
+        print(*Cases(opened).peaks(options.memory), sep="\n")

@@ -126,6 +126,7 @@ def _on_tick(state: State) -> list[m.Command]:
         if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
             tasks += _duties(state, inst)
         if inst.is_listed:
+            unlogged.follow_up(state, inst)
             tasks += _questions(state, inst)
     tasks += entries.lookups(state)
     ready = [task for task in tasks if _is_ready(state, task)]

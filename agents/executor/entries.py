@@ -229,7 +229,8 @@ def _ban(state: State, inst: InstrumentState, order: Order) -> str:
         return f"the venue has {inst.market.status} the instrument"
     if state.now < inst.unreadable_until:
         return UNREADABLE
-    if inst.foreign and state.now <= inst.listed_at + WATCH_NS:  # an older list is read again first
+    is_fresh = state.now <= inst.listed_at + WATCH_NS  # an older list is read again first
+    if inst.market.is_one_sided and inst.foreign and is_fresh:
         return BESIDE_OWNER
     for found in state.lasting:
         if found.halts or found.instrument == inst.market.instrument:

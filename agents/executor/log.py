@@ -252,8 +252,10 @@ def _close(inst: InstrumentState, order_id: str) -> None:
         order.is_ended = True
         if order.role == "stop":
             inst.ended_stops[order_id] = order
+            if order.lot in inst.inherited and inst.market.has_harmless_stops:
+                inst.bygone[order] = 0
         if len(inst.ended_stops) > MAX_PAST:
-            del inst.ended_stops[next(iter(inst.ended_stops))]
+            inst.bygone.pop(inst.ended_stops.pop(next(iter(inst.ended_stops))), None)
     if order_id in inst.lots and not inst.lots[order_id].quantity:
         del inst.lots[order_id]
 

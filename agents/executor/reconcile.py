@@ -143,6 +143,7 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
         return
     may_be_ours = _has_lost_placement(inst)
     by_owner = max(locked - total(each.left for each in inst.live.values() if each.placement.side == "sell"), ZERO)
+    inst.locked_at = (inst.locked_at or state.now) if by_owner and not inst.foreign else 0
     held = inst.held - by_owner - (inst.other if may_be_ours else ZERO)
     shortfall = abs(inst.position) - covered(inst.position, held)
     inst.is_confirmed |= not shortfall
@@ -161,6 +162,8 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
         if by_owner:
             text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
         found = Difference("position", key, text, advice)
+        if state.now < inst.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
+            state.differences.pop(found, None)
         if found in state.differences:
             for order in inst.orders.values() if shortfall > inst.shortfall else ():
                 order.failures = 0  # they were too large

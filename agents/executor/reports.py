@@ -115,8 +115,6 @@ def on_open_orders(state: State, inst: InstrumentState, listing: Sequence[OrderR
 
 def _note_foreign(inst: InstrumentState, unknown: list[OrderReport]) -> None:
     """Keep the owner's orders. An attached stop is known only by its terms until its entry's fill is booked."""
-    if not inst.market.is_one_sided:
-        return
     stops = (p.placement.attached for p in (*inst.live.values(), *inst.past.values()) if p.placement.stop_id)
     attached, was_blocked = {(stop.side, stop.trigger_price) for stop in stops}, inst.blocker
     inst.foreign = [order for order in unknown if (order.side, order.trigger_price) not in attached]
@@ -221,10 +219,11 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
         end(state, order, OrderRejected, refusal.reason)
         return
     inst.doubt()  # the position may be smaller than it seems
+    may_be_locked = state.now < inst.locked_at + POLL_NS or any(each.may_be_lost for each in inst.live.values())
     if inst.market.status == "suspended" or inst.blocker:  # nothing is given up for that
         order.retry_at = state.now + RECONCILE_NS
-    elif inst.lost_closer or (refusal.kind == "funds" and any(each.may_be_lost for each in inst.live.values())):
-        order.retry_at = state.now + WATCH_NS  # that one may have arrived, and has closed or locked the position
+    elif inst.lost_closer or (refusal.kind == "funds" and may_be_locked):
+        order.retry_at = state.now + WATCH_NS  # an order that does not show yet may have closed or locked the position
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
     elif refusal.kind == "would_trigger" and not order.is_triggered:

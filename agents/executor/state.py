@@ -291,6 +291,8 @@ class InstrumentState(Struct):
     """`State.turn` of the latest list of open orders."""
     inherited: set[str] = set()
     """Ids of the entries that an earlier executor has placed."""
+    bygone: dict[Order, int] = {}
+    """Stop orders of those entries that have just ended, to the time of their last lookup; 0 until that is set."""
     unrecorded: dict[str, Placement] = {}
     """Stops that this process has sent without the log, and has not looked up since."""
     adopted_at: int = 0
@@ -317,7 +319,9 @@ class InstrumentState(Struct):
     forgotten: list[OrderReport] | None = None
     """Open orders that an executor has placed and the log lacks. None until the orders are listed."""
     foreign: list[OrderReport] = []
-    """The owner's open orders, if the market is one-sided."""
+    """The owner's open orders."""
+    locked_at: int = 0
+    """Since when something that is not listed has locked some of the coins; 0 if nothing does."""
     reported_blocker: str = ""
     """The venue's id of the `blocker` for which an alert has been raised."""
 
@@ -346,8 +350,8 @@ class InstrumentState(Struct):
 
     def unsought(self) -> list[Order]:
         """Return the stop orders to look up now. Before its entry has filled, none has been placed."""
-        stops = (order for order in self.orders.values() if order.unsought)
-        return [stop for stop in stops if stop.lot in self.lots or stop.placements or not stop.request.protects]
+        stops = (order for order in (*self.orders.values(), *self.bygone) if order.unsought)
+        return [s for s in stops if s.lot in self.lots or s.placements or s.is_ended or not s.request.protects]
 
     def trigger(self, order: Order) -> None:
         """Have a stop or target close at market, whatever has failed so far."""
@@ -386,7 +390,7 @@ class InstrumentState(Struct):
     @property
     def blocker(self) -> OrderReport | None:
         """An order of the owner's that keeps out the position's stop and exit: it opposes them, or locks its shares."""
-        if not (self.foreign and self.position):
+        if not (self.foreign and self.position and self.market.is_one_sided):
             return None
         opposed = (order for order in self.foreign if (order.side == "buy") == (self.position > ZERO))
         is_locked = total(order.quantity - order.filled for order in self.foreign) > abs(self.other)

@@ -64,7 +64,7 @@ def cut_off(copy: State, unsent: Sequence[Command], sent: Sequence[Command]) -> 
         if not (live := copy.instruments[placement.instrument].live)[placement.id].is_repeated:
             del live[placement.id]
     for inst in copy.instruments.values():
-        inst.is_contested = False
+        inst.is_contested, inst.bygone = False, {}
     suspect(copy, sent)
     return copy
 
@@ -143,6 +143,18 @@ def suspect(state: State, sent: Sequence[Command] = ()) -> None:
         inst.seek()
         inst.doubt()
         inst.orders_at = 0
+
+
+def follow_up(state: State, inst: InstrumentState) -> None:
+    """Search once more after a stop order has ended. A predecessor's stop may show late, and close the next entry."""
+    for stop, due in list(inst.bygone.items()):
+        if not due:
+            inst.bygone[stop], stop.unsought = state.now + SEND_WITHIN_NS, []
+        elif due <= state.now:
+            inst.bygone[stop], inst.orders_at = NEVER, 0
+            stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged)))
+        elif due == NEVER and not stop.unsought:
+            del inst.bygone[stop]
 
 
 def lookups(state: State, inst: InstrumentState) -> Iterator[Command]:

@@ -210,7 +210,8 @@ def test_a_stop_that_someone_cancels_is_left_to_them(case: Case) -> None:
 
 @pytest.mark.slow
 def test_sessions_with_partitions() -> None:
-    sessions = [Session(seed, partitions=True) for seed in (0, 1, 2, 3, 4, 5, 10, 15, 27, 47, 62, 107, 122, 322, 367)]
+    seeds = (0, 1, 2, 3, 4, 5, 10, 15, 27, 47, 62, 107, 122, 132, 322, 367, 950)
+    sessions = [Session(seed, partitions=True) for seed in seeds]
     for session in sessions:
         session.run()
     assert any(session.counts["unlogged stops"] for session in sessions)
@@ -326,3 +327,31 @@ def test_a_stop_that_the_venue_has_forgotten_is_logged_by_the_process_that_sent_
     case.driver = driver
     assert_logged(case)
     assert case.stops() == [(2, 90)]
+
+
+def hidden_stop(kind: str) -> Case:
+    """Have a predecessor place a stop that the venue does not show for 4 s, and start its successor."""
+    case = Case(kind)
+    standby = cut_off(case)
+    fill(case)
+    case.faults.inject("late_visibility", "place", seconds=4)
+    while not case.faults.struck:
+        stand_by(case, standby, 1)
+    case.restart()
+    return case
+
+
+@pytest.mark.parametrize("price", [89, 100])
+def test_a_predecessors_stop_that_shows_after_the_exit_is_logged_and_canceled(price: int) -> None:
+    case = hidden_stop("perpetual")
+    case.exit()
+    case.cancel("stop")
+    case.move(price)
+    assert not case.stops()
+    assert_logged(case)
+
+
+def test_a_predecessors_stop_that_locks_the_coins_before_it_is_listed_halts_nothing() -> None:
+    case = hidden_stop("spot")
+    assert_logged(case)
+    assert (case.held(), case.stops()) == (D(2), [(2, 90)])

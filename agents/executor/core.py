@@ -27,6 +27,7 @@ from quorum.agents.executor.state import (
     POLL_NS,
     RECONCILE_NS,
     SEND_WITHIN_NS,
+    URGENT_TRIES,
     WATCH_NS,
     Amendment,
     Backoff,
@@ -47,6 +48,8 @@ from quorum.schemas.venue import Market, Quote, Refusal
 FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.25, 4.0
 """Time without any call after one failure, and after many. The call that failed waits twice as long, so that one
 broken endpoint does not starve the others. Longer pauses would leave a position without its stop after an outage."""
+URGENT_PAUSE_S = 0.5
+"""The longest pause while a stop is known to be missing, for `URGENT_TRIES` failures. `Retry-After` still counts."""
 
 
 def restore(
@@ -361,9 +364,11 @@ def _pace(state: State, command: m.Command, result: object) -> None:
                 waits.append((state.pause, 1))
             has_waited = isinstance(command, m.Place) and isinstance(result, m.Failure)  # a timeout is pause enough
             since = state.asked_at if has_waited else now
+            is_urgent = any(protection.lacks_stop(inst) for inst in state.instruments.values() if inst.is_listed)
             for backoff, factor in waits:
                 backoff.failures += 1
-                wait_s = backoff_s(backoff.failures, factor * FIRST_PAUSE_S, factor * LONGEST_PAUSE_S, asked_s=asked_s)
+                longest_s = URGENT_PAUSE_S if is_urgent and backoff.failures < URGENT_TRIES else LONGEST_PAUSE_S
+                wait_s = backoff_s(backoff.failures, factor * FIRST_PAUSE_S, factor * longest_s, asked_s=asked_s)
                 backoff.until = since + int(wait_s * NS_PER_S)
             return
     state.pause.failures = 0

@@ -285,7 +285,7 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
     if order.is_limit_exit:  # the stops return before it is tried again
         order.passed_at = inst.quoted_at = 0
     if order.role in PROTECTIVE and event.order_type == "market":
-        order.is_triggered, order.is_rebuffed = True, False
+        order.is_triggered = True
 
 
 def _change(inst: InstrumentState, event: PlacementChanged) -> None:

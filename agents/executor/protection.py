@@ -183,8 +183,8 @@ def _stands_in(inst: InstrumentState, old: Order, cover: Cover) -> bool:
 def _watch(state: State, inst: InstrumentState, cover: Cover) -> None:
     order = cover.order
     if order.is_triggered:
-        if order.is_rebuffed:
-            inst.watch(order, cover.trigger, state.now)
+        if order.role == "stop" and inst.watch(order, cover.trigger, state.now) and order.unplaced:
+            order.retry_at = min(order.retry_at, state.now + WATCH_NS)  # it has given way to a stop that cannot help
         return
     may_be_short = any(
         (each.kind, each.instrument, rounds) == ("position", inst.market.instrument, 1)
@@ -313,7 +313,8 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
     awaited = (p for p in inst.live.values() if p.may_be_lost and not (inst.is_guarded or inst.may_repeat_stop))
     is_blocked = _is_pinned(inst) or any(_displaces(inst, closer, placed.order) for placed in awaited)
     if inst.may_close and not is_blocked:  # no stop makes room for an order that cannot be sent
-        stops = [each for each in stops if each.order.may_rest and not _displaces(inst, closer, each.order)]
+        stops = [each for each in stops if not each.order.is_triggered or _tradable(inst, each.quantity)]
+        stops = [each for each in stops if not _displaces(inst, closer, each.order)]
     for placed in inst.live.values():
         if placed.order.role in PROTECTIVE and placed.placement.order_type != "market":
             stop = inst.live.get(placed.partner) if placed.order.role == "target" else placed
@@ -325,6 +326,9 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
             yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if inst.may_close:
+        for placed in (each for each in inst.live.values() if each.is_lost_close and each.order.is_wanted):
+            if placed.left <= inst.closable(placed.placement.side):
+                yield from _resend(state, inst, placed)
         if closer and quantity and _has_room(inst, closer, quantity):
             yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
         for cover in (each for each in stops if inst.market.has_stops and each.order.may_rest):
@@ -339,7 +343,7 @@ def _moved(inst: InstrumentState, placed: Placed, stops: list[Cover]) -> Amendme
     """Return the terms under which a placement would serve the stop that replaces its own."""
     for order, quantity, trigger in stops if inst.may_close and not inst.is_guarded else ():
         lacking = quantity - total(each.left for each in inst.placed(order))
-        if order.request.replaces == placed.order.request.id and placed.left <= lacking:
+        if order.request.replaces == placed.order.request.id and placed.left <= lacking and not order.is_triggered:
             return Amendment(order, placed.left, trigger)
     return None
 
@@ -369,9 +373,11 @@ def _rest_limits(
 
 def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[Order | None, Decimal]:
     """Return the one order that closes now, and the quantity to send, which is 0 while one is under way."""
-    for placed in inst.live.values():
-        if placed.order.role != "entry" and placed.is_immediate:
-            return placed.order, ZERO
+    if sent := [placed for placed in inst.live.values() if placed.order.role != "entry" and placed.is_immediate]:
+        for order, quantity, _ in active:
+            if order.retry_at <= state.now and _may_overtake(inst, order, sent) and (size := _tradable(inst, quantity)):
+                return order, size
+        return sent[-1].order, ZERO
     if inst.has_unknown_closer or _is_pinned(inst):
         return None, ZERO
     wanted = [(cover.order, _tradable(inst, cover.quantity)) for cover in active if cover.order.is_triggered]
@@ -384,6 +390,19 @@ def _closer(state: State, inst: InstrumentState, active: list[Cover]) -> tuple[O
     ready = [(order, _tradable(inst, size)) for order, size in wanted if size and order.retry_at <= state.now]
     ready = [(order, size) for order, size in ready if size or _is_dust(inst, inst.closable(order.request.side))]
     return min(ready, key=lambda pair: (not pair[1], not _has_room(inst, *pair))) if ready else (None, ZERO)
+
+
+def _may_overtake(inst: InstrumentState, stop: Order, sent: list[Placed]) -> bool:
+    """Return whether a triggered stop closes without waiting for orders that may be lost, since it may not rest.
+
+    That is safe wherever it could rest beside them. Its own is repeated once, if no other entry can fill meanwhile.
+    """
+    if stop.role != "stop" or not stop.is_triggered or _is_pinned(inst):
+        return False
+    if own := sum(placed.order is stop for placed in sent):
+        is_alone = all(placed.is_lost_close or placed.may_be_lost for placed in inst.live.values())
+        return own < MAX_LOST and is_alone and inst.may_repeat_stop
+    return all(placed.is_lost_close and not _displaces(inst, placed.order, stop) for placed in sent)
 
 
 def _is_pinned(inst: InstrumentState) -> bool:
@@ -400,15 +419,21 @@ def _displaces(inst: InstrumentState, closer: Order | None, resting: Order) -> b
 
 
 def _may_overlap(inst: InstrumentState, order: Order) -> bool:
-    """Return whether an exit or target may be lost or keeps getting lost, and the venue keeps it apart from stops."""
+    """Return whether a closing order may be lost or keeps getting lost, and the venue keeps it apart from stops."""
     if inst.is_guarded and order.role == "exit":
-        return order.unplaced >= MAX_LOST or order is inst.lost_closer
-    return order is inst.lost_closer and inst.may_repeat_stop
+        return order.unplaced >= MAX_LOST or order in inst.lost_closers
+    return order in inst.lost_closers and inst.may_repeat_stop
+
+
+def _counts(inst: InstrumentState, placed: Placed) -> bool:
+    """Return whether a closing placement takes up its part of the position."""
+    return (placed.order.role == "stop" and not placed.is_lost_close) or not _may_overlap(inst, placed.order)
 
 
 def _has_room(inst: InstrumentState, closer: Order, quantity: Decimal) -> bool:
     side = closer.request.side
     in_the_way = [p for p in _closing(inst, side) if p.order.role in PROTECTIVE and _displaces(inst, closer, p.order)]
+    in_the_way = [placed for placed in in_the_way if _counts(inst, placed)]
     if quantity > _free(inst, side):
         in_the_way += [placed for placed in _closing(inst, side) if placed.order.is_limit_exit]
     if not in_the_way:
@@ -427,14 +452,14 @@ def _closing(inst: InstrumentState, side: Side) -> list[Placed]:
 
 def _free(inst: InstrumentState, side: Side) -> Decimal:
     """Return the quantity that another order may close."""
-    return inst.closable(side) - total(p.left for p in _closing(inst, side) if not _may_overlap(inst, p.order))
+    return inst.closable(side) - total(p.left for p in _closing(inst, side) if _counts(inst, p))
 
 
 def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover]) -> Iterator[Task]:
     """Bring a stop to its quantity. It grows by further orders, so that what is protected stays protected."""
     stop = cover.order
     slices = [p for p in _closing(inst, stop.request.side) if p.order.role in PROTECTIVE and p.order.lot == stop.lot]
-    slices = [placed for placed in slices if not _may_overlap(inst, placed.order)]
+    slices = [placed for placed in slices if _counts(inst, placed)]
     leaving = [p for p in slices if p.order is not stop and stop.request.replaces and inst.is_guarded]
     if inst.may_repeat_stop:  # one that may be lost is not waited for; if it turns up, one goes
         lost = [p for p in slices if p.may_be_lost and p not in leaving]
@@ -465,19 +490,24 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
                 and quantity >= cover.quantity
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
-        yield Task(Rank.PROTECT, drafts, max(0 if stop.is_rebuffed else stop.retry_at, _blocked_until(inst)))
+        yield Task(Rank.PROTECT, drafts, max(stop.rest_at if stop.is_triggered else stop.retry_at, _blocked_until(inst)))
 
 
 def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:
-    """Send a stop again where the venue takes its id only once. Cancel one that was attached for another fill price."""
+    """Send a stop again that may be lost. Cancel one that was attached for another fill price."""
     for placed in inst.placed(cover.order):
-        placement = placed.placement
-        legs = [leg for name in (placement.id, placed.partner) if (leg := inst.live.get(name))]
-        may_repeat = inst.market.has_unique_ids and state.now < placement.send_by
-        if may_repeat and placed.may_be_lost and not (placed.is_repeated or placed.seems_refused):
-            yield Task(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
-        elif placement.trigger_price != cover.trigger and placement.parent:
+        if placed.may_be_lost:
+            yield from _resend(state, inst, placed)
+        elif placed.placement.trigger_price != cover.trigger and placed.placement.parent:
             yield Task(Rank.CANCEL, placed)
+
+
+def _resend(state: State, inst: InstrumentState, placed: Placed) -> Iterator[Task]:
+    """Repeat a request once, where the venue takes its id only once."""
+    may_repeat = inst.market.has_unique_ids and state.now < placed.placement.send_by
+    if may_repeat and not (placed.is_repeated or placed.seems_refused):
+        legs = (leg for name in (placed.placement.id, placed.partner) if (leg := inst.live.get(name)))
+        yield Task(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
 
 
 def _blocked_until(inst: InstrumentState) -> int:

@@ -14,6 +14,7 @@ from quorum.agents.executor.state import (
     MAX_LOST,
     POLL_NS,
     RECONCILE_NS,
+    URGENT_TRIES,
     WATCH_NS,
     Backoff,
     InstrumentState,
@@ -55,7 +56,7 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
     inst = state.instruments[placement.instrument]
     placed = inst.live.get(placement.id) or inst.past[placement.id]
     if listed is None and placed.seems_refused and placed.status == "sent" and not placed.found_at:
-        _fail(state, placed.order)
+        _fail(state, placed)
     placed.found_at, placed.found_turn = state.asked_at, state.turn
     deadline = _deadline(inst, placement)
     if listed is not None:
@@ -71,8 +72,8 @@ def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order.failures += placed.status == "sent" and order.role == "stop" and not placed.seems_refused
     order.unplaced += placed.status == "sent"
     inst.is_contested |= placed.status == "open" and order.role == "stop"
-    if order.role == "exit" and order.unplaced >= MAX_LOST and not inst.is_guarded:
-        order.retry_at = state.now + RECONCILE_NS  # the stop returns meanwhile
+    if not (order.is_triggered and inst.may_repeat_stop):  # otherwise the stop has rested beside it
+        _give_way(inst, placed, state.now + RECONCILE_NS)
     signal(state, placed, "absent", reason="the venue does not know the order")
     placed.find_at = NEVER
     _recount(state, inst)
@@ -119,7 +120,7 @@ def _note_foreign(inst: InstrumentState, unknown: list[OrderReport]) -> None:
     attached, was_blocked = {(stop.side, stop.trigger_price) for stop in stops}, inst.blocker
     inst.foreign = [order for order in unknown if (order.side, order.trigger_price) not in attached]
     for order in inst.orders.values() if was_blocked and not inst.blocker else ():
-        order.retry_at = 0
+        order.retry_at = order.rest_at = 0
 
 
 def _should_be_listed(state: State, inst: InstrumentState, placed: Placed) -> bool:
@@ -146,7 +147,7 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         return
     _compare_terms(state, inst, placed, listed)
     accept(state, placed.order, listed.venue_order)
-    if placed.status == "sent":
+    if placed.status == "sent" and not placed.is_fallback:
         placed.order.unplaced = 0
     if listed.filled > max(placed.reported, placed.booked):
         inst.doubt()
@@ -164,13 +165,12 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
     if placed.status in ("sent", "open") and not listed.filled:  # the venue ended it unasked
         inst.doubt()
         inst.is_contested |= (placed.order.role, listed.status) == ("stop", "canceled")
-        _note_rebuff(placed)
         has_price_left = placed.order.is_limit_exit and placed.is_immediate
-        may_be_flat = placed.order.role == "stop" and inst.lost_closer
+        may_be_flat = placed.order.role == "stop" and inst.lost_closers
         if has_price_left or may_be_flat:  # neither is a failure
-            placed.order.retry_at = state.now + WATCH_NS
+            _defer(placed, state.now + WATCH_NS)
         elif is_young and state.now >= inst.adopted_at + POLL_NS:  # or it has made room for an unlogged stop
-            _fail(state, placed.order)
+            _fail(state, placed)
     reason = listed.reason or ("" if listed.status == "filled" else f"{listed.status} at the venue")
     signal(state, placed, "seen_ended", listed.venue_order, reason)
     placed.find_at = NEVER
@@ -208,9 +208,9 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
     signal(state, placed, "refusal", reason=refusal.reason)
     if refusal.kind in ("busy", "late") or order.is_ended:
         order.unplaced += 1
+        if refusal.kind == "busy":
+            _give_way(inst, placed, state.now + min(order.unplaced * NS_PER_S, POLL_NS))
         return
-    was_rebuffed = order.is_rebuffed
-    _note_rebuff(placed)
     if refusal.kind == "invalid":  # the trading filters may have changed
         state.recheck_markets(min(order.failures * POLL_NS, RECONCILE_NS))
     elif refusal.kind == "funds":  # the account may have lost some of the position
@@ -221,22 +221,36 @@ def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusa
     inst.doubt()  # the position may be smaller than it seems
     may_be_locked = state.now < inst.locked_at + POLL_NS or any(each.may_be_lost for each in inst.live.values())
     if inst.market.status == "suspended" or inst.blocker:  # nothing is given up for that
-        order.retry_at = state.now + RECONCILE_NS
-    elif inst.lost_closer or (refusal.kind == "funds" and may_be_locked):
-        order.retry_at = state.now + WATCH_NS  # an order that does not show yet may have closed or locked the position
+        _defer(placed, state.now + RECONCILE_NS)
+    elif inst.lost_closers or (refusal.kind == "funds" and may_be_locked):
+        _defer(placed, state.now + WATCH_NS)  # an order that does not show yet may have closed or locked the position
     elif placed.partner:
         order.failures += 1  # either leg may be at fault: the stop is tried alone, at once
-    elif refusal.kind == "would_trigger" and not order.is_triggered:
+    elif refusal.kind == "would_trigger" and not (order.is_triggered or state.cut_off_at):
         inst.trigger(order)
-    elif not was_rebuffed:  # its market order has counted
-        _fail(state, order)
+    else:
+        _fail(state, placed)
 
 
-def _note_rebuff(placed: Placed) -> None:
-    """Give a stop one try at resting after each market order that fails, so that neither keeps the other waiting."""
-    placed.order.is_rebuffed = placed.order.role == "stop" and placed.is_immediate
+def _give_way(inst: InstrumentState, placed: Placed, until: int) -> None:
+    """Let the stop return for a while, if a closing order that needs its place keeps failing to arrive."""
+    order = placed.order
+    needs_place = placed.is_immediate and order.role != "entry" and not (order.role == "exit" and inst.is_guarded)
+    can_return = inst.market.has_stops and (order.role != "stop" or order.may_rest)
+    if needs_place and can_return and order.unplaced >= MAX_LOST:
+        order.retry_at = until
 
 
-def _fail(state: State, order: Order) -> None:
-    order.failures += 1
-    order.retry_at = state.now + min(order.failures * NS_PER_S, POLL_NS)
+def _fail(state: State, placed: Placed) -> None:
+    """Count a failure, and wait. Without the log, no market order can take over from a stop, so that hardly waits."""
+    order = placed.order
+    order.failures += bool(state.cut_off_at) or not placed.is_fallback
+    wait_s = 1 if state.cut_off_at and order.failures < URGENT_TRIES else max(order.failures, 1)
+    _defer(placed, state.now + min(wait_s * NS_PER_S, POLL_NS))
+
+
+def _defer(placed: Placed, until: int) -> None:
+    if placed.is_fallback:
+        placed.order.rest_at = until
+    else:
+        placed.order.retry_at = until

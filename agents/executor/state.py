@@ -34,8 +34,10 @@ OVERLAP_NS = 5 * NS_PER_MIN
 MAX_FAILURES = 3
 """Number of failures in a row after which an order or a read is given up, or a stop closes its position."""
 MAX_LOST = 2
-"""Number of an exit's placements that may be lost in a row before the stop no longer makes room at once."""
+"""Number of a closing order's placements that may go unplaced in a row before the stop no longer makes room at once."""
 MAX_UNPLACED = 5
+URGENT_TRIES = 60
+"""Number of failures in a row for which a missing stop waits at most a second. Venues ban clients that never relent."""
 CLOSE_BY_HAND = "Close it at the venue now. If the book still shows it then, run `quorum control write-off`."
 _SENDER_AT, _NUMBER_AT, _SEAL_AT = 10, 18, 24
 """An unlogged stop's id names the stop order and the sender, which together are its series, and then its number."""
@@ -85,8 +87,8 @@ class Order(Struct, eq=False):
     retry_at: int = 0
     passed_at: int = 0
     """Since when the price has been beyond the trigger, or an exit's limit; 0 if it is not."""
-    is_rebuffed: bool = False
-    """Whether it is a triggered stop whose market order has failed. It rests again until the next try."""
+    rest_at: int = 0
+    """When a triggered stop may next try to rest. `retry_at` times its market order, so neither delays the other."""
     refused_cancel: str = ""
     """Reason of a cancel that waits, because this is the last stop of an open position."""
     is_reported: bool = False
@@ -123,8 +125,8 @@ class Order(Struct, eq=False):
 
     @property
     def may_rest(self) -> bool:
-        """Whether a stop belongs at the venue, unless a closing order needs its place."""
-        return not self.is_triggered or (self.is_rebuffed and not self.passed_at)
+        """Whether a stop can be placed at the venue, unless a closing order needs its place."""
+        return not self.is_triggered or not self.passed_at
 
     @property
     def is_market_exit(self) -> bool:
@@ -201,6 +203,16 @@ class Placed(Struct, eq=False):
     def may_be_lost(self) -> bool:
         """Whether it is a stop that is unseen."""
         return self.placement.order_type == "stop" and self.is_unseen
+
+    @property
+    def is_lost_close(self) -> bool:
+        """Whether it was sent to close at once, and the venue does not show it."""
+        return self.order.role != "entry" and self.is_immediate and (self.is_unseen or self.status == "missing")
+
+    @property
+    def is_fallback(self) -> bool:
+        """Whether it rests for a triggered stop until a market order gets through."""
+        return self.order.is_triggered and self.placement.order_type == "stop"
 
     @property
     def left(self) -> Decimal:
@@ -397,10 +409,9 @@ class InstrumentState(Struct):
         return next(opposed, self.foreign[0] if is_locked else None)
 
     @property
-    def lost_closer(self) -> Order | None:
-        """The exit or target that was sent to trade at once, and that the venue does not show."""
-        sent = (p for p in self.live.values() if p.order.role in ("exit", "target") and p.is_immediate)
-        return next((placed.order for placed in sent if placed.is_unseen or placed.status == "missing"), None)
+    def lost_closers(self) -> list[Order]:
+        """The orders that were sent to close at once, and that the venue does not show."""
+        return [placed.order for placed in self.live.values() if placed.is_lost_close]
 
     @property
     def is_listed(self) -> bool:

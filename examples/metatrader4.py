@@ -122,7 +122,7 @@ class Terminal:
 
     def orders_get(self) -> list[Row]:
         return [
-            dict(symbol=each.symbol, type=each.type, magic=0, comment="")
+            dict(symbol=each.symbol, type=each.type, magic=0, comment="", price_open=each.open_price)
             | self.orders.get(str(each.magic), {})
             | dict(ticket=each.number, state=PLACED, volume_initial=each.lots, volume_current=each.lots)
             for each in self.tickets

@@ -140,7 +140,7 @@ class OrderReport(Record, frozen=True, kw_only=True):
     status: Literal["open", "filled", "canceled", "expired", "rejected"]
     reason: str = ""
     trigger_price: Decimal | None = None
-    """Needed only where the market `amends_stops` or `is_one_sided`."""
+    """Of a resting stop. Without it, an edit of the trigger goes unnoticed."""
 
 
 class Refusal(Record, frozen=True, kw_only=True):

@@ -490,7 +490,9 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
                 and quantity >= cover.quantity
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
-        yield Task(Rank.PROTECT, drafts, max(stop.rest_at if stop.is_triggered else stop.retry_at, _blocked_until(inst)))
+        yield Task(
+            Rank.PROTECT, drafts, max(stop.rest_at if stop.is_triggered else stop.retry_at, _blocked_until(inst))
+        )
 
 
 def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:

@@ -18,7 +18,6 @@ from quorum.agents.executor.state import (
     WATCH_NS,
     Backoff,
     InstrumentState,
-    Order,
     Placed,
     State,
     sealed,
@@ -29,6 +28,8 @@ from quorum.schemas.venue import OrderReport, Placement, Refusal
 
 ROUNDING = Decimal("0.001")
 """Share of a trigger by which a venue may round it."""
+MAX_DIVIDEND = Decimal("0.05")
+"""Share of a sell stop's trigger by which a broker may lower it on an ex-date."""
 
 
 def on_placed(state: State, placements: Sequence[Placement], result: list[OrderReport] | Refusal) -> None:
@@ -200,7 +201,10 @@ def is_edited(inst: InstrumentState, placed: Placed, listed: OrderReport) -> boo
     """Return whether a stop has grown or moved. For shares, brokers do that themselves at splits and dividends."""
     sent, shown = placed.placement.trigger_price, listed.trigger_price
     has_moved = bool(sent and shown and abs(shown - sent) > max(inst.market.tick_size, sent * ROUNDING))
-    return inst.market.kind != "margin" and (has_moved or listed.quantity > placed.placement.quantity)
+    if inst.market.kind != "margin":
+        return has_moved or listed.quantity > placed.placement.quantity
+    may_be_dividend = sent and shown and listed.side == "sell" and 0 < sent - shown <= sent * MAX_DIVIDEND
+    return has_moved and listed.quantity == placed.placement.quantity and not may_be_dividend
 
 
 def _refuse(state: State, inst: InstrumentState, placed: Placed, refusal: Refusal) -> None:

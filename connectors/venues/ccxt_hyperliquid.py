@@ -76,7 +76,7 @@ class HyperliquidVenue(TableVenue):
         "any": {"symbol": "coin|order.coin|position.coin|delta.coin"},
         "placed": {"number": "resting.oid|filled.oid"},
         "order": {"id": "cloid|", "number": "oid", "side": "side", "status": "status", "reason": "reason"}
-        | {"quantity": "origSz", "filled": "origSz -sz"},
+        | {"quantity": "origSz", "filled": "origSz -sz", "trigger": "triggerPx|"},
         "trade": {"id": "tid", "number": "oid", "side": "side", "quantity": "sz", "price": "px"}
         | {"fee": "fee", "currency": "feeToken|", "liquidity": "crossed", "at": "time"},
         "funding": {"id": "time", "paid": "-delta.usdc", "at": "time"},

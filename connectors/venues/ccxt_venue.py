@@ -422,6 +422,7 @@ class CcxtVenue(Venue):
             quantity=quantity,
             filled=filled,
             status="expired" if status == "filled" and filled < quantity else status,
+            trigger_price=exact(row.get("triggerPrice") or 0) or None,
         )
 
     def _trades(self, instrument: str, since_ms: int) -> list[Row]:

@@ -18,7 +18,7 @@ from ib_async import Contract, ExecutionFilter, Order
 from ib_async.util import UNSET_DOUBLE
 
 from quorum.connectors.venues.credentials import Credentials
-from quorum.connectors.venues.protocol import PATIENCE_S, Venue, reads_strictly
+from quorum.connectors.venues.protocol import PATIENCE_S, Venue, read_trades, reads_strictly
 from quorum.connectors.venues.tws import Messages, Tws
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.book.account import Account
@@ -186,6 +186,8 @@ class IbVenue(Venue):
         if listed:  # inactive but not ended: IB holds it, and it can still trade
             return _report(placement, listed.venue_order, listed.filled, "Submitted", "inactive")
         fills = [each for each, _ in self._executions(placement.instrument) if each.orderRef == placement.id]
+        if dropped := [each for each in self._tws.dropped if placement.id in each]:  # it may still rest
+            raise self._unreadable(dropped[0])
         if not fills:
             return None
         filled = sum(_decimal(each.shares) for each in fills)
@@ -198,39 +200,48 @@ class IbVenue(Venue):
     def open_orders(self, instrument: str) -> list[OrderReport]:
         """Return the account's open orders, those of other clients and manual ones included.
 
-        Only this call fails after a message that was dropped or has an unknown status, so that stops are still placed.
+        A message that was dropped or has an unknown status fails this call for its instrument, and no placement.
         """
         found = [report for _, report in self._open() if (report.instrument, report.status) == (instrument, "open")]
-        statuses = {state.status for *_, state in self._tws.messages.get("openOrder", ())}
-        if unknown := [*self._tws.dropped, *statuses.difference(WORKING, ENDED)]:
-            self._tws.dropped.clear()
-            raise ValueError(Credentials(self._number).scrub(unknown[0]))
+        unknown = [each for each in self._tws.dropped if instrument in self._named(each) or not self._named(each)]
+        self._tws.dropped = [each for each in self._tws.dropped if each not in unknown]
+        for _, contract, order, state in self._tws.messages.get("openOrder", ()):
+            if self._names.get(contract.conId) == instrument and state.status not in (*WORKING, *ENDED):
+                unknown.append(f"order {order.permId} is {state.status}")
+        if unknown:
+            raise self._unreadable(unknown[0])
         return found
 
     def trades(self, instrument: str, since: int) -> list[TradeReport]:
         """Return today's executions, up to the first recent one whose commission has not arrived."""
-        found, currency = [], self._details[instrument].contract.currency
+        rows: list[tuple[Any, Any, int] | str] = []
         for execution, fee in self._executions(instrument):
             at = int(execution.time.timestamp()) * NS_PER_S
             if at + NS_PER_S <= since:  # IB gives whole seconds
                 continue
             if fee is None and abs(self._clock() - at) < COMMISSION_WAIT_S * NS_PER_S:
                 break
-            found.append(
-                TradeReport(
-                    id=_uncorrected(execution.execId),
-                    venue_order=str(execution.permId),
-                    instrument=instrument,
-                    side=SIDES[execution.side],
-                    quantity=_decimal(execution.shares),
-                    price=_decimal(execution.price),
-                    fee=_decimal(fee.commission if fee else 0),
-                    fee_currency=fee.currency if fee else currency,
-                    is_maker=execution.lastLiquidity == ADDED_LIQUIDITY,
-                    at=at,
-                )
-            )
-        return found
+            rows.append((execution, fee, at))
+        rows += [each for (each,) in self._tws.messages.get("dropped", ()) if instrument in self._named(each)]
+        return read_trades(rows, lambda row: self.trade_of(row, instrument))
+
+    def trade_of(self, row: tuple[Any, Any, int] | str, instrument: str) -> TradeReport:
+        """Read an execution with its commission report and its time. A text is a message that was dropped."""
+        if isinstance(row, str) or row[0].side not in SIDES:
+            raise self._unreadable(row)
+        execution, fee, at = row
+        return TradeReport(
+            id=_uncorrected(execution.execId),
+            venue_order=str(execution.permId),
+            instrument=instrument,
+            side=SIDES[execution.side],
+            quantity=_decimal(execution.shares),
+            price=_decimal(execution.price),
+            fee=_decimal(fee.commission if fee else 0),
+            fee_currency=fee.currency if fee else self._details[instrument].contract.currency,
+            is_maker=execution.lastLiquidity == ADDED_LIQUIDITY,
+            at=at,
+        )
 
     def holdings(self) -> Holdings:
         """Return cash by currency, and positions."""
@@ -294,6 +305,13 @@ class IbVenue(Venue):
     def _names(self) -> dict[int, str]:
         return {details.contract.conId: instrument for instrument, details in self._details.items()}
 
+    def _named(self, dropped: str) -> list[str]:
+        """Return the instruments whose contract id is among the fields of a dropped message."""
+        return [name for con_id, name in self._names.items() if f"'{con_id}'" in dropped]
+
+    def _unreadable(self, row: object) -> ValueError:
+        return ValueError(Credentials(self._number).scrub(str(row)))
+
     def _open(self) -> list[tuple[Any, OrderReport]]:
         names, client = self._names, self._begin()
         client.reqAllOpenOrders()
@@ -314,6 +332,7 @@ class IbVenue(Venue):
                         quantity=_decimal(order.totalQuantity),
                         filled=_decimal(filled.get(order.permId, 0)),
                         status=ENDED.get(state.status, "open"),
+                        trigger_price=_decimal(order.auxPrice) if order.orderType == "STP" else None,
                     ),
                 )
         return list(found.values())

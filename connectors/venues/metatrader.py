@@ -290,6 +290,7 @@ class MetaTraderVenue(Venue):
             quantity=order["volume_initial"],
             filled=order["volume_initial"] - order["volume_current"],
             status="open" if is_open else ENDED.get(order["state"], "canceled"),
+            trigger_price=order.get("price_open") if order["type"] in (STOP, STOP + 1) else None,
         )
 
     def _utc(self, server_ms: int) -> int:

@@ -62,7 +62,7 @@ class Tws:
         self._inbox = _Inbox()
         self._client: Any = None
         self.dropped: list[str] = []
-        """Messages that ib_async could not decode. By itself, it would only log them."""
+        """Messages that ib_async could not decode. By itself, it would only log them. `messages` has them too."""
 
     @property
     def messages(self) -> Messages:
@@ -145,7 +145,7 @@ class Tws:
     def _connect(self) -> None:
         self._inbox = _Inbox()
         self._client = Client(self._inbox)  # type: ignore[no-untyped-call]
-        self._client.decoder.logger = SimpleNamespace(exception=self.dropped.append)
+        self._client.decoder.logger = SimpleNamespace(exception=self._drop)
         self._client.MaxRequests = 0  # its queue could hold an order past `send_by`; TWS paces requests instead
         self._client.setConnectOptions("+PACEAPI")
         try:
@@ -156,6 +156,10 @@ class Tws:
                 f"cannot connect to {self._name} ({str(error) or 'no answer'}); check that it is logged in, that its "
                 f"API is enabled, and that no other program uses client id {self._address[2]}"
             ) from None
+
+    def _drop(self, message: str) -> None:
+        self.dropped.append(message)
+        self._inbox.dropped(message)
 
     def _disconnect(self) -> None:
         if self._client is not None and (transport := self._client.conn.transport):

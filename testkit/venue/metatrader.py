@@ -207,6 +207,7 @@ class MetaTrader(Dialect):
             "state": STATES[order.status],
             "volume_initial": float(placement.quantity),
             "volume_current": float(order.left),
+            "price_open": float(placement.trigger_price or placement.limit_price or 0),
         }
 
 

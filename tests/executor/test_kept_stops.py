@@ -54,7 +54,15 @@ def test_a_kill_is_still_repeated_if_the_stop_is_refused_too(kind: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "quantity", "trigger"), [("perpetual", 1, 90), ("perpetual", 3, 90), ("spot", 2, 60), ("margin", 1, 60)]
+    ("kind", "quantity", "trigger"),
+    [
+        ("perpetual", 1, 90),
+        ("perpetual", 3, 90),
+        ("spot", 2, 60),
+        ("margin", 1, 60),
+        ("margin", 2, 60),
+        ("margin", 2, 91),
+    ],
 )
 def test_an_edited_stop_is_reported_and_replaced(kind: str, quantity: int, trigger: int) -> None:
     case = Case(kind).long()
@@ -76,6 +84,13 @@ def test_rounding_a_dividend_or_one_wrong_list_is_no_edit(kind: str, trigger: st
         assert case.engine.amend(case.engine.orders[2], D(2), D(level))
         case.run(seconds)
     case.run(30)
+    assert (case.differences(), len(case.engine.orders)) == ([], 2)
+
+
+def test_a_split_is_no_edit() -> None:
+    case = Case("margin").long()
+    assert case.engine.amend(case.engine.orders[2], D(4), D(45))
+    case.run(90)
     assert (case.differences(), len(case.engine.orders)) == ([], 2)
 
 

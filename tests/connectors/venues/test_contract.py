@@ -74,7 +74,8 @@ def test_a_stop_keeps_its_id_and_leads_to_its_trades(rig: Rig) -> None:
     rig.venue.cancel(first, rig.place(first).venue_order)
     assert rig.state(first) == ("canceled", 0)
     rig.place(stop)
-    assert [each.id for each in rig.venue.open_orders(rig.instrument)] == [stop.id]
+    listed = rig.venue.open_orders(rig.instrument)
+    assert [(each.id, each.trigger_price) for each in listed] == [(stop.id, stop.trigger_price)]
     rig.move(4899)
     assert rig.state(stop) == ("filled", 2)
     sales = [trade.venue_order for trade in rig.venue.trades(rig.instrument, start) if trade.side == "sell"]

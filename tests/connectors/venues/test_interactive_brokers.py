@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import suppress
 from decimal import Decimal
+from unittest.mock import Mock
 
 import pytest
 from ib_async import IB, Client, LimitOrder, Stock
@@ -46,6 +48,31 @@ def test_an_execution_of_an_unknown_side_is_not_taken_for_a_sale(rig: Rig) -> No
     rig.dialect._execution = lambda *given: ["COVER" if field == "BOT" else field for field in execution(*given)]
     with pytest.raises(UnreadableError, match="COVER"):
         rig.venue.trades(rig.instrument, 0)
+
+
+@pytest.mark.parametrize("is_decoded", [False, True])
+def test_an_unreadable_execution_is_quoted_and_hides_no_other(rig: Rig, is_decoded: bool) -> None:
+    rig.place(rig.order())
+    readable, execution = rig.venue.trades(rig.instrument, 0), rig.dialect._execution
+    rig.place(rig.order("sell", quantity="7"))
+    garbled = "SLD" if is_decoded else Decimal(7)
+    rig.dialect._execution = lambda *given: ["odd" if field == garbled else field for field in execution(*given)]
+    with pytest.raises(UnreadableError, match="odd") as raised:
+        rig.venue.trades(rig.instrument, 0)
+    assert vars(raised.value)["trades"] == readable
+    assert Gateway.key not in str(raised.value)
+
+
+@pytest.mark.parametrize("garbled", ["PreSubmitted", Decimal(4900)])
+def test_an_unreadable_order_concerns_only_its_instrument_and_is_not_absent(rig: Rig, garbled: object) -> None:
+    rig.place(stop := rig.order("sell", stop=4900))
+    vars(rig.venue)["_details"]["other"], listed = Mock(contract=Mock(conId=987654)), rig.dialect._open_order
+    rig.dialect._open_order = lambda order: [["odd" if f == garbled else f for f in row] for row in listed(order)]
+    assert rig.venue.open_orders("other") == []
+    with pytest.raises(UnreadableError, match="odd"):
+        rig.venue.open_orders(rig.instrument)
+    with suppress(UnreadableError):
+        assert rig.venue.find(stop), "a second stop would be placed"
 
 
 def test_ids_that_restart_lower_neither_replace_nor_cancel_another_order(rig: Rig) -> None:

@@ -331,10 +331,7 @@ def _learn(state: State, answer: m.Answer) -> None:  # noqa: C901 # one case per
         case m.Find(placement):
             unlogged.on_found(state, placement, result)
         case m.Identify(instrument, venue_order):
-            inst = state.instruments[instrument]
-            inst.client_ids[venue_order], inst.attributed_at = result, state.now
-            if sealed(state.book, result) == result:
-                inst.seek()
+            reports.on_identified(state, state.instruments[instrument], venue_order, result)
         case m.ReadMarkets():
             markets.on_markets(state, result)
         case m.ReadOrders(instrument):

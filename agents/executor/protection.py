@@ -326,11 +326,7 @@ def tasks(state: State, inst: InstrumentState) -> Iterator[Task]:
         elif placed.order.role != "entry" and placed.is_steady and placed.left > inst.closable(placed.placement.side):
             yield Task(Rank.CANCEL, placed)  # reduce-only would let the excess close what the owner buys meanwhile
     if inst.may_close:
-        for placed in (each for each in inst.live.values() if each.is_lost_close and each.order.is_wanted):
-            if placed.left <= inst.closable(placed.placement.side):
-                yield from _resend(state, inst, placed)
-        if closer and quantity and _has_room(inst, closer, quantity):
-            yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
+        yield from _close(state, inst, closer, quantity)
         for cover in (each for each in stops if inst.market.has_stops and each.order.may_rest):
             yield from rest(state, inst, cover, active)
     yield from _rest_limits(state, inst, active, closer, quantity)
@@ -346,6 +342,15 @@ def _moved(inst: InstrumentState, placed: Placed, stops: list[Cover]) -> Amendme
         if order.request.replaces == placed.order.request.id and placed.left <= lacking and not order.is_triggered:
             return Amendment(order, placed.left, trigger)
     return None
+
+
+def _close(state: State, inst: InstrumentState, closer: Order | None, quantity: Decimal) -> Iterator[Task]:
+    """Send a closing order again that may be lost, or send the next one."""
+    for placed in inst.live.values():
+        if placed.is_lost_close and placed.order.is_wanted and placed.left <= inst.closable(placed.placement.side):
+            yield from _resend(state, inst, placed)
+    if closer and quantity and _has_room(inst, closer, quantity):
+        yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
 
 
 def _at_once(order: Order, quantity: Decimal) -> Draft:
@@ -490,9 +495,8 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
                 and quantity >= cover.quantity
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
-        yield Task(
-            Rank.PROTECT, drafts, max(stop.rest_at if stop.is_triggered else stop.retry_at, _blocked_until(inst))
-        )
+        due = stop.rest_at if stop.is_triggered else stop.retry_at
+        yield Task(Rank.PROTECT, drafts, max(due, _blocked_until(inst)))
 
 
 def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:

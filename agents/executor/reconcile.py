@@ -162,18 +162,23 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
         if by_owner:
             text, advice = f"{text} that other orders do not lock", "Cancel those orders at the venue."
         found = Difference("position", key, text, advice)
-        if state.now < inst.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
-            state.differences.pop(found, None)
-        if found in state.differences:
-            for order in inst.orders.values() if shortfall > inst.shortfall else ():
-                order.failures = 0  # they were too large
-            inst.is_confirmed, inst.shortfall = True, shortfall
+        _confirm_shortfall(state, inst, found, shortfall)
         yield found
     else:
         if change and change == inst.unexplained:
             name = derived_id(key, f"{state.book}/transfer", state.now)
             write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
         inst.shortfall, inst.unexplained = ZERO, inst.held - inst.other - inst.position
+
+
+def _confirm_shortfall(state: State, inst: InstrumentState, found: Difference, shortfall: Decimal) -> None:
+    """Have stops and exits shrink if the last round has found the same."""
+    if state.now < inst.locked_at + POLL_NS:  # it may be another executor's stop, which the lists do not show yet
+        state.differences.pop(found, None)
+    elif found in state.differences:
+        for order in inst.orders.values() if shortfall > inst.shortfall else ():
+            order.failures = 0  # they were too large
+        inst.is_confirmed, inst.shortfall = True, shortfall
 
 
 def _altered(state: State, inst: InstrumentState) -> Iterator[Difference]:
@@ -200,7 +205,11 @@ def _altered(state: State, inst: InstrumentState) -> Iterator[Difference]:
 
 
 def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
+    """Yield the book's open orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
+    waiting = [stop for stop in inst.orders.values() if stop.lot not in inst.lots and not inst.is_steady]
     for order in inst.forgotten or ():
+        if any(stop.is_unlogged(order.id) for stop in waiting):
+            continue
         text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
         advice = "Cancel it at the venue, and check that no other cluster runs this book."
         yield Difference("order", inst.market.instrument, text, advice)

@@ -68,6 +68,16 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         _miss(state, inst, placed)
 
 
+def on_identified(state: State, inst: InstrumentState, venue_order: str, name: str) -> None:
+    """Apply the client id of an order that has traded. An entry's fills then need no lookup, which may be failing."""
+    inst.client_ids[venue_order], inst.attributed_at = name, state.now
+    if sealed(state.book, name) == name:
+        inst.seek()
+    if (placed := inst.live.get(name)) and (placed.order.role, placed.status) == ("entry", "sent"):
+        accept(state, placed.order, venue_order)
+        signal(state, placed, "seen_open", venue_order)
+
+
 def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order = placed.order
     order.failures += placed.status == "sent" and order.role == "stop" and not placed.seems_refused

@@ -355,3 +355,21 @@ def test_a_predecessors_stop_that_locks_the_coins_before_it_is_listed_halts_noth
     case = hidden_stop("spot")
     assert_logged(case)
     assert (case.held(), case.stops()) == (D(2), [(2, 90)])
+
+
+@pytest.mark.parametrize("is_named", [False, True])
+def test_an_entry_that_cannot_be_looked_up_makes_no_stranger_of_its_unlogged_stop(is_named: bool) -> None:
+    case = Case("perpetual")
+    case.faults.inject("lost_after", "place")
+    standby = cut_off(case)
+    fill(case)
+    stand_by(case, standby)
+    broken = ["find"] if is_named else ["find", "client_id"]
+    vars(case.venue).update(dict.fromkeys(broken, Mock(side_effect=VenueError("down"))))
+    case.restart()
+    case.run(40)
+    assert len(case.written(OrderFilled)) == is_named
+    for name in broken:
+        del vars(case.venue)[name]
+    assert_logged(case)
+    assert case.stops() == [(2, 90)]

@@ -44,6 +44,8 @@ class Market(Record, frozen=True, kw_only=True):
     """Whether closing orders lock the position, as on spot, so that it refuses one for more than is left."""
     has_unique_ids: bool = False
     """Whether a placement that one process sends twice before its `send_by` makes one order at most."""
+    reuses_ids: bool = False
+    """Whether that holds only while the first order is open, so that one which trades at once must not be repeated."""
     has_fence: bool = False
     """Whether an unlogged stop is refused if another executor may have used the account since the last logged order."""
     amends_stops: bool = False

@@ -21,14 +21,16 @@ from quorum.agents.common.order import NOT_RESTING, PROTECTIVE, TOO_SMALL_ALONE
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.common.triggers import level_of
 from quorum.agents.executor.log import accept, end, report, write
-from quorum.agents.executor.messages import Place, ReadQuote
+from quorum.agents.executor.messages import Place, ReadHoldings, ReadQuote, ReadTrades
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,
     MAX_FAILURES,
     MAX_LOST,
+    OVERLAP_NS,
     POLL_NS,
     WATCH_NS,
     Amendment,
+    Backoff,
     Difference,
     InstrumentState,
     Order,
@@ -36,7 +38,7 @@ from quorum.agents.executor.state import (
     State,
 )
 from quorum.agents.executor.tasks import Draft, Rank, Task
-from quorum.schemas.base import derived_id
+from quorum.schemas.base import NS_PER_S, derived_id
 from quorum.schemas.events.execution import REMOVED, OrderCanceled, OrderRejected, PositionAdjusted, Side
 from quorum.schemas.venue import OrderReport
 
@@ -49,6 +51,8 @@ NOTABLE_DUST = Decimal("0.01")
 """Share of the account's largest order from which dust raises an alert."""
 MAX_CANCELS = 5
 """Number of cancels without effect after which a position is closed although its reduce-only stop still rests."""
+FRESH_NS = NS_PER_S
+"""Age up to which a read shows that two closing orders may overlap."""
 MIN_GROWTH = Decimal("0.1")
 """A resting stop is taken down only for one that is larger by this share, since nothing protects it in between."""
 
@@ -350,7 +354,24 @@ def _close(state: State, inst: InstrumentState, closer: Order | None, quantity: 
         if placed.is_lost_close and placed.order.is_wanted and placed.left <= inst.closable(placed.placement.side):
             yield from _resend(state, inst, placed)
     if closer and quantity and _has_room(inst, closer, quantity):
-        yield Task(Rank.PROTECT, [_at_once(closer, quantity)])
+        task = Task(Rank.PROTECT, [_at_once(closer, quantity)])
+        overlaps = any(_may_overlap(inst, order) for order in inst.lost_closers)
+        yield from _after_a_look(state, inst, task) if overlaps else [task]
+
+
+def _after_a_look(state: State, inst: InstrumentState, task: Task) -> Iterator[Task]:
+    """Yield an order that overlaps another, or first a read: that one may have filled, or the owner may have bought.
+
+    Coins also come without trades, so on spot they are counted first. Trades that keep failing hold nothing up.
+    """
+    key, is_spot = inst.market.instrument, inst.market.kind == "spot"
+    can_read = state.backoffs.get((ReadTrades, key), Backoff()).failures < MAX_FAILURES
+    if is_spot and any(p.is_lost_close and inst.held_turn < p.found_turn for p in inst.live.values()):
+        yield task._replace(what=ReadHoldings())
+    elif can_read and (inst.traded_turn < inst.held_turn or state.now - inst.traded_at >= FRESH_NS):
+        yield task._replace(what=ReadTrades(key, inst.trades_until - OVERLAP_NS))
+    elif not (inst.unbooked or (is_spot and _tradable(inst, abs(inst.held - inst.position)))):
+        yield task
 
 
 def _at_once(order: Order, quantity: Decimal) -> Draft:
@@ -496,7 +517,8 @@ def rest(state: State, inst: InstrumentState, cover: Cover, active: list[Cover])
             ):
                 drafts.append(Draft(target, "take_profit", lacking, trigger_price=trigger))
         due = stop.rest_at if stop.is_triggered else stop.retry_at
-        yield Task(Rank.PROTECT, drafts, max(due, _blocked_until(inst)))
+        task = Task(Rank.PROTECT, drafts, max(due, _blocked_until(inst)))
+        yield from _after_a_look(state, inst, task) if any(p.status == "open" for p in leaving) else [task]
 
 
 def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task]:
@@ -511,7 +533,8 @@ def _repairs(state: State, inst: InstrumentState, cover: Cover) -> Iterator[Task
 def _resend(state: State, inst: InstrumentState, placed: Placed) -> Iterator[Task]:
     """Repeat a request once, where the venue takes its id only once."""
     may_repeat = inst.market.has_unique_ids and state.now < placed.placement.send_by
-    if may_repeat and not (placed.is_repeated or placed.seems_refused):
+    may_be_free = placed.is_immediate and inst.market.reuses_ids
+    if may_repeat and not (placed.is_repeated or placed.seems_refused or may_be_free):
         legs = (leg for name in (placed.placement.id, placed.partner) if (leg := inst.live.get(name)))
         yield Task(Rank.PROTECT, Place(tuple(leg.placement for leg in legs)))
 

@@ -126,6 +126,7 @@ class AlpacaVenue(TableVenue):
             tick_size=Decimal("0.01"),
             lookup_s=self.LOOKUP_S,
             has_unique_ids=True,
+            reuses_ids=True,  # its guide to errors asks for a unique id only among active orders
             locks_position=True,
             attaches_stops=True,
             is_one_sided=True,

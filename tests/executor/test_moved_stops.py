@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from decimal import Decimal
+from unittest.mock import Mock
 
 import pytest
 
 from quorum.agents.common.order import NOT_RESTING
+from quorum.schemas.errors import VenueError
 from quorum.schemas.venue import OrderReport, Placement, Refusal
 from tests.agents.builders import BTC
 from tests.executor.simulation import Session
@@ -57,6 +59,33 @@ def test_nothing_is_sold_twice_if_the_old_stop_fills_during_its_cancel(kind: str
     move_stop(case)
     case.move(80)
     assert (case.last("stop"), case.held(), case.stops()) == ("OrderFilled", Decimal(0), [])
+
+
+@pytest.mark.parametrize("whose", ["owner", "second entry"])
+def test_a_stop_that_has_traded_unnoticed_is_not_moved_onto_another_position(whose: str) -> None:
+    case = Case("perpetual").long()
+    if whose == "owner":
+        case.engine.trade_manually(BTC, "buy", Decimal(2))
+    else:
+        case.stop("wide", 50, protects="second")
+        case.order("second")
+    for price in (89, 100):
+        case.engine.set_price(BTC, Decimal(price))
+    assert move_stop(case) == []
+
+
+def test_the_old_stop_leaves_first_if_the_owner_has_just_bought() -> None:
+    case = Case("perpetual").long()
+    case.engine.trade_manually(BTC, "buy", Decimal(2))
+    assert (move_stop(case), case.stops()) == ([[]], [(2, 95)])
+
+
+def test_a_stop_moves_although_trades_cannot_be_read() -> None:
+    case = Case("perpetual").long()
+    vars(case.venue)["trades"] = Mock(side_effect=VenueError("down"))
+    move_stop(case)
+    case.run(5)
+    assert case.stops() == [(2, 95)]
 
 
 @every_kind

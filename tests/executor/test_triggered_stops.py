@@ -134,6 +134,39 @@ def test_a_close_is_not_repeated_where_both_could_trade(kind: str, coins: int) -
 
 
 @pytest.mark.parametrize("kind", ["spot", "perpetual"])
+@pytest.mark.parametrize("fault", ["delayed", "late_visibility"])
+def test_a_close_is_not_repeated_if_the_owner_has_just_bought(kind: str, fault: Fault) -> None:
+    case = beyond_its_stop(Case(kind))
+    case.engine.trade_manually(BTC, "buy", D(2))
+    strike_the_close(case, fault)
+    case.stop()
+    case.run(60)
+    assert case.held() == 2
+
+
+@pytest.mark.parametrize("fault", ["delayed", "late_visibility"])
+def test_an_exit_is_not_repeated_where_its_fill_frees_its_id(fault: Fault) -> None:
+    case = Case("margin").able(has_unique_ids=True, reuses_ids=True, locks_position=True).long()
+    case.engine.unique_ids = "open"
+    case.engine.trade_manually(BTC, "buy", D(2))
+    case.run(15)
+    strike_the_close(case, fault)
+    case.exit()
+    case.run(60)
+    assert case.held() == 2
+
+
+@pytest.mark.parametrize("fault", ["delayed", "late_visibility"])
+def test_a_close_is_not_repeated_if_coins_have_just_been_deposited(fault: Fault) -> None:
+    case = beyond_its_stop(Case())
+    case.transfer("BTC", 2)
+    strike_the_close(case, fault)
+    case.stop()
+    case.run(60)
+    assert case.held() == 2
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual"])
 def test_a_triggered_stop_does_not_wait_for_a_lost_exit(kind: str) -> None:
     case = Case(kind).long()
     strike_the_close(case, "lost_before")

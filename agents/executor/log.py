@@ -192,6 +192,8 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
     match event:
         case OrderAccepted() if event.order in inst.orders:
             inst.orders[event.order].is_accepted = True
+        case OrderAccepted():
+            inst.has_lost_orders = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
             _close(inst, event.order)
         case PlacementStarted():
@@ -215,6 +217,7 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
             inst.may_lack_trades = True
         case AccountReconciled():
             _agree(state, inst, event)
+    inst.has_lost_orders &= bool(inst.position)
     _note_share(inst, event.occurred_at)
 
 
@@ -331,6 +334,8 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
         order.is_triggered |= order.role in PROTECTIVE
         if order.role == "entry":
             inst.lots.setdefault(event.order, Lot(event.price))
+    elif event.cause:
+        inst.has_lost_orders = True
     _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)
     if not event.leaves_quantity:

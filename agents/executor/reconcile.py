@@ -17,6 +17,7 @@ from quorum.agents.common.money import ZERO, floor_to_step, plain, total
 from quorum.agents.executor.log import margined_cost, report, signal, write
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
+from quorum.agents.executor.protection import covers
 from quorum.agents.executor.reports import is_edited
 from quorum.agents.executor.state import (
     CLOSE_BY_HAND,
@@ -39,6 +40,11 @@ BALANCE_TOLERANCE = Decimal("0.0001")
 """Share of the account by which the balance may drift in a day, since venues round amounts in their own ways."""
 PAYABLE_NS = 90 * NS_PER_DAY
 """Time from an ex-date within which the cash is expected."""
+KEEP_STOP = (
+    "Leave the position's stop at the venue, or set one there: the executor cannot replace it. Check that no other"
+    " cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its market"
+    " is open: run `quorum control kill`, only then cancel the stop at the venue, and close there whatever remains."
+)
 
 
 def reads(state: State) -> list[Command]:
@@ -142,7 +148,9 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
             yield Difference("position", key, text, advice)
         return
     may_be_ours = _has_lost_placement(inst)
-    by_owner = max(locked - total(each.left for each in inst.live.values() if each.placement.side == "sell"), ZERO)
+    by_book = total(each.left for each in inst.live.values() if each.placement.side == "sell")
+    by_book += total(each.quantity - each.filled for each in inst.forgotten or () if each.side == "sell")
+    by_owner = max(locked - by_book, ZERO)
     inst.locked_at = (inst.locked_at or state.now) if by_owner and not inst.foreign else 0
     held = inst.held - by_owner - (inst.other if may_be_ours else ZERO)
     shortfall = abs(inst.position) - covered(inst.position, held)
@@ -205,14 +213,19 @@ def _altered(state: State, inst: InstrumentState) -> Iterator[Difference]:
 
 
 def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
-    """Yield the book's open orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
+    """Yield the book's orders that the log lacks. An unlogged stop is recorded once its entry's fill is booked."""
+    if inst.has_lost_orders:
+        text = "the log has lost orders of the open position, so its stop and exits may not work"
+        yield Difference("stop", inst.market.instrument, text, KEEP_STOP)
+    replaceable = total(each.quantity for each in covers(inst) if each.order.role == "stop")
     waiting = [stop for stop in inst.orders.values() if stop.lot not in inst.lots and not inst.is_steady]
     for order in inst.forgotten or ():
         if any(stop.is_unlogged(order.id) for stop in waiting):
             continue
         text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
         advice = "Cancel it at the venue, and check that no other cluster runs this book."
-        yield Difference("order", inst.market.instrument, text, advice)
+        may_be_only_stop = inst.closable(order.side) - replaceable >= inst.market.lot_size
+        yield Difference("order", inst.market.instrument, text, KEEP_STOP if may_be_only_stop else advice)
 
 
 def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:

@@ -281,6 +281,8 @@ class InstrumentState(Struct):
     may_lack_trades: bool = False
     """Whether a list of trades was reported as incomplete since book and venue agreed. A fill then does not show that
     the earlier ones are booked."""
+    has_lost_orders: bool = False
+    """Whether an order that `orders` lacks has been accepted or has filled since the position was last flat."""
 
     entry_ban: str = ""
     """Why the worker allows no entries in this instrument; empty if it does."""

@@ -76,7 +76,7 @@ def _row(view: BookView, now: int) -> list[Text]:
         Text(age_text(now - view.entry_at) if view.entry_at else "-", style="red" if is_off else ""),
         Text(f"{projection.mark.equity:,.2f}" if projection.mark else "-"),
         Text("-" if today is None else f"{today:+,.2f}", style="red" if today and today < 0 else ""),
-        Text("\n".join(held)),
+        Text("\n".join(held if view.knows_positions else (*held, "unknown"))),
         Text(f"{len(projection.orders)}"),
     ]
 
@@ -98,6 +98,9 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
     name = printable(view.book)
     if reason := reason_of(view, now):
         yield Text(f"{name}: {printable(reason)}", style="bold red")
+    if not view.knows_positions:
+        advice = "check them at the venue, and if this lasts, see docs/runbook/lost-topic.md"
+        yield Text(f"{name}: the positions read from `portfolio` are not its desk's; {advice}", style="bold red")
     for command in view.pending_commands:
         kind = type(command).__name__
         yield Text(f"{name}: its desk has not processed the {kind} of {_time(command.observed_at)}", style="bold red")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.notices import Severity
-from quorum.schemas.fields import Blob, Count, Label, Name, Note, Text, TimeOrZero
+from quorum.schemas.fields import Amount, Blob, Count, Label, Name, Note, Text, TimeOrZero
 
 
 class AlertRaised(Event, frozen=True, kw_only=True):
@@ -52,6 +52,8 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """Number of bars that must still close before every instrument has enough history for the book's rule."""
     warm_at: TimeOrZero = 0
     """When those bars will have closed, if none is missing; 0 if no more are needed."""
+    gross_quantity: Amount | None = None
+    """Sum of the absolute quantities of the book's positions: a checksum for readers of `portfolio`."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

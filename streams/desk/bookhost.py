@@ -8,6 +8,7 @@ from hashlib import blake2b, sha256
 
 import msgspec
 
+from quorum.agents.common.money import plain, total
 from quorum.agents.common.records import BARS
 from quorum.agents.running import RunningBook, bars_needed_by
 from quorum.agents.series.warmup import is_warm
@@ -177,7 +178,8 @@ class BookHost:
 
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
-        needed = self.bars_needed
+        needed, desk = self.bars_needed, self.running.desk
+        positions = desk.view.portfolio.positions if desk else ()
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
             self.name,
@@ -188,15 +190,16 @@ class BookHost:
             requests=self.requests,
             bars_needed=needed,
             warm_at=self.warm_at(needed),
+            gross_quantity=plain(total(each.quantity.copy_abs() for each in positions if each.quantity)),
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this book has emitted the same events as the desk that reported some progress.
 
-        Estimates are left out, because they depend on when they were made.
+        Estimates are left out, because they depend on when they were made. So is the checksum, which may be absent.
         """
         own = msgspec.structs.replace(self.processed(), bars_needed=published.bars_needed, warm_at=published.warm_at)
-        return own == published
+        return msgspec.structs.replace(own, gross_quantity=published.gross_quantity) == published
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
         """Return the error for a book that this software cannot continue, because it decides differently."""

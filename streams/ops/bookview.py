@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal
 
 import msgspec
 
+from quorum.agents.common.money import total
 from quorum.reports.projection import Mark, Projection
 from quorum.reports.state import State
 from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_MS, NS_PER_S, Event
@@ -73,6 +74,10 @@ class BookView(msgspec.Struct, kw_only=True):
     """Time at which its first journal entry was observed, in ns; 0 if unknown."""
     seq: int | None = None
     """Last journal entry that the desk has processed."""
+    gross_quantity: Decimal | None = None
+    """The desk's checksum of its positions at that entry."""
+    position_seq: int = 0
+    """Journal entry of the newest change of a position."""
     journal_seq: int | None = None
     """Last entry of the book's journal."""
     journal_at: int = 0
@@ -138,6 +143,16 @@ class BookView(msgspec.Struct, kw_only=True):
             elif report.problem and (differences or not report.has_difference):
                 yield f"executor at {venue}: {report.problem}"
 
+    def adds_up(self, quantities: Iterable[Decimal]) -> bool:
+        """Return whether positions match the desk's checksum. They do not if records of `portfolio` are missing."""
+        return self.gross_quantity in (None, total(each.copy_abs() for each in quantities))
+
+    @property
+    def knows_positions(self) -> bool:
+        """Return whether the projection has the desk's positions, or newer ones."""
+        held = (each.quantity for each in self.projection.positions.values())
+        return self.position_seq > self._processed or self.adds_up(held)
+
     @property
     def current_alert(self) -> AlertRaised | ProcessingFailed | None:
         """Return the newest alert, unless it is a failure that the book has got past."""
@@ -186,6 +201,8 @@ class BookView(msgspec.Struct, kw_only=True):
         status = self._with_commands().status(self.instruments, self._processed)
         if status in ("retired", "stopped"):
             return status
+        if status == "killed" and not self.knows_positions:
+            status = "closing"
         is_old = now - self.entry_at > OLD_NS
         if self.is_moving or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"

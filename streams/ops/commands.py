@@ -66,10 +66,8 @@ def wait_for_effect(event_log: EventLog, event: Command, seq: int, until: float)
             if outcome.is_processed and isinstance(event, KillSwitchPulled):
                 outcome = msgspec.structs.replace(outcome, left=_remaining(event_log, view))
             elif outcome.is_processed and isinstance(event, WriteOffRequested):
-                held = not _desk_refusal(event_log, event, seq) and positions_of(event_log, view.book).get(
-                    event.instrument
-                )
-                outcome = msgspec.structs.replace(outcome, left=(f"{held:f} {event.instrument}",) if held else ())
+                held = () if _desk_refusal(event_log, event, seq) else _held(event_log, view, event.instrument)
+                outcome = msgspec.structs.replace(outcome, left=held)
             if (outcome.is_processed and not outcome.left) or time.monotonic() >= until:
                 break
             watcher.follow(POLL_S)
@@ -126,9 +124,15 @@ def emitted_at(event_log: EventLog, topic: str, book: str, seq: int) -> Iterator
 
 def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     """Return the book's remaining positions and working orders as text."""
-    held = [f"{quantity:f} {name}" for name, quantity in sorted(positions_of(event_log, view.book).items())]
-    orders = len(view.projection.orders)
-    return (*held, f"{orders} working order{'s' if orders > 1 else ''}") if orders else tuple(held)
+    held, orders = _held(event_log, view), len(view.projection.orders)
+    return (*held, f"{orders} working order{'s' if orders > 1 else ''}") if orders else held
+
+
+def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[str, ...]:
+    """Return the book's positions as text, in one instrument or in all."""
+    positions = positions_of(event_log, view.book)
+    held = tuple(f"{quantity:f} {name}" for name, quantity in sorted(positions.items()) if instrument in ("", name))
+    return held if view.adds_up(positions.values()) else (*held, f"unknown positions (`{PORTFOLIO}` lacks records)")
 
 
 def positions_of(event_log: EventLog, book: str) -> dict[str, Decimal]:

@@ -6,6 +6,7 @@ import io
 import json
 from decimal import Decimal
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import msgspec
 import pytest
@@ -20,6 +21,7 @@ from quorum.schemas.events.execution import OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised, ExecutorReported, ProcessingFailed
 from quorum.streams.kafka.settings import partition_of
+from quorum.streams.ops.commands import wait_for_effect
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import document
 from tests.agents.builders import BTC, at
@@ -134,6 +136,28 @@ def test_a_partially_read_journal_is_marked() -> None:
     overview.partial.add(partition_of("b"))
     assert "only the newest records" in shown(overview)
     assert books(overview)[0]["partial"] is True
+
+
+@pytest.mark.parametrize(("gross", "is_known"), [("0.25", True), ("0.75", False), ("0", False)])
+def test_positions_that_do_not_add_up_to_the_desks_are_unknown(gross: str, is_known: bool) -> None:
+    overview = busy()
+    overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(gross)))
+    assert books(overview)[0]["positions_known"] is is_known
+    assert all((part in shown(overview, width=200)) != is_known for part in ("unknown", "lost-topic.md"))
+    overview.apply(event(PositionChanged, 21, instrument=BTC, quantity=Decimal(0)))  # ahead of its progress
+    assert books(overview)[0]["positions_known"]
+
+
+def test_a_kill_is_not_done_while_the_desk_holds_what_portfolio_has_lost() -> None:
+    overview, log = Overview(), MagicMock()
+    log.watcher().__enter__().overview = overview
+    kill = command(KillSwitchPulled, 1)
+    assert isinstance(kill, KillSwitchPulled)
+    overview.apply(kill)
+    for gross, status, state in ((2, "closing", "closing"), (0, "done", "killed")):
+        overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(gross)))
+        overview.at_end_of_journal({"b": 20}, NOW)
+        assert (wait_for_effect(log, kill, 1, 0).status, books(overview)[0]["state"]) == (status, state)
 
 
 def test_the_json_document_contains_exact_decimals() -> None:

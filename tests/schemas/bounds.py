@@ -81,7 +81,7 @@ NUMBERS = {
     "amount": """
         VerdictGiven.cost_usd VerdictFailed.cost_usd ModelCallStarted.worst_cost_usd ModelCallEnded.cost_usd
         Route.price Route.net_price Clamp.before Clamp.after PositionChanged.average_price
-        EquityMarked.gross_exposure""",
+        EquityMarked.gross_exposure JournalProcessed.gross_quantity""",
     "price or zero": """
         PositionAdjusted.price ReleaseRequested.price WriteOffRequested.price
         ActionTaken.per_share ActionApplied.price""",

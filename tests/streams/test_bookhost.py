@@ -14,6 +14,7 @@ from quorum.agents.portfolio import Portfolio
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.codec import decode_own, encode
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
 from quorum.schemas.events.operations import ProcessingFailed
@@ -56,6 +57,15 @@ def test_batching_and_restarts_do_not_change_the_output(places: list[int], resta
     assert lines == ALL
     assert host.processed() == WHOLE.processed()
     assert host.processed().orders == sum(b'"type":"OrderRequested"' in e or b'"CancelRequested"' in e for e in ALL)
+
+
+def test_progress_has_the_checksum_of_the_published_positions() -> None:
+    host, held = BookHost(HISTORY.book.name, HISTORY.book), {}
+    for entry in JOURNAL:
+        held |= {e.instrument: abs(e.quantity) for e in host.feed([entry]) if isinstance(e, PositionChanged)}
+        assert host.processed().gross_quantity == sum(held.values())
+    assert held
+    assert host.agrees_with(msgspec.structs.replace(host.processed(), gross_quantity=None))
 
 
 def test_different_decisions_have_different_progress_ids() -> None:

@@ -41,9 +41,9 @@ BALANCE_TOLERANCE = Decimal("0.0001")
 PAYABLE_NS = 90 * NS_PER_DAY
 """Time from an ex-date within which the cash is expected."""
 KEEP_STOP = (
-    "Leave the position's stop at the venue, or set one there: the executor cannot replace it. Check that no other"
-    " cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its market"
-    " is open: run `quorum control kill`, only then cancel the stop at the venue, and close there whatever remains."
+    "Leave the position's stop at the venue, or set one if it has none: the executor cannot replace it. Check that no"
+    " other cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its"
+    " market is open: run `quorum control kill`, only then cancel the stop at the venue, and close there what remains."
 )
 
 

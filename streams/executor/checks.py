@@ -166,7 +166,7 @@ def reconciliation(book: Book, name: str, venue: Venue, event_log: EventLog) -> 
     state = restore(book.name, account, venue.instruments, venue.markets(), [*events, *missed])
     unbooked, remarks = list(filter(None, map(_unbooked, missed))), []
     for key, inst in state.instruments.items():
-        if quantity := unprotected(inst):
+        if (quantity := unprotected(inst)) and not inst.has_lost_orders:  # a lost stop may well rest
             remarks.append(f"warning: no stop rests at the venue for {quantity:f} {key}")
     remarks += (f"{each.kind}, {each.instrument}: {each.text}\n  what to do: {each.advice}" for each in differences)
     remarks += (f"{each.about}, {each.key}: {each.text}\n  what to do: {each.advice}" for each in orphans)

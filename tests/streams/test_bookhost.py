@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from decimal import Decimal
 from itertools import pairwise
 from unittest.mock import patch
 
@@ -60,7 +61,7 @@ def test_batching_and_restarts_do_not_change_the_output(places: list[int], resta
 
 
 def test_progress_has_the_checksum_of_the_published_positions() -> None:
-    host, held = BookHost(HISTORY.book.name, HISTORY.book), {}
+    host, held = BookHost(HISTORY.book.name, HISTORY.book), dict[str, Decimal]()
     for entry in JOURNAL:
         held |= {e.instrument: abs(e.quantity) for e in host.feed([entry]) if isinstance(e, PositionChanged)}
         assert host.processed().gross_quantity == sum(held.values())

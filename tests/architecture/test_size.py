@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_530,
+    "agents": 25_710,
     "api": 6_060,
-    "benchmarks": 8_530,
+    "benchmarks": 8_550,
     "cli": 7_770,
-    "connectors": 24_650,
+    "connectors": 24_710,
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_200,
-    "reports": 9_830,
-    "research": 9_150,
-    "schemas": 7_100,
-    "storage": 5_220,
+    "replay": 8_210,
+    "reports": 9_840,
+    "research": 9_160,
+    "schemas": 7_110,
+    "storage": 5_280,
     "strategies": 2_680,
-    "streams": 17_920,
+    "streams": 17_990,
     "testkit": 6_520,
-    "tests": 101_300,
+    "tests": 101_930,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from logging import getLogger
@@ -17,8 +16,6 @@ from quorum.crashes import CRASHED
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 END_S = 20.0
 """Seconds that the parts have to end after the first signal."""
-EXIT_S = 10.0
-"""Seconds that other threads then have once the main thread has ended."""
 log = getLogger("quorum.shutdown")
 
 
@@ -62,7 +59,3 @@ def _announce(stopping: threading.Event, ended: threading.Event, signum: int) ->
     log.info("stopping; a second signal exits immediately", extra={"signal": signal.Signals(signum).name})
     if not ended.wait(END_S):
         end_process("some parts did not stop in time; exiting anyway")
-    threading.main_thread().join()
-    time.sleep(EXIT_S)  # Python waits for threads that are no daemons, such as Faust's
-    if left := [each.name for each in threading.enumerate() if each.is_alive() and not each.daemon]:
-        end_process(f"{', '.join(left)} did not stop in time; exiting anyway")

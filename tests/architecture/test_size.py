@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_110,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 17_990,
+    "streams": 17_980,
     "testkit": 6_520,
-    "tests": 101_930,
+    "tests": 101_920,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -68,22 +68,6 @@ with shutdown.stop_on_signal() as stopping:
 
 
 @pytest.mark.slow
-def test_a_thread_that_is_left_behind_does_not_keep_the_process_alive() -> None:
-    script = """
-import signal, threading
-from quorum.streams import shutdown
-
-shutdown.EXIT_S = 0
-with shutdown.stop_on_signal() as stopping:
-    threading.Thread(target=threading.Event().wait).start()
-    signal.raise_signal(signal.SIGTERM)
-    stopping.wait()
-"""
-    ended = subprocess.run([sys.executable, "-c", script], cwd=ROOT, timeout=PATIENCE_S, check=False)
-    assert ended.returncode == CRASHED
-
-
-@pytest.mark.slow
 def test_a_crash_in_native_code_leaves_a_stack() -> None:
     program = "import ctypes; from quorum.cli import main; main.app = lambda **_: ctypes.string_at(0); main.run()"
     ended = subprocess.run(

@@ -16,7 +16,7 @@ from quorum.agents.common.order import PROTECTIVE, SIGN
 from quorum.agents.common.position import Position, change_position
 from quorum.agents.executor.life import DONE, TRANSITIONS, Signal
 from quorum.agents.executor.messages import Request
-from quorum.agents.executor.state import Difference, InstrumentState, Lot, Order, Placed, State, series_of
+from quorum.agents.executor.state import SEND_WITHIN_NS, Difference, InstrumentState, Lot, Order, Placed, State
 from quorum.agents.executor.tasks import Draft
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
@@ -195,7 +195,7 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
         case OrderAccepted():
             inst.has_lost_orders = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
-            _close(inst, event.order)
+            _close(state, inst, event.order)
         case PlacementStarted():
             _start(state, inst, event)
         case PlacementChanged():
@@ -250,13 +250,13 @@ def _note_share(inst: InstrumentState, at: int) -> None:
             inst.shares.append((at, share))
 
 
-def _close(inst: InstrumentState, order_id: str) -> None:
+def _close(state: State, inst: InstrumentState, order_id: str) -> None:
     if order := inst.orders.pop(order_id, None):
         order.is_ended = True
         if order.role == "stop":
             inst.ended_stops[order_id] = order
             if order.lot in inst.inherited and inst.market.has_harmless_stops:
-                inst.bygone[order] = 0
+                inst.bygone[order], order.unsought = state.now + SEND_WITHIN_NS, []
         if len(inst.ended_stops) > MAX_PAST:
             inst.bygone.pop(inst.ended_stops.pop(next(iter(inst.ended_stops))), None)
     if order_id in inst.lots and not inst.lots[order_id].quantity:
@@ -303,10 +303,8 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         placed.order = inst.orders.get(event.order, placed.order)
     if event.status in ("open", "ending"):
         placed.order.has_reached_venue = True
-    order, series = placed.order, series_of(event.placement)
-    is_next = order.is_unlogged(event.placement) and event.placement == order.unlogged_id(event.book, series)
-    if is_next and event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
-        order.unlogged[series] = order.unlogged.get(series, 0) + 1
+    if event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
+        inst.pass_over(event.book, placed)
     placed.order.last_reason = event.reason or placed.order.last_reason
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)
@@ -339,7 +337,7 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)
     if not event.leaves_quantity:
-        _close(inst, event.order)
+        _close(state, inst, event.order)
 
 
 def _adjust(state: State, inst: InstrumentState, event: PositionAdjusted) -> None:

@@ -306,7 +306,7 @@ class InstrumentState(Struct):
     inherited: set[str] = set()
     """Ids of the entries that an earlier executor has placed."""
     bygone: dict[Order, int] = {}
-    """Stop orders of those entries that have just ended, to the time of their last lookup; 0 until that is set."""
+    """Stop orders of those entries that have just ended, to the time of their last search; `NEVER` once it runs."""
     unrecorded: dict[str, Placement] = {}
     """Stops that this process has sent without the log, and has not looked up since."""
     adopted_at: int = 0
@@ -361,6 +361,13 @@ class InstrumentState(Struct):
         for stop in (each for each in self.orders.values() if each.role == "stop" and self.market.has_unlogged_stops):
             seen = map(series_of, filter(stop.is_unlogged, (*self.client_ids.values(), *self.unrecorded)))
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged, *seen)))
+
+    def pass_over(self, book: str, placed: Placed) -> None:
+        """Count an unlogged stop's id as used up if it is the next one, and with it the known ones that follow."""
+        stop, series = placed.order, series_of(placed.placement.id)
+        if stop.is_unlogged(series) and placed.placement.id == stop.unlogged_id(book, series):
+            while self.known(stop.unlogged_id(book, series)):
+                stop.unlogged[series] = stop.unlogged.get(series, 0) + 1
 
     def unsought(self) -> list[Order]:
         """Return the stop orders to look up now. Before its entry has filled, none has been placed."""

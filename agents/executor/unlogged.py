@@ -118,7 +118,7 @@ def _free_next_id(state: State, inst: InstrumentState, stop: Order, series: str)
     """Pass over the id of a stop that may be lost, if it may be repeated. Return whether the next id is free."""
     last = inst.live.get(stop.unlogged_id(state.book, series))
     if last and last.may_be_lost and inst.may_repeat_stop and inst.takes_unlogged_stops:
-        stop.unlogged[series] = stop.unlogged.get(series, 0) + 1
+        inst.pass_over(state.book, last)
     return stop.unlogged_id(state.book, series) not in inst.live
 
 
@@ -148,9 +148,7 @@ def suspect(state: State, sent: Sequence[Command] = ()) -> None:
 def follow_up(state: State, inst: InstrumentState) -> None:
     """Search once more after a stop order has ended. A predecessor's stop may show late, and close the next entry."""
     for stop, due in list(inst.bygone.items()):
-        if not due:
-            inst.bygone[stop], stop.unsought = state.now + SEND_WITHIN_NS, []
-        elif due <= state.now:
+        if due <= state.now:
             inst.bygone[stop], inst.orders_at = NEVER, 0
             stop.unsought = list(dict.fromkeys((stop.series(), *stop.unlogged)))
         elif due == NEVER and not stop.unsought:
@@ -201,8 +199,11 @@ def on_found(state: State, placement: Placement, listed: OrderReport | None) -> 
         own, series = inst.unrecorded.pop(placement.id, None), series_of(placement.id)
         placement, names = own or placement, (*inst.client_ids.values(), *inst.unrecorded)
         is_used = any(series_of(name) == series and name >= placement.id for name in names)
-        is_new = bool(listed or is_used or own) and not inst.known(placement.id)
-        if listed is None and not is_new:
+        known = inst.known(placement.id)
+        is_new = bool(listed or is_used or own) and not known
+        if known and known.order is order and inst.market.has_harmless_stops and not state.cut_off_at:
+            inst.pass_over(state.book, known)  # it may have been repeated under the next id
+        elif listed is None and not is_new:
             order.unsought.remove(series)
         if is_new:
             quantity = listed.quantity if listed and listed.quantity else placement.quantity

@@ -8,8 +8,10 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Kill
+from quorum.schemas.events.placements import PlacementStarted
 from quorum.streams.executor.driver import compare
 from tests.agents.builders import BTC
+from tests.executor.invariants import check_placements
 from tests.executor.simulation import Session
 from tests.executor.test_duties import Case, every_kind
 from tests.executor.test_moved_stops import move_stop
@@ -151,5 +153,31 @@ def test_a_lost_stop_is_repeated_at_once_without_the_log(kind: str, arrives: boo
     if restarts:
         case.restart()
     case.run(90)
+    assert_logged(case)
+    assert (case.held(), case.stops()) == ((D(2), [(2, 90)]) if price == 100 else (D(0), []))
+
+
+@pytest.mark.parametrize("kind", ["perpetual", "spot"])
+@pytest.mark.parametrize("restarts", [0, 1, 2])
+@pytest.mark.parametrize("price", [89, 100])
+def test_a_repeated_stop_is_found_while_the_lost_one_may_still_arrive(kind: str, restarts: int, price: int) -> None:
+    case = Case(kind).able(in_flight_s=70)
+    driver, standby = case.driver, cut_off(case)
+    assert driver
+    case.faults.inject("lost_before", "place")
+    fill(case)
+    stand_by(case, standby, 4)
+    case.engine.set_price(BTC, D(price))
+    case.driver = driver
+    recorded = len(case.fills)
+    case.run(1)
+    if restarts:  # the log has taken only the start of the lost stop
+        del case.fills[next(i for i, e in enumerate(case.fills) if i >= recorded and type(e) is PlacementStarted) + 1 :]
+    for _ in range(restarts):
+        case.restart()
+        case.run(2)
+    check_placements(case.orders, case.fills, case.engine)
+    case.run(90)
+    case.restart()
     assert_logged(case)
     assert (case.held(), case.stops()) == ((D(2), [(2, 90)]) if price == 100 else (D(0), []))

@@ -94,10 +94,27 @@ class Costs:
         The result may lie outside the row's prices. It is never better than them, and never zero.
         `quorum compare` replaces this and `fee_of_fill` by those of a live session.
         """
+        limit = order.request.limit_price
+        if hit.liquidity == "maker" and limit and hit.price == float(limit):
+            return limit
+        return self._slipped(order, self.reached(hit), at)
+
+    def doubt(self, order: Working, hit: Hit, bar: Moment, at: int) -> float:
+        """Return by how much per unit a pessimist would fill an order worse on a bar.
+
+        A stop gets the bar's worst price. A market order that came just after the open gets as much of the way there as
+        a random walk covers in that time, and so does a limit that takes liquidity, up to the limit.
+        """
+        worst = bar.values[1 if order.request.side == "buy" else 2] if hit.worst is None else hit.worst
+        if hit.phase != "open" and order.request.order_type == "stop":
+            return float(abs(self._slipped(order, exact(worst), at) - self._slipped(order, self.reached(hit), at)))
+        if hit.phase != "open" or order.active_at <= bar.starts_at or hit.liquidity == "maker":
+            return 0.0
+        move = abs(worst - hit.price) * sqrt((order.active_at - bar.starts_at) / (bar.occurred_at - bar.starts_at))
+        return move if order.triggered else min(move, abs(order.level - hit.price))
+
+    def _slipped(self, order: Working, price: Decimal, at: int) -> Decimal:
         request, tick = order.request, self.instrument.at(at).tick_size
-        if hit.liquidity == "maker" and request.limit_price and hit.price == float(request.limit_price):
-            return request.limit_price
-        price = self.reached(hit)
         if price <= ZERO:
             return self._below_zero(order, price, tick)
         if request.order_type != "limit":

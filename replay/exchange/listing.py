@@ -25,7 +25,6 @@ from quorum.replay.exchange.matching import (
     Hit,
     Prices,
     awaits_row,
-    doubt_of,
     first_hit,
     is_offer,
     match,
@@ -364,7 +363,7 @@ class Listing:
             fill = self._fill(order, deal, price, at, observed_at)
             events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
             if hit.worst is not None or order.active_at > moment.starts_at:
-                self._add_doubt(quantity, doubt_of(order, hit, moment, float(self._costs.reached(hit))))
+                self._add_doubt(quantity, self._costs.doubt(order, hit, moment, at))
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:

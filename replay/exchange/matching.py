@@ -7,7 +7,7 @@ Prices are compared as floats, as in the data; `replay.exchange.costs` computes 
 from __future__ import annotations
 
 from collections.abc import Iterable
-from math import inf, nextafter, sqrt
+from math import inf, nextafter
 from typing import Literal
 
 import msgspec
@@ -150,21 +150,6 @@ def match(order: Working, moment: Moment, leg: Leg) -> Hit | None:
         return None if moment.sides and moment.is_coarse else Hit(end, phase)  # only a quote shows what it can take
     is_reached = last < 0.0 or (order.ahead is not None and (moment.is_coarse or moment.values[0] < moment.values[1]))
     return Hit(gap_price if phase == "open" else level, phase, "maker") if is_reached else None
-
-
-def doubt_of(order: Working, hit: Hit, bar: Moment, price: float) -> float:
-    """Return how much worse than `price`, the market's at a hit, a pessimist would fill an order on a bar.
-
-    A stop gets the bar's worst price. A market order that came just after the open gets as much of the way there as a
-    random walk covers in that time, and so does a limit that takes liquidity, up to the limit.
-    """
-    if hit.worst is not None:
-        return abs(hit.worst - price)
-    if hit.phase != "open" or order.active_at <= bar.starts_at or hit.liquidity == "maker":
-        return 0.0
-    worst = bar.values[1 if order.request.side == "buy" else 2]
-    move = abs(worst - price) * sqrt((order.active_at - bar.starts_at) / (bar.occurred_at - bar.starts_at))
-    return move if order.triggered else min(move, abs(order.level - price))
 
 
 def stays_marketable(order: Working, moment: Moment) -> bool:

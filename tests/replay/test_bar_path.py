@@ -150,3 +150,12 @@ def test_a_breaker_at_the_close_does_not_undo_a_limit_entry_within_the_bar(side:
     held, waiting = [FLAT, "100 100 97 98", "98 98 48 48"], [FLAT, FLAT, "100 100 48 48"]
     found = backtest(side, {"limit": 98}, *(held, waiting)[::turn], breakers={"max_drawdown_pct": 4})
     assert (found.profits[-1], found.tripped) == (-10_000, ["drawdown"])
+
+
+@both_sides
+@pytest.mark.parametrize("slippage_bps", [0, 100])
+def test_a_pessimist_fills_a_stop_that_sees_only_the_close_at_the_extreme(side: int, slippage_bps: int) -> None:
+    venue = {"latency_ms": 6_000, "slippage_bps": slippage_bps}
+    found = backtest(side, {"trigger": 101}, [FLAT, "100 112 100 102"], venue=venue)
+    assert len(found.fills) == 1
+    assert found.doubt == pytest.approx(100 * (112 - 102) * (1 + side * slippage_bps / 10_000))

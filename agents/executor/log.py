@@ -295,6 +295,10 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
     placed = inst.known(event.placement)
     if placed is None:
         return
+    if (placed.status, event.status) == ("sent", "missing"):
+        placed.order.unplaced += 1
+    elif placed.status == "sent" and event.status in ("open", "ending") and not placed.is_fallback:
+        placed.order.unplaced = 0
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
     placed.changes += 1
     if event.quantity:

@@ -81,11 +81,10 @@ def on_identified(state: State, inst: InstrumentState, venue_order: str, name: s
 def _miss(state: State, inst: InstrumentState, placed: Placed) -> None:
     order = placed.order
     order.failures += placed.status == "sent" and order.role == "stop" and not placed.seems_refused
-    order.unplaced += placed.status == "sent"
     inst.is_contested |= placed.status == "open" and order.role == "stop"
+    signal(state, placed, "absent", reason="the venue does not know the order")
     if not (order.is_triggered and inst.may_repeat_stop):  # otherwise the stop has rested beside it
         _give_way(inst, placed, state.now + RECONCILE_NS)
-    signal(state, placed, "absent", reason="the venue does not know the order")
     placed.find_at = NEVER
     _recount(state, inst)
 
@@ -158,8 +157,6 @@ def _see(state: State, inst: InstrumentState, placed: Placed, listed: OrderRepor
         return
     _compare_terms(state, inst, placed, listed)
     accept(state, placed.order, listed.venue_order)
-    if placed.status == "sent" and not placed.is_fallback:
-        placed.order.unplaced = 0
     if listed.filled > max(placed.reported, placed.booked):
         inst.doubt()
     placed.reported, placed.unlisted_at = max(placed.reported, listed.filled), 0

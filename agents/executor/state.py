@@ -80,10 +80,10 @@ class Order(Struct, eq=False):
     """What the venue said about the latest placement."""
     is_triggered: bool = False
     """Whether a stop or target now closes at market. Set ahead of the log when the executor sees the trigger."""
+    unplaced: int = 0
+    """Placements in a row that were lost or, since the last restart, refused for now. A person must learn of many."""
 
     failures: int = 0
-    unplaced: int = 0
-    """Placements in a row that were lost, or refused for now. They are repeated, but a person must learn of it."""
     retry_at: int = 0
     passed_at: int = 0
     """Since when the price has been beyond the trigger, or an exit's limit; 0 if it is not."""

@@ -200,3 +200,17 @@ def test_a_missing_stop_is_tried_every_second_but_not_for_ever(how: str, has_log
         case.restart()
     case.run(seconds) if has_log else stand_by(case, standby, seconds)
     assert min(seconds - 2, 60) <= len(tries) <= 60 + seconds / 8
+
+
+@kinds
+def test_restarts_do_not_hide_that_an_exit_keeps_getting_lost(kind: str) -> None:
+    case = Case(kind).long()
+    fail(case, "lost")
+    case.exit()
+    case.run(30)
+    for _ in range(5):
+        case.restart()
+        case.run(14)
+        assert case.stops() == [(2, 90)]
+    case.run(15)
+    assert "stop" in case.differences()

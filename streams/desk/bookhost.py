@@ -179,7 +179,7 @@ class BookHost:
         The event's id contains the hash of all emitted event ids, so equal events mean equal output.
         """
         needed, desk = self.bars_needed, self.running.desk
-        positions = desk.view.portfolio.positions if desk else ()
+        held = map(desk.view.portfolio.quantity, desk.view.portfolio.invested) if desk else ()
         return processed(
             derived_id(f"{self.name}/{self.outputs.hex()}", "desk", self.seq),
             self.name,
@@ -190,7 +190,7 @@ class BookHost:
             requests=self.requests,
             bars_needed=needed,
             warm_at=self.warm_at(needed),
-            gross_quantity=plain(total(each.quantity.copy_abs() for each in positions if each.quantity)),
+            gross_quantity=plain(total(each.copy_abs() for each in held)),
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:

@@ -213,6 +213,12 @@ class PaperBook:
         return self._arrived < self._desk_orders
 
     @property
+    def is_missing_decision(self) -> bool:
+        """Return whether the next entry is a settings change whose answer the desk has sent, but is not here."""
+        entry = self._entries[0][1] if self._entries else None
+        return type(entry) is BookChangeRequested and entry.seq <= self._desk_seq and entry.seq not in self._decisions
+
+    @property
     def has_unexpected_orders(self) -> bool:
         """Return whether more orders have arrived than the desk has reported."""
         return self._desk_seq > self.seq and self._arrived > self._desk_orders

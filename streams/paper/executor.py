@@ -93,6 +93,8 @@ class PaperExecutor(Part):
         self._orders_read, self._is_behind = 0, False
         self._complete_at = time.monotonic()
         """Monotonic time at which no order was missing or a new one arrived."""
+        self._decided_at = time.monotonic()
+        """Monotonic time at which no answer to a settings change was missing."""
         self._fills_end = 0
         """Offset after the last fill read at the start or written since."""
         self._snapshots = Snapshots(kafka)
@@ -189,7 +191,7 @@ class PaperExecutor(Part):
         answers = (each for each in read_events(kafka, PAPER_FILLS, partition, Event) if isinstance(each, OrderAnswer))
         has_ended = {answer.order: ends_order(answer) for answer in answers}
         for name, host in hosts.items():
-            derived = (order for order in self._orders_from(host, starts[name]) if isinstance(order, OrderRequested))
+            derived = (order for order in self._events_from(host, starts[name]) if isinstance(order, OrderRequested))
             # An order without any answer is open only if it is recent: the answers to older ones have been lost.
             orders = {
                 order.id: order
@@ -232,6 +234,7 @@ class PaperExecutor(Part):
             except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
                 self._give_up(book, error)
         self._recover_lost_orders()
+        self._recover_lost_decisions()
         self._release()
         self._reread()
         if time.monotonic() >= self._next_snapshot:
@@ -312,6 +315,21 @@ class PaperExecutor(Part):
             log.warning("derived lost orders from the journal", extra={"book": book.name, "orders": len(orders)})
         self._complete_at = time.monotonic()
 
+    def _recover_lost_decisions(self) -> None:
+        """Do the same for the desk's answers to settings changes, which `books` has lost."""
+        waiting, read = [book for book in self.books.values() if book.is_missing_decision], self._next_offsets[BOOKS]
+        if waiting and time.monotonic() - self._decided_at < LOST_AFTER_S:
+            return
+        is_delayed = waiting and any(True for _ in read_back(self._kafka, BOOKS, self._partition, read))
+        for book in () if is_delayed else waiting:
+            for answer in (event for event in self._derive(book) if TOPIC_OF[type(event)] == BOOKS):
+                book.add_decision(read, answer)
+            if book.is_missing_decision:
+                self._give_up(book, KafkaError(f"topic {BOOKS} has lost records; run `quorum ops lake restore`"))
+            else:
+                log.warning("derived lost settings from the journal", extra={"book": book.name})
+        self._decided_at = time.monotonic()
+
     def _drop_unexpected_orders(self, book: PaperBook) -> None:
         """Drop orders that do not follow from the journal: someone else can write to their topic."""
         unexpected = book.drop_unexpected_orders(order.id for order in self._derive_orders(book))
@@ -322,15 +340,18 @@ class PaperExecutor(Part):
             self._write(PAPER_FILLS, [book.difference(unexpected[0], text, advice, self._clock())])
 
     def _derive_orders(self, book: PaperBook) -> Iterator[Order]:
-        """Return the orders that the journal leads to, from at or before the first entry not yet processed."""
+        return (event for event in self._derive(book) if isinstance(event, Order))
+
+    def _derive(self, book: PaperBook) -> Iterator[Event]:
+        """Return the events that the journal leads to, from at or before the first entry not yet processed."""
         name, host = book.name, BookHost(book.name, self._preset_books.get(book.name))
         at = book.resume_offsets(self._current_offsets()).journal
-        return self._orders_from(host, restore(self._kafka, self._partition, {name: host}, at)[name])
+        return self._events_from(host, restore(self._kafka, self._partition, {name: host}, at)[name])
 
-    def _orders_from(self, host: BookHost, offset: int) -> Iterator[Order]:
-        """Feed a book its journal from `offset` to the end, and yield its orders."""
+    def _events_from(self, host: BookHost, offset: int) -> Iterator[Event]:
+        """Feed a book its journal from `offset` to the end, and yield its events."""
         for entries in read_journal(self._kafka, host.name, offset):
-            yield from (event for event in host.feed(entries) if isinstance(event, Order))
+            yield from host.feed(entries)
 
     def _sent_at(self, message: Message) -> int:
         """Return when an order was written, in ns."""

@@ -75,8 +75,9 @@ class Move(Part):
     def is_done(self) -> bool:
         """Whether the book has moved to this cluster."""
         is_sealed_for_it = self._store.fact("moved_to") == self._target.deployment()
-        return is_sealed_for_it and any(
-            isinstance(each, BookChanged) for each in self._target.events(BOOKS, self._name)
+        return is_sealed_for_it and (
+            not self._store.is_moving  # if `books` is lost later, the file's old settings must not take its place
+            or any(isinstance(each, BookChanged) for each in self._target.events(BOOKS, self._name))
         )
 
     def start(self, file: Book, others: Sequence[Book]) -> Start:

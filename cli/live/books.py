@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -51,8 +51,8 @@ def apply(
     Example: quorum books apply btc.yaml --reason "smaller positions"
     """
     from quorum.storage.book.files import load_book, trust_books
-    from quorum.streams.journal.registry import loaded_registry
-    from quorum.streams.ops.changes import start_of
+    from quorum.streams.hosting.recovery import lost_books, starts_of
+    from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
     from quorum.streams.ops.effects import changed_limits
 
     if dry_run:
@@ -62,7 +62,9 @@ def apply(
     if others:
         raise QuorumError(f"the books run in {event_log.where} and in {others[0].where}; apply them separately")
     registry = loaded_registry(event_log)
-    starts = [start_of(registry, book) for book in books] if edits else []
+    if not edits and (lost := lost_books(event_log, registry, books)):
+        raise BookError(f"{lost[0]} cannot be changed yet: {LOST_SETTINGS}")
+    starts = starts_of(event_log, registry, books) if edits else []
     changed = edits_of(event_log, registry, starts) if edits else changes_of(event_log, registry, books)
     if dry_run:
         return
@@ -205,10 +207,10 @@ def rename(
     request(renamed, operator, f"renamed from {book}", wait_s)
 
 
-def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -> list[Book]:
+def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], lost: Container[str] = ()) -> list[Book]:
     """Print what applying the books would change, and return those that are new or changed.
 
-    Sends nothing. Raises BookError if one of them cannot be applied.
+    `lost` names those that were recovered. Sends nothing. Raises BookError if one of them cannot be applied.
     """
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.hosting.admission import check_admissible
@@ -221,6 +223,8 @@ def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book]) -
         before, is_embedded = running.get(book.name), isinstance(event_log, EmbeddedLog)
         files = f" with {', '.join(map(str, book.code))}" if book.code else ""
         lines = [f"  new book; it will start{files}"] if before is None else list(effects(event_log, before, book))
+        if book.name in lost:
+            lines = ["  `books` has lost its settings; it continues as its journal has them, whatever the file says"]
         say(f"{book.name}:", *(lines or ["  no changes"]))
         for venue, account in book.accounts.items():
             executor = "`quorum paper`" if is_embedded else f"`quorum ops worker executor BOOK.yaml --venue {venue}`"
@@ -236,7 +240,8 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
     """Do what `changes_of` does, and print where the books will still differ from their files."""
     from quorum.agents.common.changes import differences
 
-    changed = changes_of(event_log, registry, [start.book for start in starts])
+    lost = {start.book.name for start in starts if start.is_recovered}
+    changed = changes_of(event_log, registry, [start.book for start in starts], lost)
     for book, file, *_ in starts:
         if kept := ", ".join(path for path, _, _ in differences(file, book)):
             say(f"{book.name} keeps what was changed while it ran: {kept}; `quorum books apply` returns to the file")

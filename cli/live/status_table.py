@@ -16,6 +16,7 @@ from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.streams.journal.registry import LOST_SETTINGS
 from quorum.streams.ops.bookview import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
 from quorum.streams.ops.status import age_text, breakers_of, reason_of
@@ -98,9 +99,7 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
     name = printable(view.book)
     if reason := reason_of(view, now):
         yield Text(f"{name}: {printable(reason)}", style="bold red")
-    if not view.knows_positions:
-        advice = "check them at the venue, and if this lasts, see docs/runbook/lost-topic.md"
-        yield Text(f"{name}: the positions read from `portfolio` are not its desk's; {advice}", style="bold red")
+    yield from (Text(f"{name}: {loss}", style="bold red") for loss in _losses(view))
     for command in view.pending_commands:
         kind = type(command).__name__
         yield Text(f"{name}: its desk has not processed the {kind} of {_time(command.observed_at)}", style="bold red")
@@ -120,6 +119,14 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
     yield from _news(name, view, now)
     if overview.partial_of(view.book):
         yield Text(f"{name}: only the newest records were read; older positions, breakers and orders are not shown")
+
+
+def _losses(view: BookView) -> Iterator[str]:
+    if view.has_lost_settings:
+        yield LOST_SETTINGS
+    if not view.knows_positions:
+        advice = "check them at the venue, and if this lasts, see docs/runbook/lost-topic.md"
+        yield f"the positions read from `portfolio` are not its desk's; {advice}"
 
 
 def _news(name: str, view: BookView, now: int) -> Iterator[Text]:

@@ -30,7 +30,7 @@ def check_admissible(event_log: EventLog, registry: Registry, books: Sequence[Bo
 def _refuse_second_copy(book: Book, kafka: EventLog, *, is_kafka_chosen: bool) -> None:
     """Raise BookError if a book that is new on Kafka is on its way there, or could be mistaken for an embedded one."""
     embedded = EmbeddedLog.of(book.name)
-    if embedded.store.exists and embedded.store.fact("moved_to") == kafka.deployment():
+    if embedded.store.is_moving and embedded.store.fact("moved_to") == kafka.deployment():
         raise BookError(f"the move of {book.name} is not finished; finish it with `quorum live BOOK.yaml --move`")
     if embedded.has_book and not is_kafka_chosen:
         raise BookError(

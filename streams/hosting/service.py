@@ -19,13 +19,14 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.topics import Role as User
 from quorum.streams.eventlog import EventLog
 from quorum.streams.hosting.process import Process, keys_of
+from quorum.streams.hosting.recovery import starts_of
 from quorum.streams.kafka import admin
 from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.denials import await_rights
 from quorum.streams.kafka.permissions import feed_roles
 from quorum.streams.kafka.settings import kafka_from
 from quorum.streams.kafkalog import KafkaLog
-from quorum.streams.ops.changes import Start, start_of
+from quorum.streams.ops.changes import Start
 from quorum.streams.supervision import Part
 
 if TYPE_CHECKING:
@@ -70,7 +71,8 @@ class Service(Process):
     def starts(self, files: Sequence[Book], move: Move | None) -> list[Start]:
         """Connect, and return the settings to run with. Raises BookError if a book cannot move with them."""
         self.connect()
-        starts = [move.start(file, self.registry.books) if move else start_of(self.registry, file) for file in files]
+        registry = self.registry
+        starts = [move.start(x, registry.books) for x in files] if move else starts_of(self.event_log, registry, files)
         self.hide(keys_of([each.book for each in starts if each.book != each.file]))
         return starts
 

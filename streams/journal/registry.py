@@ -22,6 +22,10 @@ from quorum.streams.eventlog import EventLog
 from quorum.streams.supervision import Part, Turns
 
 POLL_S = 0.5
+LOST_SETTINGS = (
+    f"`{BOOKS}` lacks its settings; `quorum books apply BOOK.yaml --edits` or `quorum live` takes them from its journal"
+    " (docs/runbook/lost-topic.md)"
+)
 log = getLogger("quorum.registry")
 
 

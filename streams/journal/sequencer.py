@@ -13,6 +13,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable
+from logging import getLogger
 from statistics import median_low
 from typing import Literal
 
@@ -25,7 +26,7 @@ from quorum.schemas.topics import CONTROL, FILL_TOPICS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
-from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import deployment
@@ -55,6 +56,7 @@ SAVE_S = 60.0
 """Maximum time between writes of the input positions, in seconds. With a book, clock entries write them each second."""
 WAIT_S = 0.5
 NEVER = 1 << 63
+log = getLogger("quorum.sequencer")
 
 
 class Pace:
@@ -134,6 +136,9 @@ class Sequencer(Part):
         """Sequence. Raises KafkaError or KafkaException if the cluster fails or another sequencer has taken over."""
         self._journal.read_position()
         self._intake.deployment = deployment(self._kafka)
+        known = {*(book.name for book in self._registry.books), *self._registry.retired, *self._registry.unreadable}
+        for name in (name for name, seq in self._journal.seqs.items() if seq > 1 and name not in known):
+            log.error("a book gets no prices: %s", LOST_SETTINGS, extra={"book": name})
         while True:
             yield 0
             if not self._is_needed():

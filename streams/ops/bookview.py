@@ -143,6 +143,11 @@ class BookView(msgspec.Struct, kw_only=True):
             elif report.problem and (differences or not report.has_difference):
                 yield f"executor at {venue}: {report.problem}"
 
+    @property
+    def has_lost_settings(self) -> bool:
+        """Return whether the book has come beyond its first entry, although `books` does not know it."""
+        return max(self.seq or 0, self.journal_seq or 0) > 1 and not (self.has_settings or self.projection.is_retired)
+
     def adds_up(self, quantities: Iterable[Decimal]) -> bool:
         """Return whether positions match the desk's checksum. They do not if records of `portfolio` are missing."""
         return self.gross_quantity in (None, total(each.copy_abs() for each in quantities))
@@ -201,14 +206,16 @@ class BookView(msgspec.Struct, kw_only=True):
         status = self._with_commands().status(self.instruments, self._processed)
         if status in ("retired", "stopped"):
             return status
-        if status == "killed" and not self.knows_positions:
-            status = "closing"
         is_old = now - self.entry_at > OLD_NS
         if self.is_moving or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):
             return "no worker"
         if not is_old and any(self.venue_problems(now)):
             return "no venue"
-        return "behind" if is_old else status
+        return "behind" if is_old else self.confirmed(status)
+
+    def confirmed(self, status: State) -> State:
+        """Return a projection's status, except that a kill is not complete while positions are unknown."""
+        return "closing" if status == "killed" and not self.knows_positions else status
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return today's profit as of the last mark; None if there is none today, or the day's start is unknown."""

@@ -22,7 +22,7 @@ from quorum.schemas.fields import MAX_SETTINGS_CHARS
 from quorum.schemas.topics import BOOKS
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.eventlog import EventLog
-from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.ops.operators import signed
 
 
@@ -53,15 +53,22 @@ class Start(NamedTuple):
     running: Book | None = None
     is_edited: bool = True
     """Whether the file is new, or differs from that of the last start."""
+    is_recovered: bool = False
+    """Whether `books` has lost the settings. The request then makes the desk publish them again."""
 
     def requests(self, operator: str, reason: str = "") -> list[BookChangeRequested]:
-        """Return the request that applies the file's edits, if one is needed. Raises BookError if it is too long."""
+        """Return the request that applies the file's edits, if one is needed.
+
+        Raises BookError if it is too long, or if this operator may not recover the book.
+        """
         if not self.is_edited:
             return []
         request = change_request(self.book, operator, reason or "the book's file was new or had changed at start-up")
         if self.running is None:
             return [request]
         if self.book == self.running and self.book.operators and request.operator not in self.book.operators:
+            if self.is_recovered:
+                raise BookError(f"{self.book.name} needs one of its operators: {LOST_SETTINGS}")
             return []  # it would only raise a critical alert
         file = zlib.compress(_settings_text(self.file).encode())
         return [replace(request, file=file, replaces_sha256=settings_sha256(self.running))]

@@ -128,6 +128,7 @@ def test_commands_that_run_a_book_trust_its_files(command: str, monkeypatch: pyt
         monkeypatch.setattr(f"quorum.{name}", Mock())
     monkeypatch.setattr("quorum.streams.ops.changes.Start.requests", Mock(return_value=[]))
     monkeypatch.setattr("quorum.streams.journal.registry.Registry.load", Mock())
+    monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
     monkeypatch.setattr("quorum.cli.live.books.changes_of", Mock(return_value=[]))
     monkeypatch.setattr("quorum.streams.shutdown.stop_on_signal", Mock(side_effect=QuorumError("would run now")))
     write_book()

@@ -142,6 +142,7 @@ def test_a_partially_read_journal_is_marked() -> None:
 def test_positions_that_do_not_add_up_to_the_desks_are_unknown(gross: str, is_known: bool) -> None:
     overview = busy()
     overview.apply(msgspec.structs.replace(processed(20), gross_quantity=Decimal(gross)))
+    overview.in_order()[0].has_settings = True
     assert books(overview)[0]["positions_known"] is is_known
     assert all((part in shown(overview, width=200)) != is_known for part in ("unknown", "lost-topic.md"))
     overview.apply(event(PositionChanged, 21, instrument=BTC, quantity=Decimal(0)))  # ahead of its progress

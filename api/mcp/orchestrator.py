@@ -82,6 +82,7 @@ def _obstacle(account: Account, ticker: Ticker, target: Direction, newest: int) 
         f"its status is {account.status}": account.status != "running",
         "its price is stale": ticker.is_stale or newest - (ticker.priced_at or 0) > MAX_SKEW_S * NS_PER_S,
         f"a breaker or a setting forbids a {target} position": target not in ticker.may_open,
+        "its positions are unknown": not account.positions_known,
         "it already has a position or an order": ticker.instrument in busy,
     }
     return next((reason for reason, applies in obstacles.items() if applies), "")
@@ -137,7 +138,7 @@ class Orchestrator:
         """Return all live books, with totals by currency and the net notional of each symbol.
 
         If any book trades real money, paper books are listed but not counted.
-        Currencies are not converted. If `unreachable` is not empty, the totals are incomplete.
+        Currencies are not converted. The totals are incomplete with any `unreachable`, or without `positions_known`.
         """
         accounts, unreachable = await self._accounts()
         totals: dict[str, dict[str, Decimal]] = defaultdict(lambda: defaultdict(Decimal))
@@ -147,7 +148,7 @@ class Orchestrator:
         for server, account in accounts:
             if account.status == "retired":
                 continue
-            shown = ("book", "at", "status", "real_money", "currency", *MONEY, "positions")
+            shown = ("book", "at", "status", "real_money", "currency", *MONEY, "positions", "positions_known")
             books.append({"server": server} | {name: getattr(account, name) for name in shown})
             if is_real and not account.real_money:
                 continue

@@ -114,12 +114,12 @@ class Venue:
 
     async def get_positions(self, book: BookId) -> object:
         """Return the open positions, negative if short, and the orders at the venue, such as their stops."""
-        return await self._part(book, "positions", "venue_orders")
+        return await self._part(book, "positions", "positions_known", "venue_orders")
 
     async def get_futures_positions(self, book: BookId) -> object:
         """Return all positions with multiplier, notional, margin and liquidation price, and the book's leverage."""
         note = "`margin` is null on spot. It follows from the book's settings; the venue's own figures may differ."
-        return await self._part(book, "positions", "leverage") | {"note": note}
+        return await self._part(book, "positions", "positions_known", "leverage") | {"note": note}
 
     async def get_leverage(self, book: BookId) -> object:
         """Return gross notional divided by equity, and its limit. Only an operator can change the limit."""

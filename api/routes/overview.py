@@ -41,6 +41,8 @@ class Health(msgspec.Struct, frozen=True, kw_only=True):
     """Whether a price is too old for risk to approve an entry."""
     real_money_at: tuple[str, ...] = ()
     """Venues at which the book names an account, except testnets."""
+    positions_known: bool = True
+    """False if the positions shown are not the desk's, as after a loss of `portfolio`. Equity is then wrong too."""
 
 
 class LiveBook(msgspec.Struct, frozen=True, kw_only=True):
@@ -151,9 +153,10 @@ def health_of(sources: Sources, source: Source) -> Health | None:
     priced_at = min(each.priced_at or 0 for each in state.instruments)
     status = view.state(now)
     return Health(
-        status=state.status if status == "running" else status,
+        status=view.confirmed(state.status) if status == "running" else status,
         now=now,
         lag=view.lag,
+        positions_known=view.knows_positions,
         real_money_at=view.real_money_at,
         data_age_ns=max(0, now - priced_at) if priced_at else None,
         is_stale=any(now >= each.stale_from for each in state.instruments),

@@ -9,6 +9,7 @@ from http import HTTPStatus
 from typing import Annotated
 
 from fastapi import APIRouter, HTTPException, Query
+from msgspec.structs import replace
 from pydantic import BaseModel, Field
 
 from quorum.api.commanding import Receipt
@@ -57,7 +58,9 @@ class LeverageRequest(BaseModel, extra="forbid"):
 async def get_account(book: BookId, sources: Served, timeline: Opened) -> Json:
     """Return the book's money, last prices, positions and open orders."""
     health = health_of(sources, sources.find(book))
-    return Json(account_of(timeline, book, health.status if health else "finished", health.now if health else None))
+    if health is None:
+        return Json(account_of(timeline, book, "finished", None))
+    return Json(replace(account_of(timeline, book, health.status, health.now), positions_known=health.positions_known))
 
 
 @router.get("/candles", **returns(Candles))

@@ -114,3 +114,5 @@ class Account(msgspec.Struct, frozen=True, kw_only=True):
     open_orders: list[Order]
     real_money: bool = False
     """Whether this is a live book that names an account at a venue."""
+    positions_known: bool = True
+    """False if the positions shown are not the desk's, as after a loss of `portfolio`. Equity is then wrong too."""

@@ -22,6 +22,7 @@ from quorum.reports.timeline.timeline import BULKY, Timeline
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import book_of
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired, SoftwareChanged
 from quorum.schemas.events.operations import (
     AlertRaised,
@@ -87,7 +88,7 @@ class Follower(ABC):
         self._history_ns = int(history_s * NS_PER_S)
         self.timelines: dict[str, Timeline] = {}
         self.overview = Overview()
-        """Shows how far each desk is behind its journal."""
+        """Shows how far each desk is behind its journal, and whether positions are missing."""
         self.alerts: deque[AlertRaised | ProcessingFailed] = deque(maxlen=MAX_NOTICES)
         self.dead_letters: deque[RecordRefused] = deque(maxlen=MAX_NOTICES)
         self.orders: dict[str, OrderTopic] = defaultdict(OrderTopic)
@@ -180,7 +181,7 @@ class Follower(ABC):
             return
         if TOPIC_OF[type(event)] == ORDERS:
             self.orders[event.book].add(event)
-        elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired):
+        elif isinstance(event, JournalProcessed | ProcessingFailed | BookChanged | BookRetired | PositionChanged):
             self.overview.apply(event)
         self._processed[event.book] = max(self._processed[event.book], event.seq)
         events = self._pending[event.book]

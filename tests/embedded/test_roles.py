@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import time
 from collections.abc import Iterator
@@ -18,6 +19,8 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.messages import Pause
+from quorum.api.routes.overview import list_books
+from quorum.api.routes.trading import get_account
 from quorum.api.sources import Sources
 from quorum.cli.live.terminal import Terminal, _title
 from quorum.connectors.alerts.channels import open_channels
@@ -39,6 +42,7 @@ from quorum.streams.embedded.alerter import Alerter
 from quorum.streams.embedded.executor import Halts
 from quorum.streams.embedded.gateway import Gateway
 from quorum.streams.ops.effects import effects
+from quorum.streams.ops.following import READ
 from quorum.streams.supervision import Threads
 from quorum.testkit.venue.server import Request, Response, serve
 from tests.agents.builders import BTC, make_book
@@ -185,6 +189,25 @@ def test_the_terminal_prints_plain_text_and_outlives_its_reader(capsys: pytest.C
         with patch("sys.stdout.flush", side_effect=BrokenPipeError) as flush:
             Terminal().show(sources)
         assert flush.called
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_the_api_says_whether_it_knows_the_positions(is_lost: bool, monkeypatch: pytest.MonkeyPatch) -> None:
+    if is_lost:
+        monkeypatch.setattr(embedded_log, "READ", [topic for topic in READ if topic != "portfolio"])
+    book = replace(BOOK, strategy=replace(BOOK.strategy, rule="none"))
+    with running(book) as rig, closing(rig.log.follower(3_600)) as follower:
+        rig.trade(20)
+        rig.command(TradeRequested, instrument=BTC, target="long", stop_price=900.0)
+        rig.trade(3)
+        rig.settle()
+        follower.catch_up()
+        sources, name = Sources(event_log=rig.log), f"live:{book.name}"
+        sources.follower = follower
+        account = json.loads(bytes(asyncio.run(get_account(name, sources, follower.timelines[book.name])).body))
+        (listed,) = json.loads(bytes(asyncio.run(list_books(sources)).body))["live"]
+    assert bool(account["positions"]) is not is_lost
+    assert account["positions_known"] is listed["health"]["positions_known"] is not is_lost
 
 
 def test_the_terminal_says_why_an_entry_is_canceled(capsys: pytest.CaptureFixture[str]) -> None:

@@ -13,13 +13,14 @@ const MAX_OTHERS = 5;
 const MAX_PENDING = 8;
 
 /** Show the `listed` instruments with their orders, and the other open positions as rows, the largest result first. */
-export function positionsCard({ instruments, orders, cash, changed_limits }, listed) {
+export function positionsCard({ instruments, orders, cash, changed_limits }, listed, health) {
+  const none = health && !health.positions_known ? "unknown" : "flat";
   const others = instruments.filter((held) => Number(held.quantity) && !listed.includes(held))
     .sort((a, b) => Math.abs(b.unrealised_pnl) - Math.abs(a.unrealised_pnl));
   const isAll = current().held === "all";
   const changed = Object.entries(changed_limits).map(([limit, value]) => `${limit} ${value}`).join(", ");
   return card(["Positions and orders", caption("Cash ", format.fixed(cash))],
-    listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument))),
+    listed.map((held) => position(held, orders.filter(({ order }) => order.instrument === held.instrument), none)),
     others.length > 0 && h("div.others", table("Other positions", isAll ? others : others.slice(0, MAX_OTHERS), {
       "Also held": ({ instrument }) => button(name(instrument), () => go({ instrument })),
       Quantity: (held) => format.exact(held.quantity),
@@ -31,13 +32,13 @@ export function positionsCard({ instruments, orders, cash, changed_limits }, lis
   );
 }
 
-function position(held, orders) {
+function position(held, orders, none) {
   const isOpen = Number(held.quantity) !== 0;
   const size = whyLink(held.position_event, format.exact(held.quantity.replace("-", "")));
   return h("div.group", { key: held.instrument },
     h("div.bar",
       h("h3", name(held.instrument)),
-      h("span", isOpen ? [side(held.quantity > 0 ? "long" : "short"), " ", size] : side("flat")),
+      h("span", isOpen ? [side(held.quantity > 0 ? "long" : "short"), " ", size] : side(none)),
     ),
     facts({
       "Last price": format.price(held.price),

@@ -68,7 +68,7 @@ export async function bookPage(route) {
         chart,
         h("div.beside.stack", { tabindex: 0 }, trade || [
           isPast && happened.length > 0 && card("At this moment", eventList(happened.slice(0, LISTED))),
-          positionsCard(state, listed.instruments), results && figures(book, state, null),
+          positionsCard(state, listed.instruments, health), results && figures(book, state, null),
           whyNotCard(whyNot || await readWhyNot(), state.instruments.length > 1), votesCard(listed), pendingCard(state),
         ]),
       ),

@@ -50,9 +50,10 @@ function bookCard(id, badges, about, controls, ...content) {
 }
 
 function liveBook({ id, state, health }) {
+  const none = health.positions_known ? "flat" : "unknown";
   const held = state.instruments.map(({ instrument, quantity }, i) => [
     i > 0 && " · ", name(instrument), " ",
-    Number(quantity) ? [side(quantity > 0 ? "long" : "short"), " ", format.exact(quantity.replace("-", ""))] : "flat",
+    Number(quantity) ? [side(quantity > 0 ? "long" : "short"), " ", format.exact(quantity.replace("-", ""))] : none,
   ]);
   const waiting = state.confirmations.length;
   const inbox = waiting > 0 && h("a.badge.warn", { href: "#/inbox" }, `${format.plural(waiting, "trade")} to confirm`);

@@ -37,7 +37,9 @@ export function haltButtons(book, health) {
 export function healthAlarm(health) {
   const isStale = health.is_stale && health.status !== "retired";
   const stale = isStale && "Prices are stale or missing: equity may be wrong, and risk approves no entry without them.";
-  const problems = [OUT_OF_DATE[health.status], stale].filter(Boolean);
+  const unknown = !health.positions_known &&
+    "Positions are unknown, and equity may be wrong: check at the venue. If this lasts, see docs/runbook/lost-topic.md.";
+  const problems = [OUT_OF_DATE[health.status], unknown, stale].filter(Boolean);
   return problems.length > 0 && alarm(problems.join(" "));
 }
 

@@ -10,6 +10,7 @@ import typer
 
 from quorum.cli.cluster import watched_logs
 from quorum.cli.printing import print_json
+from quorum.schemas.errors import KafkaError
 
 
 def status(
@@ -37,10 +38,12 @@ def status(
 
     console = Console()
     with ExitStack() as stack:
-        watchers = [stack.enter_context(each.watcher()) for each in watched_logs()]
+        watchers = [each.watcher() for each in watched_logs()]
+        missing = "".join(watcher.skip_missing_topics() for watcher in watchers)
+        watchers = list(map(stack.enter_context, watchers))
         if as_json:
             print_json(document(joined(watchers), time.time_ns(), retired=retired))
-        elif once or not console.is_terminal:
+        elif once or missing or not console.is_terminal:
             console.print(table_of(joined(watchers), time.time_ns(), retired=retired))
         else:
             with suppress(KeyboardInterrupt), Live(console=console, auto_refresh=False, screen=True) as live:
@@ -48,3 +51,5 @@ def status(
                     live.update(table_of(joined(watchers), time.time_ns(), retired=retired), refresh=True)
                     for watcher in watchers:
                         watcher.follow(every / len(watchers))
+    if missing:
+        raise KafkaError(f"this status is incomplete: {missing}")

@@ -19,6 +19,8 @@ from quorum.streams.kafka.settings import ENVIRONMENT, Kafka
 
 REQUEST_TIMEOUT_S = 15.0
 DESCRIBE_TIMEOUT_S = 10.0
+ABSENT_TIMEOUT_S = 2.0
+"""Short, because a failed part waits this long for its restart if no broker answers."""
 CHANGE_TIMEOUT_S = 60.0
 PAUSE_S = 0.1
 HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
@@ -75,11 +77,16 @@ class Cluster:
                     return f"Kafka at {self._kafka.bootstrap} {meaning.format(**login)}"
         return ""
 
-    def refused(self, topics: Iterable[str]) -> dict[str, int]:
+    def refused(self, topics: Iterable[str], timeout_s: float = DESCRIBE_TIMEOUT_S) -> dict[str, int]:
         """Return the topics that the brokers do not describe, each with its error code."""
-        answers = self.admin.describe_topics(TopicCollection(sorted(set(topics))), request_timeout=DESCRIBE_TIMEOUT_S)
+        answers = self.admin.describe_topics(TopicCollection(sorted(set(topics))), request_timeout=timeout_s)
         errors = {name: answer.exception() for name, answer in answers.items()}
         return {name: error.args[0].code() for name, error in errors.items() if isinstance(error, KafkaException)}
+
+    def absent(self, topics: Iterable[str]) -> list[str]:
+        """Return the cluster's names of those topics that do not exist; none if no broker answers."""
+        refused = self.refused(map(self._kafka.name, topics), ABSENT_TIMEOUT_S)
+        return [name for name, code in refused.items() if code == ABSENT]
 
     def partitions(self) -> tuple[dict[str, int], int]:
         """Return the number of partitions of each topic, and the number of brokers."""
@@ -124,6 +131,14 @@ class Cluster:
         if not wait_until(is_done, CHANGE_TIMEOUT_S, PAUSE_S / 2):
             where = f"Kafka at {self._kafka.bootstrap}"
             raise KafkaError(f"{where} did not finish changing {what} in {CHANGE_TIMEOUT_S:g} s")
+
+
+def no_topic(kafka: Kafka, names: Iterable[str]) -> str:
+    """Return the sentence about topics that do not exist. `names` are those on the cluster."""
+    return (
+        f"Kafka at {kafka.bootstrap} has no topic {', '.join(names)}; restore a lost one (docs/runbook/lost-topic.md),"
+        " or start any worker, which creates it empty"
+    )
 
 
 def _remember(errors: list[str], error: ClientError) -> None:

@@ -1,4 +1,4 @@
-"""Reports missing Kafka permissions in one sentence: in the log, on the health page, and before the roles start.
+"""Reports missing rights and topics in one sentence: in the log, on the health page, and before the roles start.
 
 Kafka's clients do not report them clearly: some retry forever, others fail with a code that names no topic. This module
 therefore asks the brokers.
@@ -18,7 +18,7 @@ from confluent_kafka.admin import TopicDescription
 
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import Role
-from quorum.streams.kafka.cluster import DESCRIBE_TIMEOUT_S, Cluster
+from quorum.streams.kafka.cluster import DESCRIBE_TIMEOUT_S, Cluster, no_topic
 from quorum.streams.kafka.permissions import (
     TOPIC,
     Right,
@@ -39,20 +39,23 @@ log = getLogger("quorum.rights")
 def await_rights(kafka: Kafka, roles: Collection[Role], health: Health, stopping: threading.Event) -> bool:
     """Wait until this user has the rights that its roles need, then keep checking in the background.
 
-    Return False if `stopping` was set first. While a right is missing, the health page reports "not ready" and the
-    reason.
+    Return False if `stopping` was set first. While a right or a topic is missing, the health page reports "not ready"
+    and the reason.
     """
+    topics = {right.name for role in roles for right in rights_of(role) if right.kind == TOPIC}
 
     def check() -> str:
         try:
-            missing = missing_rights(kafka, roles)
+            missing, absent = missing_rights(kafka, roles), Cluster(kafka).absent(topics)
         except (KafkaError, KafkaException):
             return probe.reason  # the roles report a cluster that does not answer
         reason = denied(kafka, [right._replace(name=kafka.name(right.name)) for right in missing]) if missing else ""
+        if absent and not reason:
+            reason = no_topic(kafka, absent)
         if reason and reason != probe.reason:
             log.error(reason)
         elif probe.reason and not reason:
-            log.info("all required rights are granted now")
+            log.info("all required topics exist, and all required rights are granted now")
         return reason
 
     probe = Probe(check, EVERY_S)

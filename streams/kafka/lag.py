@@ -16,7 +16,7 @@ from confluent_kafka.admin import OffsetSpec
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import BOOKS, JOURNAL
-from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, once_led
+from quorum.streams.kafka.cluster import ABSENT, HIDDEN, Cluster, no_topic, once_led
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Place
@@ -58,10 +58,7 @@ def _why_no_offsets(kafka: Kafka, cluster: Cluster, topics: set[str], error: Kaf
     if hidden := [Right.to_read(name) for name, code in refused.items() if code == HIDDEN]:
         return denied(kafka, hidden)
     if absent := [name for name, code in refused.items() if code == ABSENT]:
-        return (
-            f"Kafka at {where} has no topic {', '.join(absent)}; on a new cluster, start a worker, and otherwise see "
-            "docs/runbook/lost-topic.md first"
-        )
+        return no_topic(kafka, absent)
     return cluster.refusal() or (
         f"Kafka at {where} does not answer ({error.args[0].str()}); check that the broker runs, and that "
         "QUORUM_KAFKA_SECURITY matches"

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from contextlib import suppress
 from typing import NamedTuple, Self, get_args
 
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AclOperation, ResourceType
 
+from quorum.schemas.errors import KafkaError, LogError
 from quorum.schemas.topics import READERS, TOPICS, Role
+from quorum.streams.kafka.cluster import Cluster, no_topic
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.supervision import why_failed
 
@@ -130,8 +133,13 @@ def denied(kafka: Kafka, rights: Iterable[Right]) -> str:
 
 
 def explain_failure(kafka: Kafka, role: str, error: BaseException) -> str:
-    """Return why a role ended; nothing for a crash. If it may not join its consumer group, name the missing right."""
+    """Return why a role ended; nothing for a crash. Name a missing topic or group right, as the clients do not."""
     text = str(error) if isinstance(error, KafkaException) else why_failed(role, error)
     if role in ROLES and re.search("group_?authorization_?failed", text, re.IGNORECASE):
         return denied(kafka, [Right(GROUP, kafka.name(name), AclOperation.READ) for name in GROUPS[role]])
+    if isinstance(error, KafkaException | LogError):
+        with suppress(KafkaError):  # invalid settings, which `text` reports
+            absent = Cluster(kafka).absent(topic.name for topic in TOPICS)
+            if absent and (missing := no_topic(kafka, absent)) not in text:
+                return f"{missing} (the failure: {text})"
     return text

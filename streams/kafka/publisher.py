@@ -131,4 +131,6 @@ class Publisher:
             undelivered = sum(producer.flush(CONFIRM_S) for producer in self._producers)
         self._check()
         if undelivered:
-            raise UnconfirmedError(f"the broker did not confirm {undelivered} events; check that it runs")
+            raise UnconfirmedError(
+                f"the broker did not confirm {undelivered} events; check that it runs and has their topics"
+            )

@@ -21,6 +21,8 @@ from quorum.streams.monitoring.logs import CLIENT_LOG
 ENVIRONMENT = "QUORUM_KAFKA_"
 SESSION_MS = 8_000
 """Milliseconds of silence after which a worker loses its partitions."""
+REFRESH_MS = 10_000
+"""How soon a group's member finds a topic that exists again. The client's default is five minutes."""
 FETCH_WAIT_MS = 100
 """Milliseconds for which a broker holds a fetch that finds no records."""
 METADATA_MS = 10_000
@@ -103,6 +105,8 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             group,
             session_timeout_ms=SESSION_MS,
             heartbeat_interval_ms=SESSION_MS // 4,
+            topic_metadata_refresh_interval_ms=REFRESH_MS,
+            metadata_max_age_ms=900_000,  # the default, which would otherwise shrink with the interval
             partition_assignment_strategy="cooperative-sticky",
             **({"group_instance_id": f"{self.name(group)}-{worker}"} if worker else {}),
         ) | {"auto.offset.reset": reset}

@@ -225,6 +225,10 @@ class Watcher(ABC):
         self._newest = NEWEST if newest is None else newest
         self.overview = Overview()
 
+    def skip_missing_topics(self) -> str:
+        """Leave out the topics that do not exist, and return the sentence that names them. Call it before entering."""
+        return ""
+
     @abstractmethod
     def __enter__(self) -> Self:
         """Read the newest records. Raises LogError if they cannot be read."""

@@ -26,12 +26,12 @@ from quorum.schemas.topics import (
     FILL_TOPICS,
     JOURNAL,
     ORDERS,
-    PAPER_FILLS,
     PARTITIONS,
     PROGRESS,
     REQUESTS,
     TOPIC_OF,
 )
+from quorum.streams.kafka.cluster import Cluster, no_topic
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.reading import Reader, offset_at, read_back
 from quorum.streams.kafka.records import entries_of, header_of, position_of, read_own, report_skipped
@@ -61,6 +61,16 @@ class KafkaWatcher(Watcher):
         self._kafka = kafka
         self._reader = _reader(kafka)
         self._journal_read = dict.fromkeys(range(PARTITIONS_OF[JOURNAL]), 0)
+
+    def skip_missing_topics(self) -> str:
+        absent = Cluster(self._kafka).absent([*self._newest, JOURNAL])
+        left = {topic: count for topic, count in self._newest.items() if self._kafka.name(topic) not in absent}
+        if not (absent and left):
+            return ""
+        self._newest = left
+        if self._kafka.name(JOURNAL) in absent:
+            self._journal_read.clear()
+        return no_topic(self._kafka, absent)
 
     def __enter__(self) -> Self:
         places = places_of(self._newest)
@@ -98,13 +108,14 @@ class KafkaWatcher(Watcher):
         If an answer were missed, a completed order would appear as open.
         """
         orders = {place: at for place, at in starts.items() if place[0] == ORDERS}
-        if not orders or (PAPER_FILLS, 0) not in starts:
+        fills = [topic for topic in FILL_TOPICS if (topic, 0) in starts]
+        if not (orders and fills):
             return {}
         oldest: dict[int, int] = {}
         with _reader(self._kafka) as reader:
             for message in chain.from_iterable(reader.read_to_end(orders)):
                 oldest.setdefault(message.partition() or 0, max(0, message.timestamp()[1] - CLOCKS_MS))
-            return reader.offsets_at({(topic, n): at_ms for topic in FILL_TOPICS for n, at_ms in oldest.items()})
+            return reader.offsets_at({(topic, n): at_ms for topic in fills for n, at_ms in oldest.items()})
 
     def follow(self, seconds: float) -> None:
         for message in self._reader.gather(seconds, 10_000):

@@ -1,0 +1,120 @@
+"""A lost topic is named, loosens no limit, and holds the workers up only until it exists again."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from quorum.connectors.store.opening import open_store
+from quorum.schemas.errors import UnconfirmedError
+from quorum.schemas.topics import BOOKS, JOURNAL
+from quorum.storage.book.files import load_book
+from quorum.streams.journal.registry import loaded_registry
+from quorum.streams.kafka.admin import create_topics, delete_topics
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.ops.overview import NEWEST
+from quorum.streams.paper.executor import PaperExecutor
+from tests.cli.commands import quorum
+from tests.integration.lakes import TextPublisher, archiving, in_lake
+from tests.integration.session import Session, settings_of, write_live_book
+from tests.integration.test_executor import running
+from tests.integration.test_status import decide, patiently, sequencing
+from tests.patience import wait_for
+
+TIGHTER = "risk.order_pct=2"
+
+
+@pytest.fixture
+def session(kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Session]:
+    for name, value in settings_of(kafka).items():
+        monkeypatch.setenv(name, value)
+    with closing(Session(kafka, tmp_path)) as session:
+        session.books = [tmp_path / "alpha.yaml"]
+        write_live_book(session.books[0], "alpha")
+        yield session
+
+
+@pytest.mark.nightly
+def test_a_book_keeps_its_limits_after_books_was_lost(kafka: Kafka, session: Session) -> None:
+    path, event_log = session.books[0], KafkaLog(kafka)
+    apply, tight = ("books", "apply", str(path), "--yes", "--reason", "test"), load_book(path, [TIGHTER])
+    live = session.start("live", "--processes", "1")
+    session.wait_for_clocks(tight)
+    assert patiently(*apply, "--set", TIGHTER).code == 0
+    session.stop(live)
+    delete_topics(kafka, [BOOKS])
+    for said in ("as its journal has them", "no changes"):
+        live = session.start("live", "--processes", "1")
+        session.wait_for_clocks(tight)
+        assert loaded_registry(event_log).books == (tight,)
+        assert said in session.log_of(live)
+        session.stop(live)
+
+    delete_topics(kafka, [BOOKS])
+    sequencer, desk = (session.spawn("ops", "worker", role) for role in ("sequencer", "desk"))
+    session.wait_for("the sequencer names the remedy", lambda: "--edits" in session.log_of(sequencer))
+    assert "--edits" in quorum("status", "--once").out
+    assert "--edits" in patiently(*apply).err
+    assert patiently(*apply, "--edits").code == 0
+    session.wait_for_clocks(tight)
+    assert loaded_registry(event_log).books == (tight,)
+    session.stop(sequencer, desk)
+
+    delete_topics(kafka, [BOOKS])  # no paper executor has read the last change
+    create_topics(kafka)
+    executor, seq = PaperExecutor(kafka, partition_of("alpha")), session.processed_seq(tight)
+    with running(executor):
+        wait_for(lambda: "alpha" in executor.books and executor.books["alpha"].seq == seq)
+
+    delete_topics(kafka, [BOOKS, JOURNAL])
+    create_topics(kafka)
+    assert "quorum ops lake restore" in patiently(*apply, "--edits").err
+
+
+@pytest.mark.nightly
+def test_a_worker_names_a_missing_topic_that_it_has_not_needed_yet(kafka: Kafka, session: Session) -> None:
+    desk = session.spawn("ops", "worker", "desk", prelude="from quorum.streams.kafka import denials; denials.EVERY_S=1")
+    session.wait_for("it runs", lambda: "started" in session.log_of(desk))
+    delete_topics(kafka, ["portfolio"])
+    session.wait_for("it is named", lambda: f"no topic {kafka.name('portfolio')};" in session.log_of(desk))
+    create_topics(kafka)
+    session.wait_for("it is back", lambda: "all required topics" in session.log_of(desk))
+
+
+def test_a_failure_is_explained_by_a_missing_topic(kafka: Kafka) -> None:
+    event_log, error = KafkaLog(kafka), UnconfirmedError("not confirmed")
+    assert event_log.why_failed("desk", error) == "not confirmed"
+    delete_topics(kafka, ["portfolio"])
+    assert f"no topic {kafka.name('portfolio')};" in event_log.why_failed("desk", error)
+    assert not event_log.why_failed("desk", ValueError("a crash stays one"))
+
+
+@pytest.mark.nightly
+@pytest.mark.usefixtures("session")
+@pytest.mark.parametrize("topic", [JOURNAL, *NEWEST])
+def test_status_shows_what_the_other_topics_know(kafka: Kafka, topic: str) -> None:
+    with sequencing(kafka):
+        pass
+    decide(kafka)
+    delete_topics(kafka, [topic])
+    ended = quorum("status", "--json")
+    assert (ended.code, [each["book"] for each in json.loads(ended.out)["books"]]) == (3, ["btc"])
+    assert f"no topic {kafka.name(topic)};" in ended.err
+
+
+@pytest.mark.nightly
+def test_the_archiver_goes_on_without_a_topic_and_with_it(kafka: Kafka, tmp_path: Path) -> None:
+    store = open_store(str(tmp_path))
+    TextPublisher(kafka, Random(1)).malformed("news")
+    delete_topics(kafka, ["ticks"])
+    with archiving(kafka, store):
+        wait_for(lambda: any(tmp_path.rglob("*.parquet")))
+        create_topics(kafka)
+        TextPublisher(kafka, Random(1)).ticks(10, partition=0)
+        wait_for(lambda: len(in_lake(store, "ticks", 0)) == 10)

@@ -148,8 +148,12 @@ def take(state: State, request: Request) -> None:
     if isinstance(request, CancelRequested):
         if inst and request.order in inst.orders:
             inst.orders[request.order].cancel_reason = request.reason or "requested"
+        elif inst and request.order not in state.seen and request.order not in inst.ended:
+            _stand_in(inst, request.order)
+            state.reconcile_at = 0
         return
-    if request.id in state.seen or 0 < request.seq <= state.forgotten_seq or (inst and request.id in inst.orders):
+    is_known = inst and (request.id in inst.orders or request.id in inst.ended)
+    if is_known or request.id in state.seen or 0 < request.seq <= state.forgotten_seq:
         return
     state.seen[request.id] = request.seq
     if len(state.seen) > MAX_SEEN:
@@ -169,10 +173,19 @@ def _take_order(state: State, inst: InstrumentState | None, request: OrderReques
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
         inst.orders[request.id] = order
+        inst.lost.pop(request.id, None)
         if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
             inst.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.instruments):
         state.strays[request.id] = order
+
+
+def _stand_in(inst: InstrumentState, name: str) -> Order:
+    """Return the stand-in for a lost order. Its terms mean nothing until it is adopted."""
+    key = inst.market.instrument
+    terms: dict[str, Any] = {"side": "buy", "order_type": "limit", "quantity": ZERO, "role": "entry", "approval": name}
+    request = OrderRequested(id=name, key=key, occurred_at=0, observed_at=0, instrument=key, **terms)
+    return inst.lost.setdefault(name, Order(request, "entry", 0, cancel_reason="the log has lost the order"))
 
 
 def apply(state: State, event: Event) -> None:
@@ -193,7 +206,7 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
         case OrderAccepted() if event.order in inst.orders:
             inst.orders[event.order].is_accepted = True
         case OrderAccepted():
-            inst.has_lost_orders = True
+            inst.has_lost_orders = _stand_in(inst, event.order).is_accepted = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
             _close(inst, event.order)
         case PlacementStarted():
@@ -251,6 +264,11 @@ def _note_share(inst: InstrumentState, at: int) -> None:
 
 
 def _close(inst: InstrumentState, order_id: str) -> None:
+    inst.ended[order_id] = None
+    if len(inst.ended) > MAX_PAST:
+        del inst.ended[next(iter(inst.ended))]
+    if lost := inst.lost.pop(order_id, None):
+        inst.orphans = {name: each for name, each in inst.orphans.items() if each.order is not lost}
     if order := inst.orders.pop(order_id, None):
         order.is_ended = True
         if order.role == "stop":
@@ -264,7 +282,8 @@ def _close(inst: InstrumentState, order_id: str) -> None:
 
 
 def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None:
-    order, stop = inst.orders.get(event.order) or inst.ended_stops[event.order], inst.orders.get(event.stop)
+    known = inst.orders.get(event.order) or inst.ended_stops.get(event.order)
+    order, stop = known or _stand_in(inst, event.order), inst.orders.get(event.stop)
     earlier = (*inst.live.values(), *reversed(inst.past.values())) if inst.market.attaches_stops else ()
     placement = Placement(
         id=event.id,
@@ -282,7 +301,11 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
         is_unlogged=order.is_unlogged(event.id),
         send_by=event.send_by,
     )
-    inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
+    placed = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
+    if not known:
+        inst.orphans[event.id] = placed
+        return
+    inst.live[event.id] = placed
     state.entries_today += order.role == "entry" and not order.placements
     order.placements += 1
     if order.is_limit_exit:  # the stops return before it is tried again
@@ -292,11 +315,17 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
 
 
 def _change(inst: InstrumentState, event: PlacementChanged) -> None:
-    placed = inst.known(event.placement)
+    orphan = inst.orphans.pop(event.placement, None)
+    placed = orphan or inst.known(event.placement)
     if placed is None:
         return
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
     placed.changes += 1
+    if event.venue_order:
+        placed.venue_orders += (event.venue_order,)
+    if orphan:
+        _keep_orphan(inst, orphan, event)
+        return
     if event.quantity:
         trigger = event.trigger_price or placed.placement.trigger_price
         placed.placement = replace(placed.placement, quantity=event.quantity, trigger_price=trigger)
@@ -308,14 +337,20 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
     if is_next and event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
         order.unlogged[series] = order.unlogged.get(series, 0) + 1
     placed.order.last_reason = event.reason or placed.order.last_reason
-    if event.venue_order:
-        placed.venue_orders += (event.venue_order,)
     source, target = (inst.live, inst.past) if event.status in DONE else (inst.past, inst.live)
     source.pop(event.placement, None)
     if event.status != "refused":
         target[event.placement] = placed
     if len(inst.past) > MAX_PAST:
         del inst.past[next(iter(inst.past))]
+
+
+def _keep_orphan(inst: InstrumentState, orphan: Placed, event: PlacementChanged) -> None:
+    """Keep a lost order's placement while it may trade. An amendment hands it to another order."""
+    if event.order and event.order not in inst.orders:
+        orphan.order = _stand_in(inst, event.order)
+    if event.status not in ("ended", "refused"):
+        inst.orphans[event.placement] = orphan
 
 
 def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
@@ -325,16 +360,16 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     others = (placed for placed in inst.live.values() if placed.placement.id != event.cause)
     if not (inst.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
         inst.trades_until = max(inst.trades_until, event.occurred_at)
-    placed = inst.known(event.cause)
+    placed = inst.known(event.cause) or inst.orphans.get(event.cause)
     order = placed.order if placed else inst.orders.get(event.order)
     if placed:
         placed.booked += event.quantity
     if order:
         order.filled += event.quantity
         order.is_triggered |= order.role in PROTECTIVE
-        if order.role == "entry":
+        if order.role == "entry" and event.order not in inst.lost:
             inst.lots.setdefault(event.order, Lot(event.price))
-    elif event.cause:
+    if event.order in inst.lost or (event.cause and not order):
         inst.has_lost_orders = True
     _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)

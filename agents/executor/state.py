@@ -256,6 +256,11 @@ class InstrumentState(Struct):
     live: dict[str, Placed] = {}
     past: dict[str, Placed] = {}
     """The latest placements that have ended or are lost."""
+    ended: dict[str, None] = {}
+    """Ids of the latest orders that have ended. A cancel that crosses an end does not name a lost order."""
+    lost: dict[str, Order] = {}
+    orphans: dict[str, Placed] = {}
+    """Stand-ins for the open orders that the log has lost, and their placements until `lost.py` adopts them."""
     lots: dict[str, Lot] = {}
     position: Decimal = ZERO
     cost: Decimal = ZERO

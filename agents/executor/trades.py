@@ -15,6 +15,7 @@ from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import report, signal, start, write
+from quorum.agents.executor.lost import adopt_traded
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
     OVERLAP_NS,
@@ -116,6 +117,7 @@ def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingRe
 def book_trades(state: State, inst: InstrumentState) -> None:
     """Book trades in the venue's order, up to the first whose order is unsettled. End placements that add up."""
     for name, seen in sorted(inst.unbooked.items(), key=lambda item: (item[1].trade.at, len(item[0]), item[0])):
+        adopt_traded(inst, seen.trade)
         placed = _placement_of(inst, seen.trade)
         if placed:
             if seen.trade.quantity >= placed.left:

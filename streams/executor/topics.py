@@ -38,11 +38,11 @@ class History(NamedTuple):
     """What the topics contain of a book."""
 
     events: list[Event]
-    """Its orders, followed by its fills. Placements that belong to no open order are left out."""
+    """Its orders, followed by its fills. Placements that contradict their order are left out."""
     orders_end: int
     """The next offset of `orders`."""
     orphaned: frozenset[str]
-    """The orders that those placements name."""
+    """The orders that placements name, and that are not open."""
     unreported: list[DifferenceFound]
     """A difference for each of those placements that no executor has reported yet."""
 
@@ -63,7 +63,7 @@ def history(kafka: Kafka, book: str) -> History:
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
     orders = list(read_back(kafka, ORDERS, partition, 0))
     requests = list(_requests(orders, book))
-    usable, orphans = _without_orphans(requests, fills)
+    usable, orphans = _find_orphans(requests, fills)
     reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
     return History(
         [*requests, *usable],
@@ -73,19 +73,22 @@ def history(kafka: Kafka, book: str) -> History:
     )
 
 
-def _without_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[list[Event], list[PlacementStarted]]:
-    """Split off the placements that belong to no open order: they are wrong, or `orders` has lost records.
+def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[list[Event], list[PlacementStarted]]:
+    """Return the usable fills, and the placements that belong to no open order.
 
-    They must not keep the executor from starting, because nothing could close the book's positions then.
+    If `orders` has lost the order, the executor needs them to wind it up. The others are wrong, and are left out.
     """
     open_orders = {(each.instrument, each.id) for each in requests if isinstance(each, OrderRequested)}
+    known = {each.id for each in requests}
     usable: list[Event] = []
     orphans: list[PlacementStarted] = []
     for event in fills:
         if isinstance(event, PlacementStarted) and (event.key, event.order) not in open_orders:
             orphans.append(event)
-            continue
+            if event.order in known:
+                continue
         if isinstance(event, OrderAnswer) and ends_order(event):
+            known.add(event.order)
             open_orders.discard((event.key, event.order))
         usable.append(event)
     return usable, orphans
@@ -93,7 +96,7 @@ def _without_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tup
 
 def _difference(orphan: PlacementStarted) -> DifferenceFound:
     text = as_name(f"{FILLS} has a placement that belongs to no open order on {ORDERS}: {orphan.id}")
-    fields = {"key": orphan.key, "about": "order", "text": text, "advice": f"It is ignored; {REMEDY}."}
+    fields = {"key": orphan.key, "about": "order", "text": text, "advice": f"First {REMEDY}."}
     return derived_event(DifferenceFound, orphan.id, "history", 0, book=orphan.book, at=time.time_ns(), **fields)
 
 
@@ -123,7 +126,7 @@ class Orders:
     """Follows a book's orders and cancels."""
 
     def __init__(self, kafka: Kafka, book: str, offset: int, orphaned: Container[str] = ()) -> None:
-        """Start at `offset`. `orphaned` are orders whose placements the executor's history has left out."""
+        """Start at `offset`. `orphaned` are orders that were placed, and that the executor's history lacks."""
         self._book, self._orphaned = book, orphaned
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): offset})
 

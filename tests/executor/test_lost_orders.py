@@ -1,4 +1,4 @@
-"""`orders` has lost the requests of an open position, and `fills` is whole."""
+"""`orders` has lost the requests of working orders, and `fills` is whole."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ import pytest
 
 from quorum.agents.executor.reconcile import KEEP_STOP
 from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderCanceled, OrderFilled
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.streams.executor.driver import compare
-from quorum.streams.executor.topics import _without_orphans
+from quorum.streams.executor.topics import _find_orphans
+from tests.agents.builders import BTC
 from tests.executor.test_duties import Case, every_kind
 from tests.executor.test_moved_stops import move_stop
 from tests.executor.world import Topics
@@ -19,7 +21,7 @@ from tests.executor.world import Topics
 @pytest.fixture(autouse=True)
 def read_as_from_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
     def read(self: Topics) -> list[Event]:
-        return [*self.world.orders, *_without_orphans(self.world.orders, self.world.fills)[0]]
+        return [*self.world.orders, *_find_orphans(self.world.orders, self.world.fills)[0]]
 
     monkeypatch.setattr(Topics, "read", read)
 
@@ -63,7 +65,8 @@ def test_an_exit_follows_the_cancel_and_the_book_can_trade_again(kind: str) -> N
     case = lose(Case(kind).long())
     case.exit()
     case.run(90)
-    case.engine.cancel(*case.engine.open_orders())
+    if kind != "perpetual":  # there, the exit does not wait, and the executor then cancels the stop
+        case.engine.cancel(*case.engine.open_orders())
     case.run(12)
     assert (case.held(), advice(case)) == (Decimal(0), set())
     case.run(90)
@@ -90,3 +93,89 @@ def test_a_late_restore_gives_the_stop_back(kind: str) -> None:
     assert (len(case.engine.orders), advice(case)) == (2, set())
     case.exit()
     assert (case.held(), case.stops()) == (Decimal(0), [])
+
+
+def resting(kind: str, side: str = "buy") -> Case:
+    case = Case(kind)
+    if side == "buy":
+        case.stop()
+    case.order(side=side, limit_price=Decimal(99 if side == "buy" else 101))
+    return case
+
+
+def canceled(case: Case) -> list[str]:
+    return sorted(each.order for each in case.written(OrderCanceled))
+
+
+@every_kind
+@pytest.mark.parametrize("is_gone", [False, True])
+def test_a_lost_entry_is_canceled_and_ends_once(kind: str, is_gone: bool) -> None:
+    case = resting(kind)
+    if is_gone:
+        case.engine.cancel(*case.engine.open_orders())
+    lose(case)
+    assert (case.engine.resting, canceled(case), advice(case)) == ({}, ["entry", "stop"], set())
+    case.cancel("stop")
+    case.run(90)
+    lose(case, 1).order("second")
+    assert (case.held(), canceled(case)) == (Decimal(2), ["entry", "stop"])
+
+
+@every_kind
+@pytest.mark.parametrize("depth", [1, 2])
+def test_what_a_lost_entry_has_filled_is_the_books_and_an_exit_closes_it(kind: str, depth: int) -> None:
+    case = resting(kind)
+    case.engine.set_price(BTC, Decimal(98), depth=Decimal(depth))
+    lose(case)
+    assert [(each.order, each.leaves_quantity) for each in case.written(OrderFilled)] == [("entry", Decimal(2 - depth))]
+    assert {each.advice for each in case.written(DifferenceFound)} == advice(case) == {KEEP_STOP}
+    case.move(98)
+    case.exit(quantity=Decimal(depth))
+    case.run(15)
+    assert (case.held(), case.engine.resting, canceled(case)[-1], advice(case)) == (Decimal(0), {}, "stop", set())
+
+
+def test_a_lost_short_entry_is_booked_on_its_side() -> None:
+    case = resting("perpetual", "sell")
+    case.engine.set_price(BTC, Decimal(102), depth=Decimal(1))
+    lose(case).exit(side="buy", quantity=Decimal(1))
+    case.move(102)
+    assert (case.held(), case.engine.resting, canceled(case)) == (Decimal(0), {}, ["entry"])
+
+
+@every_kind
+def test_the_rest_of_a_lost_entry_is_canceled_and_its_stop_stays(kind: str) -> None:
+    case = resting(kind)
+    case.move(99, "1")
+    lose(case)
+    assert (len(case.engine.resting), case.stops(), canceled(case)) == (1, [(1, 90)], ["entry"])
+
+
+@pytest.mark.parametrize("is_amended", [False, True])
+def test_a_lost_stop_is_canceled_once_its_position_is_closed(is_amended: bool) -> None:
+    case = Case("perpetual").able(amends_stops=is_amended).long()
+    move_stop(case)
+    case.cancel("stop", "moved")
+    lose(case).exit()
+    case.run(15)
+    assert (case.held(), case.engine.resting, len(canceled(case)), advice(case)) == (Decimal(0), {}, 2, set())
+
+
+@every_kind
+def test_a_lost_entry_does_not_end_while_it_may_still_arrive(kind: str) -> None:
+    case = Case(kind)
+    case.faults.inject("lost_before", "place")
+    case.order(limit_price=Decimal(99))
+    case.orders.clear()
+    case.restart()
+    case.run(2)
+    assert not canceled(case)
+    case.run(90)
+    assert canceled(case) == ["entry"]
+
+
+def test_the_cancel_of_an_order_that_never_came_is_answered_for_good() -> None:
+    case = Case()
+    case.cancel("entry")
+    case.order()
+    assert (canceled(case), case.held()) == (["entry"], Decimal(0))

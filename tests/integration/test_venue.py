@@ -135,7 +135,9 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
 
 
 @pytest.mark.parametrize("order", ["unknown", "of another instrument", "ended"])
-def test_a_placement_of_no_open_order_is_left_out_and_reported_once(kafka: Kafka, order: str) -> None:
+def test_a_placement_of_no_open_order_is_reported_once_and_left_out_unless_the_order_is_lost(
+    kafka: Kafka, order: str
+) -> None:
     as_desk(kafka, BOOK, OrderRequested)
     (request,) = history(kafka, "real").events
     ended = [replace(sparse(OrderRejected), book="real", key=SPOT.instrument, order=request.id)] * (order == "ended")
@@ -143,13 +145,13 @@ def test_a_placement_of_no_open_order_is_left_out_and_reported_once(kafka: Kafka
         "ETH/USDT@test" if "instrument" in order else SPOT.instrument,
         order if order == "unknown" else request.id,
     )
-    FencedLog(kafka, "real", "test").append(
-        [*ended, replace(sparse(PlacementStarted), book="real", key=key, order=named)]
-    )
-    assert FencedLog(kafka, "real", "test").read() == [request, *ended]
+    placed = replace(sparse(PlacementStarted), book="real", key=key, order=named)
+    FencedLog(kafka, "real", "test").append([*ended, placed])
+    usable = [request, placed] if order == "unknown" else [request, *ended]
+    assert FencedLog(kafka, "real", "test").read() == usable
     *events, found = FencedLog(kafka, "real", "test").read()
     assert (events, type(decode(encode(found))), history(kafka, "real").unreported) == (
-        [request, *ended],
+        usable,
         DifferenceFound,
         [],
     )

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from quorum.agents.common.money import ZERO
+from quorum.agents.common.money import ZERO, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.executor.log import end
 from quorum.agents.executor.state import InstrumentState, Order, Placed, State
@@ -52,5 +52,5 @@ def _adopt(inst: InstrumentState, order: Order, side: Side) -> None:
     for placed in placements:
         placed.placement = replace(placed.placement, side=side)
         inst.live[placed.placement.id] = inst.orphans.pop(placed.placement.id)
-    order.request = replace(order.request, side=side, quantity=order.filled + sum(each.left for each in placements))
+    order.request = replace(order.request, side=side, quantity=order.filled + total(each.left for each in placements))
     inst.orders[order.request.id], inst.orders_at = order, 0

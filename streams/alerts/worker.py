@@ -15,7 +15,7 @@ from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, Ka
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.notices import NoticeQueued, Severity
-from quorum.schemas.topics import BOOKS, JOURNAL, TOPICS
+from quorum.schemas.topics import BOOKS, JOURNAL, ORDERS, TOPICS
 from quorum.streams.alerts.alerting import LOOK_BACK_NS, NOTICES, POLL_S, READ, SCANNED, Alerting, Sentinel
 from quorum.streams.alerts.conditions import Problem
 from quorum.streams.alerts.courier import Dispatch
@@ -47,7 +47,7 @@ def alerts_role(kafka: Kafka, dispatch: Dispatch, health: Health, worker: str) -
 
 def kafka_sentinel(kafka: Kafka, dispatch: Dispatch) -> Sentinel:
     """Return the part that reports an unreachable cluster or topic."""
-    return Sentinel("Kafka", partial(why_unreachable, kafka, (NOTICES, *READ)), dispatch)
+    return Sentinel("Kafka", partial(why_unreachable, kafka, (NOTICES, ORDERS, *READ)), dispatch)
 
 
 class Alerter(Alerting):
@@ -132,7 +132,8 @@ class Alerter(Alerting):
                 self._staffed.add(role)
             if not group.members and (role in self._staffed or f"role/{role}" in known):
                 severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"
-                yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; start one")
+                advice = (role == "executor" and why_unreachable(self._kafka, [ORDERS])) or "start one"
+                yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; {advice}")
             if role == ARCHIVER_GROUP:
                 assigned = [
                     (at.topic, at.partition) for each in group.members for at in each.assignment.topic_partitions

@@ -77,7 +77,7 @@ def _row(view: BookView, now: int) -> list[Text]:
         Text(f"{projection.mark.equity:,.2f}" if projection.mark else "-"),
         Text("-" if today is None else f"{today:+,.2f}", style="red" if today and today < 0 else ""),
         Text("\n".join(held if view.knows_positions else (*held, "unknown"))),
-        Text(f"{len(projection.orders)}"),
+        Text(f"{view.working_orders}"),
     ]
 
 

@@ -54,6 +54,8 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """When those bars will have closed, if none is missing; 0 if no more are needed."""
     gross_quantity: Amount | None = None
     """Sum of the absolute quantities of the book's positions: a checksum for readers of `portfolio`."""
+    working_orders: Count = 0
+    """Number of the book's orders that have not ended, whether or not `orders` still has them."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

@@ -191,15 +191,17 @@ class BookHost:
             bars_needed=needed,
             warm_at=self.warm_at(needed),
             gross_quantity=plain(total(each.quantity.copy_abs() for each in positions if each.quantity)),
+            working_orders=len(desk.view.orders.working) if desk else 0,
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this book has emitted the same events as the desk that reported some progress.
 
-        Estimates are left out, because they depend on when they were made. So is the checksum, which may be absent.
+        Estimates are left out, because they depend on when they were made. So are the checksums, which may be absent.
         """
         own = msgspec.structs.replace(self.processed(), bars_needed=published.bars_needed, warm_at=published.warm_at)
-        return msgspec.structs.replace(own, gross_quantity=published.gross_quantity) == published
+        checksums = {"gross_quantity": published.gross_quantity, "working_orders": published.working_orders}
+        return msgspec.structs.replace(own, **checksums) == published
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
         """Return the error for a book that this software cannot continue, because it decides differently."""

@@ -76,6 +76,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Last journal entry that the desk has processed."""
     gross_quantity: Decimal | None = None
     """The desk's checksum of its positions at that entry."""
+    desk_orders: int = 0
+    """Number of its working orders at that entry."""
     position_seq: int = 0
     """Journal entry of the newest change of a position."""
     journal_seq: int | None = None
@@ -148,6 +150,11 @@ class BookView(msgspec.Struct, kw_only=True):
         return self.gross_quantity in (None, total(each.copy_abs() for each in quantities))
 
     @property
+    def working_orders(self) -> int:
+        """Return the number of working orders, including those that only the desk still knows."""
+        return max(self.desk_orders, len(self.projection.orders))
+
+    @property
     def knows_positions(self) -> bool:
         """Return whether the projection has the desk's positions, or newer ones."""
         held = (each.quantity for each in self.projection.positions.values())
@@ -201,7 +208,7 @@ class BookView(msgspec.Struct, kw_only=True):
         status = self._with_commands().status(self.instruments, self._processed)
         if status in ("retired", "stopped"):
             return status
-        if status == "killed" and not self.knows_positions:
+        if status == "killed" and (self.desk_orders or not self.knows_positions):
             status = "closing"
         is_old = now - self.entry_at > OLD_NS
         if self.is_moving or now - self.journal_at > OLD_NS or (is_old and self.lag == 0):

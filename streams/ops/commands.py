@@ -79,9 +79,9 @@ def _follow(event_log: EventLog, event: Command, seq: int, until: float) -> Outc
                 break
             watcher.follow(POLL_S)
         outcome = _answered(event_log, event, outcome) if outcome.is_processed else outcome
-        obstacles = tuple(view.venue_problems(time.time_ns()))
-        if outcome.decided and view.reporting and not obstacles:
+        if outcome.decided and view.reporting:
             return _with_rejection(event_log, watcher, view, outcome, min(until, time.monotonic() + VENUE_S))
+        obstacles = tuple(view.venue_problems(time.time_ns()))
         return msgspec.structs.replace(outcome, obstacles=obstacles if outcome.left else ())
 
 
@@ -130,8 +130,10 @@ def emitted_at(event_log: EventLog, topic: str, book: str, seq: int) -> Iterator
 
 
 def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
-    """Return the book's remaining positions and working orders as text."""
-    held, orders = _held(event_log, view), len(view.projection.orders)
+    """Return the book's remaining positions and working orders as text. An executor with a problem rules none out."""
+    held, orders = _held(event_log, view), view.working_orders
+    if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns())):
+        return ("possibly orders or positions that only the venue knows",)
     return (*held, f"{orders} working order{'s' if orders > 1 else ''}") if orders else held
 
 

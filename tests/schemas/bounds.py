@@ -106,7 +106,7 @@ NUMBERS = {
         ConsensusReached.agree ConsensusReached.of PricePart.atr PricePart.volatility
         InstructionPart.sample ActionApplied.factor
         PricePart.bars PricePart.text_count NewsFlagged.score JournalProcessed.orders JournalProcessed.requests
-        JournalProcessed.bars_needed SoftwareChanged.part""",
+        JournalProcessed.bars_needed JournalProcessed.working_orders SoftwareChanged.part""",
     "not positive": "OutcomeMeasured.worst_pct PricePart.drawdown",
     "0 to 1": """
         VotePart.confidence

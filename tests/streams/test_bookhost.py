@@ -12,6 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from quorum.agents.portfolio import Portfolio
+from quorum.reports.projection import Projection
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.codec import decode_own, encode
@@ -67,6 +68,17 @@ def test_progress_has_the_checksum_of_the_published_positions() -> None:
         assert host.processed().gross_quantity == sum(held.values())
     assert held
     assert host.agrees_with(msgspec.structs.replace(host.processed(), gross_quantity=None))
+
+
+def test_progress_counts_the_working_orders() -> None:
+    host, projection, counts = BookHost(HISTORY.book.name, HISTORY.book), Projection(), set[int]()
+    for entry in JOURNAL:
+        for event in (entry, *host.feed([entry])):
+            projection.apply(event)
+        counts.add(len(projection.orders))
+        assert host.processed().working_orders == len(projection.orders)
+        assert host.agrees_with(msgspec.structs.replace(host.processed(), working_orders=0))
+    assert len(counts) > 1
 
 
 def test_different_decisions_have_different_progress_ids() -> None:

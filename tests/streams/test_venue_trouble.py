@@ -17,6 +17,7 @@ from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import OrderAccepted, OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import ExecutorReported
+from quorum.streams.alerts import worker as alerts
 from quorum.streams.embedded import worker
 from quorum.streams.embedded.executor import VenueExecutor
 from quorum.streams.executor import executing
@@ -44,18 +45,41 @@ def log_with(monkeypatch: pytest.MonkeyPatch, problem: str, answer: type[OrderAn
     return event_log
 
 
+@pytest.mark.parametrize("problem", ["", "book and venue differ"])
 @pytest.mark.parametrize(("answer", "status"), [(OrderAccepted, "done"), (OrderRejected, "refused")])
 def test_a_trade_waits_for_its_executor(
-    answer: type[OrderAnswer], status: str, monkeypatch: pytest.MonkeyPatch
+    answer: type[OrderAnswer], status: str, problem: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     trade = replace(full(TradeRequested), key="b")
-    assert commands.wait_for_effect(log_with(monkeypatch, "", answer), trade, 5, inf).status == status
+    assert commands.wait_for_effect(log_with(monkeypatch, problem, answer), trade, 5, inf).status == status
 
 
 def test_a_kill_names_what_holds_it_up(monkeypatch: pytest.MonkeyPatch) -> None:
     kill = replace(full(KillSwitchPulled), key="b")
     outcome = commands.wait_for_effect(log_with(monkeypatch, "your open order 7"), kill, 5, 0)
     assert "executor at x: your open order 7" in outcome.sentence(kill, 0)
+
+
+@pytest.mark.parametrize(("working", "problem", "status"), [(1, "", "closing"), (0, "odd", "closing"), (0, "", "done")])
+def test_a_kill_is_done_only_if_desk_and_executor_know_of_nothing(
+    working: int, problem: str, status: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kill, event_log = replace(full(KillSwitchPulled), key="b"), log_with(monkeypatch, problem)
+    overview = event_log.watcher().__enter__().overview
+    overview.books["b"].projection.orders.clear()
+    overview.apply(replace(processed(5), working_orders=working))
+    outcome = commands.wait_for_effect(event_log, kill, 5, 0)
+    assert (outcome.status, problem in outcome.sentence(kill, 0)) == (status, True)
+
+
+def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(alerts, "why_unreachable", lambda _, topics: "no topic" * ("orders" in topics))
+    monkeypatch.setattr(alerts, "WATCHED_GROUPS", ["executor"])
+    cluster = MagicMock()
+    cluster.admin.describe_consumer_groups()["executor"].result().members = []
+    (problem,) = alerts.Alerter(MagicMock(), MagicMock())._role_problems(cluster, {"role/executor": Mock()})
+    assert problem.text == "the last executor has stopped; no topic"
+    assert alerts.kafka_sentinel(Mock(), Mock())._check() == "no topic"
 
 
 def test_a_worker_fails_if_its_executor_leaves_an_entry_behind(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -76,6 +76,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Last journal entry that the desk has processed."""
     gross_quantity: Decimal | None = None
     """The desk's checksum of its positions at that entry."""
+    desk_orders: int = 0
+    """Number of its working orders at that entry."""
     position_seq: int = 0
     """Journal entry of the newest change of a position."""
     journal_seq: int | None = None
@@ -153,6 +155,11 @@ class BookView(msgspec.Struct, kw_only=True):
         return self.gross_quantity in (None, total(each.copy_abs() for each in quantities))
 
     @property
+    def working_orders(self) -> int:
+        """Return the number of working orders, including those that only the desk still knows."""
+        return max(self.desk_orders, len(self.projection.orders))
+
+    @property
     def knows_positions(self) -> bool:
         """Return whether the projection has the desk's positions, or newer ones."""
         held = (each.quantity for each in self.projection.positions.values())
@@ -214,8 +221,8 @@ class BookView(msgspec.Struct, kw_only=True):
         return "behind" if is_old else self.confirmed(status)
 
     def confirmed(self, status: State) -> State:
-        """Return a projection's status, except that a kill is not complete while positions are unknown."""
-        return "closing" if status == "killed" and not self.knows_positions else status
+        """Return a projection's status, except that a kill is incomplete while orders work or positions are unknown."""
+        return "closing" if status == "killed" and (self.desk_orders or not self.knows_positions) else status
 
     def profit_today(self, now: int) -> Decimal | None:
         """Return today's profit as of the last mark; None if there is none today, or the day's start is unknown."""

@@ -319,10 +319,8 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
     placed = orphan or inst.known(event.placement)
     if placed is None:
         return
-    if (placed.status, event.status) == ("sent", "missing"):
-        placed.order.unplaced += 1
-    elif placed.status == "sent" and event.status in ("open", "ending") and not placed.is_fallback:
-        placed.order.unplaced = 0
+    if event.status in ("open", "ending", "missing"):
+        _count_outcome(inst, placed, event)
     placed.status, placed.changed_at, placed.reported = event.status, event.observed_at, event.filled
     placed.changes += 1
     if event.venue_order:
@@ -336,8 +334,6 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         placed.order = inst.orders.get(event.order, placed.order)
     if event.status in ("open", "ending"):
         placed.order.has_reached_venue = True
-    if event.status in ("open", "ending", "missing"):  # the venue may have forgotten a missing one
-        inst.pass_over(event.book, placed)
     placed.order.last_reason = event.reason or placed.order.last_reason
     source, target = (inst.live, inst.past) if event.status in DONE else (inst.past, inst.live)
     source.pop(event.placement, None)
@@ -345,6 +341,15 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
         target[event.placement] = placed
     if len(inst.past) > MAX_PAST:
         del inst.past[next(iter(inst.past))]
+
+
+def _count_outcome(inst: InstrumentState, placed: Placed, event: PlacementChanged) -> None:
+    """Count a placement that was found or missed. Either way its id is used up: the venue may have forgotten it."""
+    inst.pass_over(event.book, placed)
+    if placed.status == "sent" and event.status == "missing":
+        placed.order.unplaced += 1
+    elif placed.status == "sent" and not placed.is_fallback:
+        placed.order.unplaced = 0
 
 
 def _keep_orphan(inst: InstrumentState, orphan: Placed, event: PlacementChanged) -> None:

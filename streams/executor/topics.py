@@ -14,6 +14,7 @@ from typing import NamedTuple, cast
 from confluent_kafka import Message
 
 from quorum.agents.executor.messages import Request
+from quorum.agents.executor.state import Order
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
@@ -78,12 +79,16 @@ def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[
 
     If `orders` has lost the order, the executor needs them to wind it up. The others are wrong, and are left out.
     """
-    open_orders = {(each.instrument, each.id) for each in requests if isinstance(each, OrderRequested)}
-    known = {each.id for each in requests}
+    orders = {(each.instrument, each.id): each for each in requests if isinstance(each, OrderRequested)}
+    open_orders, known = set(orders), {each.id for each in requests}
     usable: list[Event] = []
     orphans: list[PlacementStarted] = []
     for event in fills:
-        if isinstance(event, PlacementStarted) and (event.key, event.order) not in open_orders:
+        if (
+            isinstance(event, PlacementStarted)
+            and (event.key, event.order) not in open_orders
+            and not _is_late_stop(event, orders.get((event.key, event.order)))
+        ):
             orphans.append(event)
             if event.order in known:
                 continue
@@ -92,6 +97,14 @@ def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[
             open_orders.discard((event.key, event.order))
         usable.append(event)
     return usable, orphans
+
+
+def _is_late_stop(event: PlacementStarted, request: OrderRequested | None) -> bool:
+    """Return whether a placement is an unlogged or attached stop. Those may turn up after their order has ended."""
+    if request is None or request.order_type != "stop" or not request.reduce_only:
+        return False
+    stop = Order(request, "stop", 0)
+    return stop.is_unlogged(event.id) or event.id == stop.attached_id(event.book)
 
 
 def _difference(orphan: PlacementStarted) -> DifferenceFound:

@@ -24,6 +24,7 @@ from quorum.schemas.events.execution import (
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.events.placements import DifferenceFound, PlacementChanged, PlacementStarted
 from quorum.schemas.venue import TradeReport
+from quorum.streams.executor.topics import _find_orphans
 from quorum.testkit.venue.engine import Engine
 from tests.executor.world import PLENTY, World
 
@@ -162,6 +163,8 @@ def check_lives(orders: Sequence[Event], fills: Sequence[Event]) -> None:
 
 def check_placements(orders: Sequence[Event], fills: Sequence[Event], engine: Engine) -> None:
     """Check that the venue got each order once, after it was recorded, and that its trades are those on `fills`."""
+    known = [order for order in orders if isinstance(order, OrderRequested)]
+    assert not _find_orphans(known, fills)[1], "a restart would take the log for damaged"
     started = {event.id: event.order for event in fills if isinstance(event, PlacementStarted)}
     started |= {event.placement: event.order for event in fills if isinstance(event, PlacementChanged) and event.order}
     entries = (event for event in fills if isinstance(event, PlacementStarted) and event.stop)

@@ -161,7 +161,9 @@ def test_a_lost_stop_is_repeated_at_once_without_the_log(kind: str, arrives: boo
 @pytest.mark.parametrize("restarts", [0, 1, 2])
 @pytest.mark.parametrize("price", [89, 100])
 def test_a_repeated_stop_is_found_while_the_lost_one_may_still_arrive(kind: str, restarts: int, price: int) -> None:
-    case = Case(kind).able(in_flight_s=70)
+    case = Case(kind)
+    case.change(in_flight_s=70)
+    case.restart()
     driver, standby = case.driver, cut_off(case)
     assert driver
     case.faults.inject("lost_before", "place")

@@ -4,7 +4,7 @@
 
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
 from it, before the next. A handler runs as the agent whose package it is in.
-A bare module or class stands for its handler of the event's name: in the row `OrderFilled`, `gap.on_order_filled`.
+A row may name just a module or class: in the row `OrderFilled`, `gap` means `gap.on_order_filled`.
 A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
 `breakers_first` adds the `HANDLERS` of the breakers' modules. `state.optional` says what a book leaves out.
 

@@ -1,7 +1,7 @@
 """Manages open positions, whether or not the book is paused: makes the moves of `EXITS` when they are due.
 
-It states where the stop should be, and the orders agent moves it there. It states how large the position should be, and
-`close_gap` proposes the difference. All entries of a position share one stop and one take-profit.
+It sets each position's desired stop and size; `orders.stops` and `close_gap` act on them. All entries of a position
+share one stop and one take-profit.
 """
 
 from __future__ import annotations
@@ -105,6 +105,8 @@ def _tighten(strategy: Strategy, current: OpenPosition) -> None:
 def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduce) -> Iterable[Event]:
     if move.record:
         move.record(current.position)
+    if move.quantity >= current.quantity:
+        return _close(strategy, cause, current.position, Close(move.reason, move.at, kind=move.kind))
     if not (quantity := floor_to_step(move.quantity, current.instrument.lot_size)):
         key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"

@@ -183,7 +183,7 @@ def on_bar(strategy: Strategy, k: int, event: Event) -> tuple[Event, ...]:
 
 
 def on_position_wanted(strategy: Strategy, event: PositionWanted) -> tuple[Event, ...]:
-    """Follow the book's own rule. In mode `advisory`, its turn lifts the lock."""
+    """Follow the book's own rule. In mode `advisory`, a change of its side allows a new entry."""
     k = strategy.index_of[event.instrument]
     if strategy.book.strategy.mode == "advisory":
         strategy.lock(k, 0)

@@ -87,12 +87,12 @@ class Tighten(NamedTuple):
 
 
 class Reduce(NamedTuple):
-    """Close a quantity once the price is `at`."""
+    """Close a quantity at every price that is `at` or better. To do it only once, note it with `record`."""
 
     at: Decimal
     kind: Literal["partial_take_profit", "scale_out"]
     quantity: Decimal
-    """It is rounded down to whole lots."""
+    """It is rounded down to whole lots. The whole position or more counts as a `Close`."""
     reason: str
     record: Callable[[ManagedPosition], None] | None = None
     """Updates what the exit remembers. It is called when the reduction is due, even if that never fills."""

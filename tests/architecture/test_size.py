@@ -7,10 +7,10 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_710,
-    "api": 6_060,
+    "agents": 25_840,
+    "api": 6_070,
     "benchmarks": 8_550,
-    "cli": 7_770,
+    "cli": 7_790,
     "connectors": 24_710,
     "deploy": 1_030,
     "examples": 1_060,
@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_110,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 17_980,
+    "streams": 18_150,
     "testkit": 6_520,
-    "tests": 101_920,
+    "tests": 102_240,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -31,7 +31,7 @@ def _scope(risk: Risk, cause: Event, breaker: Breaker, instrument: str) -> str:
     if BREAKERS[breaker].scope == "book":
         return ""
     if (key := instrument or cause.key) not in risk.index_of:
-        raise ValueError(f"the {breaker} breaker applies to an instrument, and {key!r} is none; pass `instrument`")
+        raise ValueError(f"the {breaker} breaker needs one of the book's instruments, not {key!r}; pass `instrument`")
     return key
 
 

@@ -8,7 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from decimal import Decimal
+from importlib import import_module
 from pathlib import Path
+from pkgutil import iter_modules
 from typing import Any, NamedTuple, get_args
 
 import msgspec
@@ -378,3 +380,10 @@ def test_a_breaker_on_an_event_that_most_books_never_emit_is_refused(monkeypatch
 
 def test_no_two_breakers_share_a_name() -> None:
     assert [row.name for row in rows_of(BreakerSettings, BreakerRow).values()] == list(BREAKERS)
+
+
+def test_every_module_with_handlers_is_named_by_a_row() -> None:
+    package = import_module("quorum.agents.risk.breakers")
+    names = (each.name for each in iter_modules(package.__path__, f"{package.__name__}."))
+    with_handlers = {name for name in names if hasattr(import_module(name), "HANDLERS")}
+    assert with_handlers == set(package.BREAKER_MODULES), "without `module`, a breaker never trips"

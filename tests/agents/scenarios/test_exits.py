@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, get_type_hints
 from unittest import mock
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.state.strategy import ManagedPosition
-from quorum.agents.strategy.moves import ANY_PRICE, OpenPosition, Reduce
+from quorum.agents.strategy.moves import ANY_PRICE, Close, Move, OpenPosition, Reduce
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings
@@ -329,6 +329,17 @@ def test_an_exit_may_sell_a_third_at_a_loss() -> None:
     with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=third):
         order = only(OrderRequested, Position(PARTS).at(99.9))
     assert order.quantity % make_book().instruments[0].lot_size == 0
+
+
+@pytest.mark.parametrize("times", [1, 2])
+def test_a_reduction_of_everything_is_a_close(times: int) -> None:
+    def outcome(exit_: Callable[[OpenPosition, object], list[Move]]) -> object:
+        with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=exit_):
+            position = Position(PARTS)
+            return only(OrderRequested, position.at(102.0)), position.desk.snapshot()
+
+    reduced = outcome(lambda current, _: [Reduce(ANY_PRICE, "scale_out", times * current.quantity, "all")])
+    assert reduced == outcome(lambda *_: [Close("all", ANY_PRICE, kind="scale_out")])
 
 
 def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:

@@ -14,13 +14,13 @@ from tests.architecture.tree import ROOT
 from tests.patience import PATIENCE_S
 
 STUBBORN = """
-import os, signal, sys, threading
+import signal, threading
 from quorum.streams.shutdown import stop_on_signal
 with stop_on_signal() as stopping:
-    os.kill(os.getpid(), signal.{first})
+    signal.raise_signal(signal.{first})
     stopping.wait()
     print("asked", flush=True)
-    os.kill(os.getpid(), signal.{second})
+    signal.raise_signal(signal.{second})
     threading.Event().wait()
 """
 
@@ -48,14 +48,14 @@ def test_a_second_signal_ends_a_hanging_process(first: str, second: str, code: i
 @pytest.mark.slow
 def test_a_process_that_hangs_after_a_signal_ends_by_itself() -> None:
     script = """
-import os, signal, threading
+import signal, threading
 from quorum.streams import shutdown
 
 asked, end_process = threading.Event(), shutdown.end_process
 shutdown.END_S = 0.2
 shutdown.end_process = lambda reason: asked.wait() and end_process(reason)
 with shutdown.stop_on_signal() as stopping:
-    os.kill(os.getpid(), signal.SIGTERM)
+    signal.raise_signal(signal.SIGTERM)
     stopping.wait()
     print("asked", flush=True)
     asked.set()

@@ -148,7 +148,7 @@ def take(state: State, request: Request) -> None:
     if isinstance(request, CancelRequested):
         if inst and request.order in inst.orders:
             inst.orders[request.order].cancel_reason = request.reason or "requested"
-        elif inst and request.order not in state.seen and request.order not in inst.ended:
+        elif inst and _names_lost_order(state, inst, request):
             _stand_in(inst, request.order)
             state.reconcile_at = 0
         return
@@ -166,6 +166,12 @@ def take(state: State, request: Request) -> None:
         state.payable += [request] if request.cash else []
         if request.action != "dividend":
             inst.actions[request.id] = request, state.arrivals
+
+
+def _names_lost_order(state: State, inst: InstrumentState, cancel: CancelRequested) -> bool:
+    """Return whether a cancel's order is unknown. A repeated cancel may name one that ended too long ago to tell."""
+    is_repeat = state.forgotten_seq and 0 < cancel.seq < next(reversed(state.seen.values()))
+    return not (is_repeat or cancel.order in state.seen or cancel.order in inst.ended)
 
 
 def _take_order(state: State, inst: InstrumentState | None, request: OrderRequested) -> None:
@@ -374,7 +380,7 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     if order:
         order.filled += event.quantity
         order.is_triggered |= order.role in PROTECTIVE
-        if order.role == "entry" and event.order not in inst.lost:
+        if order.role == "entry" and order.request.id not in inst.lost:
             inst.lots.setdefault(event.order, Lot(event.price))
     if event.order in inst.lost or (event.cause and not order):
         inst.has_lost_orders = True

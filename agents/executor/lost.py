@@ -26,7 +26,7 @@ def adopt_resting(inst: InstrumentState) -> None:
 
 def adopt_traded(inst: InstrumentState, trade: TradeReport) -> None:
     """Adopt the lost entry that has made a trade, so that its position is the book's and a kill closes it."""
-    placed = _orphan(inst, inst.client_ids.get(trade.venue_order, ""), trade.venue_order)
+    placed = orphan_of(inst, trade)
     if placed and not placed.placement.trigger_price and (inst.market.kind != "spot" or trade.side == "buy"):
         _adopt(inst, placed.order, trade.side)
 
@@ -39,6 +39,11 @@ def end_absent(state: State, inst: InstrumentState) -> None:
     if not (inst.position or inst.unexplained or inst.live or may_rest or may_arrive):
         for order in list(inst.lost.values()):
             end(state, order, OrderCanceled, order.cancel_reason)
+
+
+def orphan_of(inst: InstrumentState, trade: TradeReport) -> Placed | None:
+    """Return the lost order's placement that has made a trade, unless it is adopted."""
+    return _orphan(inst, inst.client_ids.get(trade.venue_order, ""), trade.venue_order)
 
 
 def _orphan(inst: InstrumentState, name: str, venue_order: str) -> Placed | None:

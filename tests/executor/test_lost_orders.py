@@ -6,6 +6,7 @@ from decimal import Decimal
 
 import pytest
 
+from quorum.agents.executor import log
 from quorum.agents.executor.reconcile import KEEP_STOP
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
@@ -179,3 +180,37 @@ def test_the_cancel_of_an_order_that_never_came_is_answered_for_good() -> None:
     case.cancel("entry")
     case.order()
     assert (canceled(case), case.held()) == (["entry"], Decimal(0))
+
+
+@every_kind
+def test_a_lost_stop_that_has_filled_lacks_no_trades_after_a_restore(kind: str) -> None:
+    case = Case(kind).long()
+    archived = list(case.orders)
+    lose(case)
+    case.move(80, "1")
+    case.orders.extend(archived)
+    case.restart()
+    case.move(80)
+    case.run(90)
+    assert (case.held(), case.engine.resting, advice(case)) == (Decimal(0), {}, set())
+
+
+def test_a_lost_stop_that_has_partly_filled_ends_with_its_position() -> None:
+    case = lose(Case("perpetual").long())
+    case.move(80, "1")
+    case.engine.set_price(BTC, Decimal(80))
+    case.exit(quantity=Decimal(1))
+    case.run(90)
+    assert (case.held(), "stop" in canceled(case), advice(case)) == (Decimal(0), True, set())
+
+
+def test_a_repeated_cancel_of_a_long_forgotten_order_gets_no_second_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(log, "MAX_SEEN", 2)
+    monkeypatch.setattr(log, "MAX_PAST", 2)
+    case = Case()
+    for name in "abc":
+        case.order(name, limit_price=Decimal(99))
+        case.cancel(name)
+    case.orders += list(case.orders)
+    case.run(90)
+    assert canceled(case) == ["a", "b", "c"]

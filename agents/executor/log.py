@@ -49,6 +49,7 @@ MAX_SEEN = 4096
 """Number of order ids that are remembered. An older repeat is recognized by its `seq`."""
 MAX_PAST = 256
 """Number of finished placements that are remembered per instrument, for late trades."""
+_LOST = "the log has lost the order"
 _REDUCING: dict[OrderType, OrderRole] = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}
 
 
@@ -149,7 +150,7 @@ def take(state: State, request: Request) -> None:
         if inst and request.order in inst.orders:
             inst.orders[request.order].cancel_reason = request.reason or "requested"
         elif inst and _names_lost_order(state, inst, request):
-            _stand_in(inst, request.order)
+            _stand_in(inst, request.order).cancel_reason = request.reason or "requested"
             state.reconcile_at = 0
         return
     is_known = inst and (request.id in inst.orders or request.id in inst.ended)
@@ -179,7 +180,8 @@ def _take_order(state: State, inst: InstrumentState | None, request: OrderReques
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
         inst.orders[request.id] = order
-        inst.lost.pop(request.id, None)
+        if (lost := inst.lost.pop(request.id, None)) and lost.cancel_reason != _LOST:  # restored behind its cancel
+            order.cancel_reason = lost.cancel_reason
         if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
             inst.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.instruments):
@@ -191,7 +193,7 @@ def _stand_in(inst: InstrumentState, name: str) -> Order:
     key = inst.market.instrument
     terms: dict[str, Any] = {"side": "buy", "order_type": "limit", "quantity": ZERO, "role": "entry", "approval": name}
     request = OrderRequested(id=name, key=key, occurred_at=0, observed_at=0, instrument=key, **terms)
-    return inst.lost.setdefault(name, Order(request, "entry", 0, cancel_reason="the log has lost the order"))
+    return inst.lost.setdefault(name, Order(request, "entry", 0, cancel_reason=_LOST))
 
 
 def apply(state: State, event: Event) -> None:

@@ -214,3 +214,15 @@ def test_a_repeated_cancel_of_a_long_forgotten_order_gets_no_second_answer(monke
     case.orders += list(case.orders)
     case.run(90)
     assert canceled(case) == ["a", "b", "c"]
+
+
+@every_kind
+def test_a_cancel_still_counts_when_its_order_is_restored_behind_it(kind: str) -> None:
+    case = resting(kind)
+    archived, case.driver = list(case.orders), None
+    case.orders.clear()
+    case.cancel("entry")
+    case.orders.extend(archived)
+    case.restart()
+    case.run(15)
+    assert (case.engine.resting, canceled(case)) == ({}, ["entry"])

@@ -380,7 +380,7 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     if placed:
         placed.booked += event.quantity
     if order:
-        order.filled += event.quantity
+        order.filled += ZERO if event.order.startswith(EXTERNAL) else event.quantity  # as the desk counts
         order.is_triggered |= order.role in PROTECTIVE
         if order.role == "entry" and order.request.id not in inst.lost:
             inst.lots.setdefault(event.order, Lot(event.price))

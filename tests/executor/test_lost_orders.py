@@ -193,6 +193,8 @@ def test_a_lost_stop_that_has_filled_lacks_no_trades_after_a_restore(kind: str) 
     case.move(80)
     case.run(90)
     assert (case.held(), case.engine.resting, advice(case)) == (Decimal(0), {}, set())
+    case.cancel("stop")  # to the desk, half of it is still open
+    assert canceled(case) == ["stop"]
 
 
 def test_a_lost_stop_that_has_partly_filled_ends_with_its_position() -> None:

@@ -49,6 +49,7 @@ MAX_SEEN = 4096
 """Number of order ids that are remembered. An older repeat is recognized by its `seq`."""
 MAX_PAST = 256
 """Number of finished placements that are remembered per instrument, for late trades."""
+_LOST = "the log has lost the order"
 _REDUCING: dict[OrderType, OrderRole] = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}
 
 
@@ -148,8 +149,8 @@ def take(state: State, request: Request) -> None:
     if isinstance(request, CancelRequested):
         if inst and request.order in inst.orders:
             inst.orders[request.order].cancel_reason = request.reason or "requested"
-        elif inst and request.order not in state.seen and request.order not in inst.ended:
-            _stand_in(inst, request.order)
+        elif inst and _names_lost_order(state, inst, request):
+            _stand_in(inst, request.order).cancel_reason = request.reason or "requested"
             state.reconcile_at = 0
         return
     is_known = inst and (request.id in inst.orders or request.id in inst.ended)
@@ -168,12 +169,19 @@ def take(state: State, request: Request) -> None:
             inst.actions[request.id] = request, state.arrivals
 
 
+def _names_lost_order(state: State, inst: InstrumentState, cancel: CancelRequested) -> bool:
+    """Return whether a cancel's order is unknown. A repeated cancel may name one that ended too long ago to tell."""
+    is_repeat = state.forgotten_seq and 0 < cancel.seq < next(reversed(state.seen.values()))
+    return not (is_repeat or cancel.order in state.seen or cancel.order in inst.ended)
+
+
 def _take_order(state: State, inst: InstrumentState | None, request: OrderRequested) -> None:
     state.arrivals += 1
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
         inst.orders[request.id] = order
-        inst.lost.pop(request.id, None)
+        if (lost := inst.lost.pop(request.id, None)) and lost.cancel_reason != _LOST:  # restored behind its cancel
+            order.cancel_reason = lost.cancel_reason
         if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
             inst.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.instruments):
@@ -185,7 +193,7 @@ def _stand_in(inst: InstrumentState, name: str) -> Order:
     key = inst.market.instrument
     terms: dict[str, Any] = {"side": "buy", "order_type": "limit", "quantity": ZERO, "role": "entry", "approval": name}
     request = OrderRequested(id=name, key=key, occurred_at=0, observed_at=0, instrument=key, **terms)
-    return inst.lost.setdefault(name, Order(request, "entry", 0, cancel_reason="the log has lost the order"))
+    return inst.lost.setdefault(name, Order(request, "entry", 0, cancel_reason=_LOST))
 
 
 def apply(state: State, event: Event) -> None:
@@ -372,9 +380,9 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     if placed:
         placed.booked += event.quantity
     if order:
-        order.filled += event.quantity
+        order.filled += ZERO if event.order.startswith(EXTERNAL) else event.quantity  # as the desk counts
         order.is_triggered |= order.role in PROTECTIVE
-        if order.role == "entry" and event.order not in inst.lost:
+        if order.role == "entry" and order.request.id not in inst.lost:
             inst.lots.setdefault(event.order, Lot(event.price))
     if event.order in inst.lost or (event.cause and not order):
         inst.has_lost_orders = True

@@ -6,10 +6,11 @@ and nothing is written after records that are not the lake's.
 
 from __future__ import annotations
 
+import re
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import takewhile, zip_longest
 from typing import NamedTuple
@@ -22,18 +23,21 @@ from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
 from quorum.connectors.store.protocol import Store
+from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import KafkaError, StoreError
-from quorum.schemas.topics import JOURNAL
+from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
+from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.journal.writer import PRODUCERS, transactional_id
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.cluster import Cluster
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back
-from quorum.streams.kafka.records import headers_in
+from quorum.streams.kafka.reading import newest_progress, read_back
+from quorum.streams.kafka.records import headers_in, heads_of
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafka.wire import PARTITIONS_OF
 from quorum.streams.lake.writer import Writer
+from quorum.streams.records import EntryHead, read_head
 
 THREADS = 4
 SWITCH_S = 0.0001
@@ -41,6 +45,8 @@ SWITCH_S = 0.0001
 
 The journal needs the lock after each of its many short requests. With Python's 5 ms it stands still while others write.
 """
+_REQUEST = re.compile(b"BookChangeRequested|BookRetirementRequested")
+_ANSWERS = {kind.__name__ for kind in (BookChanged, BookChangeRefused, BookRetired)}
 _CREATE_TIME = 1
 """Type of a timestamp set by the producer, the only one that can be restored."""
 
@@ -71,7 +77,8 @@ def restore(
 
     Missing topics are created, and all restored topics keep their records forever from now on. An interrupted restore
     is continued. `progress` receives the offsets done and the total. Raises StoreError if the lake is damaged, and
-    KafkaError if a topic contains anything but the lake's first records; in both cases nothing is written.
+    KafkaError if a topic contains anything but the lake's first records; in both cases nothing is written. `books`
+    comes last, and is left out with a StoreError if the journal has newer settings.
     """
     chains = _verified(store, topics)
     for chain in chains:
@@ -101,10 +108,39 @@ def restore(
     with _short_turns(), threads(THREADS) as pool:
         existing = list(pool.map(partial(_count_existing, kafka, store), chains, ranges))
         try:
-            return list(pool.map(write, range(len(chains))))
+            books = [index for index, chain in enumerate(chains) if chain.topic == BOOKS]
+            done = list(pool.map(write, (index for index in range(len(chains)) if index not in books)))
+            for index in books:
+                _check_settings(kafka, store, chains[index])
+            return [*done, *pool.map(write, books)]
         except BaseException:  # even an interrupt: what was written is valid, and the next restore continues it
             stopping.set()
             raise
+
+
+def _check_settings(kafka: Kafka, store: Store, chain: Partition) -> None:
+    """Raise StoreError if a desk has answered a request to change or retire a book, and the lake lacks that answer.
+
+    No desk would repeat it, so executors would obey the older limits. A book that the lake lacks entirely has none.
+    """
+    answers: dict[str, EntryHead] = {}
+    for record in (each for batch in records_in(store, chain) for each in batch):
+        with suppress(*UNREADABLE):
+            if (head := read_head(record.value or b"")).type in _ANSWERS:
+                answers[head.book] = head
+    answered = {book: head.seq for book, head in answers.items() if head.type != BookRetired.__name__}
+    if not answered:
+        return
+    processed = newest_progress(kafka, chain.partition, answered)
+    journal = read_back(kafka, JOURNAL, chain.partition, 0)
+    for entry in (head for each in journal if _REQUEST.search(each.value() or b"") for head in heads_of(each)):
+        is_pending = entry.book in processed and entry.seq > processed[entry.book].seq
+        if _REQUEST.match(entry.type.encode()) and entry.seq > answered.get(entry.book, entry.seq) and not is_pending:
+            raise StoreError(
+                f"{store.where} lacks the change to {entry.book} in journal entry {entry.seq:,}, and executors would"
+                f" obey older limits, so only `{BOOKS}` was not restored; leave it empty, and run `quorum books apply"
+                " --edits` or `quorum live` with the files of all books (docs/runbook/lost-topic.md)"
+            )
 
 
 def _abort_transactions(kafka: Kafka) -> None:
@@ -161,7 +197,7 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
     )
     count = 0
     for record, message in zip_longest(archived, read_back(kafka, chain.topic, chain.partition, low, high)):
-        if record is None or message is None or not _is_same(record, record_of(message)):
+        if record is None or message is None or not is_same(record, record_of(message)):
             raise KafkaError(
                 f"{kafka.name(chain.topic)}/{chain.partition} already contains records that differ from the lake's; "
                 "delete the topic, or restore into another --namespace"
@@ -177,7 +213,8 @@ def record_of(message: Message) -> KafkaRecord:
     return KafkaRecord(message.offset() or 0, timestamp_ms, stamped, message.key(), headers, message.value())
 
 
-def _is_same(record: KafkaRecord, other: KafkaRecord) -> bool:
+def is_same(record: KafkaRecord, other: KafkaRecord) -> bool:
+    """Return whether `other` is an archived record or its restored copy."""
     if _has_restorable_time(record):
         return record == other
     unstamped = {"timestamp_ms": 0, "timestamp_type": 0}

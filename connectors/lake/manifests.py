@@ -10,10 +10,11 @@ from collections.abc import Sequence
 
 import pyarrow as pa
 
+from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.kafkarecord import KafkaRecord, table_sha256s
-from quorum.connectors.lake.layout import chain_folder, raw_table
+from quorum.connectors.lake.layout import chain_folder, raw_records, raw_table
 from quorum.connectors.lake.links import Head, Manifest, Plan, digest_of, file_of, read_link
-from quorum.connectors.lake.records import files_of
+from quorum.connectors.lake.records import files_of, read_table
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import StoreError
@@ -28,9 +29,24 @@ class Chain:
         """Reads nothing yet."""
         self._store, self._topic, self._partition = store, topic, partition
         self._folder = chain_folder(topic, partition)
-        self._next: int | None = None
+        self._newest: Manifest | None = None
         self.previous = ""
         """SHA-256 of the newest manifest; empty if there is none."""
+
+    @property
+    def _next(self) -> int | None:
+        return self._newest.next if self._newest else None
+
+    def newest_records(self, count: int) -> list[KafkaRecord]:
+        """Return the last `count` records of the newest segment. Raises StoreError if they cannot be read."""
+        if self._newest is None:
+            return []
+        try:
+            table = read_table(self._store, [self._newest], {})
+        except StoreError:  # its files may have been merged, which only the whole chain shows
+            moved = read_partition(self._store, self._topic, self._partition).moved
+            table = read_table(self._store, [self._newest], moved)
+        return raw_records(table.slice(max(0, len(table) - count)))
 
     def next(self) -> int | None:
         """Find the newest manifest and return the offset at which its segment ends, or None for a new lake.
@@ -38,7 +54,7 @@ class Chain:
         Completes a commit that was interrupted after its manifest. Raises StoreError if the manifest named by the head
         is missing or different.
         """
-        self._next, self.previous = None, ""
+        self._newest, self.previous = None, ""
         head_key = f"{self._folder}head"
         data = self._store.get(head_key)
         newest = ""
@@ -101,7 +117,7 @@ class Chain:
             self._store.put(file.name, file.data)
         if not self._store.create(key, data) and self._store.get(key) != data:
             raise StoreError(f"{self._store.where}/{key}: contains a different segment; {_RIVAL}")
-        self._next, self.previous = next_, digest_of(data)
+        self._newest, self.previous = manifest, digest_of(data)
         self._close(key, self._key(first, "plan"))
         return manifest
 
@@ -127,7 +143,7 @@ class Chain:
         self.previous = digest_of(data)
         if sha256 and self.previous != sha256:
             raise StoreError(f"{self._store.where}/{key}: does not match the head; run `quorum ops lake verify`")
-        self._next = read_link(self._store, key, data, Manifest).next
+        self._newest = read_link(self._store, key, data, Manifest)
 
     def _key(self, first: int, ending: str) -> str:
         return f"{self._folder}{first:020d}.{ending}"

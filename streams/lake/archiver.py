@@ -8,7 +8,7 @@ stores. However an archiver ends, the next one finds the plan of the unfinished 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from heapq import nlargest
 from itertools import accumulate, chain, compress, groupby
@@ -23,7 +23,7 @@ from quorum.connectors.lake.kafkarecord import all_packed
 from quorum.connectors.lake.layout import Fields
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.store.protocol import Store
-from quorum.schemas.errors import KafkaError, QuorumError, StoreError
+from quorum.schemas.errors import KafkaError, QuorumError
 from quorum.streams.kafka.cluster import ABSENT, no_topic
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
@@ -31,7 +31,7 @@ from quorum.streams.kafka.reading import Reader
 from quorum.streams.kafka.records import headers_in
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.wire import PARTITIONS_OF, Place
-from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, locate
+from quorum.streams.lake.segments import Done, PartitionArchiver, Position, archive, check_history, locate
 from quorum.streams.monitoring import metrics
 from quorum.streams.monitoring.health import Health
 from quorum.streams.supervision import Part, Turns
@@ -108,16 +108,14 @@ class Archiver(Part):
         """Start each partition at the end of its chain. If the chain cannot be continued, pause the partition."""
         archivers = [PartitionArchiver(self._topics[place.topic], place.partition) for place in partitions]
         bounds = bounds_of(self._kafka, [(archiver.topic, archiver.partition) for archiver in archivers])
-        jobs = [
-            self._pool.submit(locate, self._store, archiver.topic, archiver.partition, bounds) for archiver in archivers
-        ]
+        jobs = [self._pool.submit(self._locate, archiver.topic, archiver.partition, bounds) for archiver in archivers]
         paused = []
         for place, archiver, job in zip(partitions, archivers, jobs, strict=True):
             self._archivers[place.topic, place.partition] = archiver
             try:
                 archiver.position = job.result()
                 place.offset = archiver.position.first
-            except StoreError as error:
+            except QuorumError as error:
                 place.offset = bounds[archiver.topic, archiver.partition][1]  # paused, so nothing is read
                 paused.append(place)
                 self._fail((place.topic, place.partition), error)
@@ -233,8 +231,13 @@ class Archiver(Part):
         fresh.retry_at = time.monotonic() + self._health.restarting(archiver.name, str(error))
         log.warning("partition not archived", extra={"part": archiver.name, "error": str(error)})
 
+    def _locate(self, topic: str, partition: int, bounds: Mapping[Place, tuple[int, int]]) -> Position:
+        position = locate(self._store, topic, partition, bounds)
+        check_history(self._kafka, position.chain, topic, partition)
+        return position
+
     def _locate_again(self, topic: str, partition: int) -> Position:
-        return locate(self._store, topic, partition, bounds_of(self._kafka, [(topic, partition)]))
+        return self._locate(topic, partition, bounds_of(self._kafka, [(topic, partition)]))
 
     def _commit(self) -> None:
         """Commit how far each partition is archived, so that the alerts worker notices one that is stuck."""

@@ -19,6 +19,11 @@ from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
+from quorum.schemas.topics import TOPICS
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import read_back
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.lake.restore import is_same, record_of
 
 SEGMENT_ROWS = 131_072
 SEGMENT_BYTES = 32 << 20
@@ -27,6 +32,9 @@ RECORD_BYTES = 150
 """Estimated memory of a tick's record, not counting its value."""
 LOOSE_ROWS = 8_192
 """Number of new records that become one table. A table's memory is freed when all its records are archived."""
+COMPARED_ROWS = 64
+"""Maximum number of archived records that are compared with Kafka's before a chain is continued."""
+_COMPACTED = {topic.name for topic in TOPICS if topic.compacted}
 
 
 class Position(NamedTuple):
@@ -158,6 +166,24 @@ def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, 
             "start a new lake elsewhere"
         )
     return Position(chain, first)
+
+
+def check_history(kafka: Kafka, chain: Chain, topic: str, partition: int) -> None:
+    """Raise StoreError unless Kafka has the lake's last records, as far as retention and compaction have left them.
+
+    Offsets cannot tell a recreated topic from the original, and a topic's id also changes with a restore.
+    """
+    archived = {each.offset: each for each in chain.newest_records(COMPARED_ROWS)}
+    if not archived:
+        return
+    found = [*map(record_of, read_back(kafka, topic, partition, min(archived), max(archived) + 1))]
+    differs = not all(each.offset in archived and is_same(archived[each.offset], each) for each in found)
+    missing = set() if topic in _COMPACTED else archived.keys() - {each.offset for each in found}
+    if differs or (missing and max(missing) >= bounds_of(kafka, [(topic, partition)])[topic, partition][0]):
+        raise StoreError(
+            f"{topic}/{partition}: Kafka has other records than the lake up to offset {max(archived):,}: the topic was "
+            "recreated or truncated, and has grown since; start a new lake elsewhere"
+        )
 
 
 def archive(position: Position, end: int, records: pa.Table) -> Manifest | int:

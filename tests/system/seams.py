@@ -37,6 +37,7 @@ PACKAGES = (
     "quorum.streams.",
     "quorum.connectors.models",
     "quorum.connectors.lake.",
+    "quorum.connectors.store.protocol",
 )
 IMPORTED_LATE = ("quorum.streams.models.gateway",)
 

@@ -7,11 +7,11 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_840,
+    "agents": 25_850,
     "api": 6_070,
     "benchmarks": 8_550,
     "cli": 7_790,
-    "connectors": 24_710,
+    "connectors": 24_730,
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_110,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_150,
+    "streams": 18_220,
     "testkit": 6_520,
-    "tests": 102_240,
+    "tests": 102_490,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

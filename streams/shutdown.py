@@ -11,6 +11,7 @@ from logging import getLogger
 from types import FrameType
 from typing import NoReturn
 
+from quorum import jit
 from quorum.crashes import CRASHED
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -44,6 +45,8 @@ def stop_on_signal() -> Iterator[threading.Event]:
         yield stopping
     finally:
         ended.set()
+        if signaled and jit.process.compiler.locked():
+            log.info("all parts have stopped; the exit waits for the compiler, unless there is another signal")
         for each, handler in previous_handlers.items():
             signal.signal(each, handler)
 

@@ -251,6 +251,8 @@ def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting
         taken = min(trade.quantity, inst.closable(trade.side))
         text = f"trade {trade.id} ({trade.side} {plain(trade.quantity)}) is the book's, but its order is not in the log"
         advice = "What it has opened is not the book's and has no stop: close that at the venue."
+        if taken == trade.quantity:
+            advice = "It has reduced the position. Check at the venue that whatever remains has a stop."
         report(state, Difference("trades", trade.instrument, text, advice))
     else:
         taken = _taken(inst, trade)

@@ -16,6 +16,7 @@ from quorum.reports.state import WorkingOrder
 from quorum.schemas.base import NS_PER_HOUR
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.events.operations import AlertRaised, ProcessingFailed
+from quorum.schemas.fields import MAX_NOTE_CHARS
 from quorum.streams.journal.registry import LOST_SETTINGS
 from quorum.streams.ops.bookview import OLD_NS, BookView
 from quorum.streams.ops.overview import Overview
@@ -142,7 +143,7 @@ def _alert(name: str, alert: AlertRaised | ProcessingFailed) -> Text:
     severity = alert.severity if isinstance(alert, AlertRaised) else "critical"
     text = alert.text if isinstance(alert, AlertRaised) else f"{alert.agent}: {alert.error}"
     style = {"info": "", "warning": "yellow", "critical": "bold red"}[severity]
-    return Text(f"{name} {_time(alert.observed_at)} {severity}: {printable(text)[:300]}", style=style)
+    return Text(f"{name} {_time(alert.observed_at)} {severity}: {printable(text)[:MAX_NOTE_CHARS]}", style=style)
 
 
 def _breaker(name: str, until: int) -> str:

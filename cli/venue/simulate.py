@@ -20,7 +20,8 @@ def simulate(
     exchange: Annotated[str, Argument(help="A venue that `quorum venue list` names.")] = "binance",
     port: Annotated[int, Option(min=0, max=65_535, help="Port on 127.0.0.1; 0 picks a free one.")] = 8700,
     market: Annotated[
-        list[str] | None, Option(metavar="SYMBOL=PRICE", help="A market and its first price: ETH/USD=3000.")
+        list[str] | None,
+        Option(metavar="SYMBOL=PRICE", help="A market and its first price: ETH/USD=3000. Some venues take only one."),
     ] = None,
     balance: Annotated[
         list[str] | None, Option(metavar="CURRENCY=AMOUNT", help="Default: 10000 of each quote currency.")

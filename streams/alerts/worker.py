@@ -133,7 +133,8 @@ class Alerter(Alerting):
             if not group.members and (role in self._staffed or f"role/{role}" in known):
                 severity: Severity = "warning" if role == ARCHIVER_GROUP else "critical"
                 advice = (role == "executor" and why_unreachable(self._kafka, [ORDERS])) or "start one"
-                yield Problem(f"role/{role}", "worker", severity, f"the last {role} has stopped; {advice}")
+                name = "paper executor" if role == "executor" else role
+                yield Problem(f"role/{role}", "worker", severity, f"the last {name} has stopped; {advice}")
             if role == ARCHIVER_GROUP:
                 assigned = [
                     (at.topic, at.partition) for each in group.members for at in each.assignment.topic_partitions

@@ -23,6 +23,8 @@ ABSENT_TIMEOUT_S = 2.0
 """Short, because a failed part waits this long for its restart if no broker answers."""
 CHANGE_TIMEOUT_S = 60.0
 PAUSE_S = 0.1
+NO_TOPIC = (ClientError.UNKNOWN_TOPIC_OR_PART, ClientError._UNKNOWN_TOPIC, ClientError._UNKNOWN_PARTITION)  # noqa: SLF001
+"""Errors by which a consumer or a producer reports a topic that does not exist."""
 HIDDEN = ClientError.TOPIC_AUTHORIZATION_FAILED
 """Error for a topic that this user may not see, whether or not it exists."""
 ABSENT = ClientError.UNKNOWN_TOPIC_OR_PART

@@ -16,6 +16,7 @@ from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.kafka.cluster import NO_TOPIC, no_topic
 from quorum.streams.kafka.permissions import Right, denied
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import BY_BOOK
@@ -111,6 +112,8 @@ class Publisher:
             return
         if isinstance(failure, Code) and failure.code() in DENIED and self._undelivered:
             raise KafkaError(denied(self._kafka, [Right.to_write(str(self._undelivered.topic()))]))
+        if isinstance(failure, Code) and failure.code() in NO_TOPIC and self._undelivered:
+            raise KafkaError(no_topic(self._kafka, [str(self._undelivered.topic())]))
         raise KafkaError(f"the broker did not accept some events: {failure}")
 
     @contextmanager

@@ -24,7 +24,7 @@ from quorum.connectors.lake.layout import Fields
 from quorum.connectors.lake.links import Manifest
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import KafkaError, QuorumError
-from quorum.streams.kafka.cluster import ABSENT, no_topic
+from quorum.streams.kafka.cluster import NO_TOPIC, no_topic
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.permissions import ARCHIVER_GROUP
 from quorum.streams.kafka.reading import Reader
@@ -153,7 +153,7 @@ class Archiver(Part):
         elif error.code() == Code._AUTO_OFFSET_RESET and place in self._archivers:  # noqa: SLF001
             self._fail(place, KafkaError(f"{place[0]}/{place[1]}: {error.str()}"))
             self._consumer.pause([TopicPartition(*place)])
-        elif error.code() in (ABSENT, Code._UNKNOWN_TOPIC, Code._UNKNOWN_PARTITION):  # noqa: SLF001
+        elif error.code() in NO_TOPIC:
             log.warning(no_topic(self._kafka, [place[0]]))  # the group assigns it again once it exists
         else:
             raise KafkaException(error)

@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_110,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_220,
+    "streams": 18_230,
     "testkit": 6_520,
-    "tests": 102_490,
+    "tests": 102_510,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -228,3 +228,12 @@ def test_a_cancel_still_counts_when_its_order_is_restored_behind_it(kind: str) -
     case.restart()
     case.run(15)
     assert (case.engine.resting, canceled(case)) == ({}, ["entry"])
+
+
+@every_kind
+def test_a_lost_stop_that_trades_is_not_said_to_have_opened_anything(kind: str) -> None:
+    case = lose(Case(kind).long())
+    case.move(89)
+    case.run(30)
+    [found] = [each for each in case.written(DifferenceFound) if each.about == "trades"]
+    assert (case.held(), "reduced" in found.advice) == (Decimal(0), True)

@@ -11,11 +11,13 @@ from random import Random
 import pytest
 
 from quorum.connectors.store.opening import open_store
-from quorum.schemas.errors import UnconfirmedError
-from quorum.schemas.topics import BOOKS, JOURNAL
+from quorum.schemas.errors import KafkaError, UnconfirmedError
+from quorum.schemas.events.control import KillSwitchPulled
+from quorum.schemas.topics import BOOKS, CONTROL, JOURNAL
 from quorum.storage.book.files import load_book
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.admin import create_topics, delete_topics
+from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.overview import NEWEST
@@ -25,7 +27,7 @@ from tests.integration.lakes import TextPublisher, archiving, in_lake
 from tests.integration.session import Session, settings_of, write_live_book
 from tests.integration.test_executor import running
 from tests.integration.test_status import decide, patiently, sequencing
-from tests.patience import wait_for
+from tests.patience import PATIENCE_S, wait_for
 
 TIGHTER = "risk.order_pct=2"
 
@@ -118,3 +120,12 @@ def test_the_archiver_goes_on_without_a_topic_and_with_it(kafka: Kafka, tmp_path
         create_topics(kafka)
         TextPublisher(kafka, Random(1)).ticks(10, partition=0)
         wait_for(lambda: len(in_lake(store, "ticks", 0)) == 10)
+
+
+@pytest.mark.nightly
+def test_a_command_names_its_missing_topic(kafka: Kafka) -> None:
+    delete_topics(kafka, [CONTROL])
+    with closing(Publisher(kafka)) as publisher:
+        publisher.send(KillSwitchPulled(id="1", key="alpha", occurred_at=1, observed_at=1, operator="ann"))
+        with pytest.raises(KafkaError, match=f"no topic {kafka.name(CONTROL)}"):
+            publisher.poll(PATIENCE_S)

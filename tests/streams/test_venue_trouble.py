@@ -78,7 +78,7 @@ def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch)
     cluster = MagicMock()
     cluster.admin.describe_consumer_groups()["executor"].result().members = []
     (problem,) = alerts.Alerter(MagicMock(), MagicMock())._role_problems(cluster, {"role/executor": Mock()})
-    assert problem.text == "the last executor has stopped; no topic"
+    assert problem.text == "the last paper executor has stopped; no topic"
     assert alerts.kafka_sentinel(Mock(), Mock())._check() == "no topic"
 
 

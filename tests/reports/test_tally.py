@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import csv
+import gc
 import tracemalloc
+from concurrent.futures import ProcessPoolExecutor
 from io import StringIO
+from multiprocessing import get_context
 from operator import attrgetter, itemgetter
 from pathlib import Path
 
@@ -119,17 +122,22 @@ def test_a_vote_that_was_forgotten_is_found_in_the_log(tmp_path: Path, monkeypat
     assert booked.reasoning.endswith("textblob BUY 0.70 (take 0)")
 
 
+def bytes_kept(root: Path, count: int) -> int:
+    """Return what reading so many fills leaves allocated. It changes settings, so call it in a process of its own."""
+    tally.RECENT, spool.BATCH_RECORDS, spool.BATCH_NUMBERS = 1, 100, 250
+    run = RunDir(busy(root / str(count), count).write())
+    gc.collect()
+    tracemalloc.start()
+    kept = Tally.read(run)
+    gc.collect()  # also empties the interpreter's free lists, which would count as allocated
+    size, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert kept.trading.fills == count
+    return size
+
+
 @pytest.mark.slow
-def test_a_fill_and_a_mark_leave_nothing_in_memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tally, "RECENT", 1)
-    monkeypatch.setattr(spool, "BATCH_RECORDS", 100)
-    monkeypatch.setattr(spool, "BATCH_NUMBERS", 250)
-    sizes = []
-    for count in (2, 500, 1_500):
-        run = RunDir(busy(tmp_path / str(count), count).write())
-        tracemalloc.start()
-        kept = Tally.read(run)
-        sizes.append(tracemalloc.get_traced_memory()[0])
-        tracemalloc.stop()
-        assert kept.trading.fills == count
-    assert (sizes[2] - sizes[1]) / 1_000 < 40, "their numbers alone take over 100 bytes"
+def test_a_fill_and_a_mark_leave_nothing_in_memory(tmp_path: Path) -> None:
+    with ProcessPoolExecutor(1, get_context("spawn")) as process:  # without the threads and caches of earlier tests
+        _, few, many = process.map(bytes_kept, [tmp_path] * 3, (2, 500, 1_500))
+    assert (many - few) / 1_000 < 40, "their numbers alone take over 100 bytes"

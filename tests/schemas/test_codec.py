@@ -144,6 +144,6 @@ def test_encoding_the_lines_of_a_tuple_leaves_nothing_in_memory() -> None:
     tracemalloc.start()
     for _ in range(2_000):
         encode_lines(parts)
-    left, _ = tracemalloc.get_traced_memory()
+    left = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(True, "*codec.py")])  # not other threads'
     tracemalloc.stop()
-    assert left < 20_000
+    assert sum(each.size for each in left.traces) < 20_000

@@ -21,14 +21,13 @@ from quorum.streams.monitoring.logs import CLIENT_LOG
 ENVIRONMENT = "QUORUM_KAFKA_"
 SESSION_MS = 8_000
 """Milliseconds of silence after which a worker loses its partitions."""
-REFRESH_MS = 10_000
-"""How soon a group's member finds a topic that exists again. The client's default is five minutes."""
 FETCH_WAIT_MS = 100
 """Milliseconds for which a broker holds a fetch that finds no records."""
 METADATA_MS = 10_000
 """Interval in ms at which clients refresh the leaders of their partitions.
 
 After a broker restarts, librdkafka may consider a partition leaderless, and by default checks again after five minutes.
+It would take as long to find a topic that exists again.
 """
 MAX_MESSAGE_BYTES = 16_000_000
 """Maximum size of a record that workers send. Snapshots are the largest."""
@@ -105,7 +104,6 @@ class Kafka(msgspec.Struct, frozen=True, kw_only=True):
             group,
             session_timeout_ms=SESSION_MS,
             heartbeat_interval_ms=SESSION_MS // 4,
-            topic_metadata_refresh_interval_ms=REFRESH_MS,
             metadata_max_age_ms=900_000,  # the default, which would otherwise shrink with the interval
             partition_assignment_strategy="cooperative-sticky",
             **({"group_instance_id": f"{self.name(group)}-{worker}"} if worker else {}),

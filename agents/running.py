@@ -61,7 +61,7 @@ class RunningBook:
         return NEVER if self.desk is None or self.is_retired else self.desk.due
 
     def run_end(self, entries: Sequence[Event], lo: int) -> int:
-        """Return the end of the run of entries, starting at `lo`, that `take` can process in one call.
+        """Return the end of the run of entries, starting at `lo`, that `process` takes in one call.
 
         A run is market data of instruments that the book trades, or a single entry of any type.
         """

@@ -78,14 +78,23 @@ def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
     if percent := current.position.trail_pct:  # only ticks come often enough to flood a venue
         has_bars = strategy.view.market.seen.item(current.position.index, SEEN_KIND) == BAR
         moves += trail_by_percent(current, percent, current.instrument.tick_size if has_bars else None)
-    return moves
+    return [move for move in moves if not _is_done(move, current)]
+
+
+def _is_done(move: Move, current: OpenPosition) -> bool:
+    """Return whether a move is a reduction with no lot left to close, and nothing to record."""
+    if not isinstance(move, Reduce) or move.record:
+        return False
+    return move.keep > max(current.quantity - current.instrument.lot_size, ZERO)
 
 
 def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iterable[Event]:
     """Choose the tightest stop, and then make at most one trade. Levels are compared as floats, as a scan does."""
     position, price = current.position, float(current.price)
     _tighten(strategy, current)
-    trades = [move for move in _moves(strategy, current) if not isinstance(move, Tighten) and price >= float(move.at)]
+    trades = [
+        move for move in _moves(strategy, current) if not isinstance(move, Tighten) and price >= float(move.trigger)
+    ]
     if not trades:
         return ()
     if isinstance(trade := max(reversed(trades), key=lambda move: _PRECEDENCE[type(move)]), Close):
@@ -98,16 +107,16 @@ def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iter
 def _tighten(strategy: Strategy, current: OpenPosition) -> None:
     position, price = current.position, float(current.price)
     for move in _moves(strategy, current):
-        if isinstance(move, Tighten) and price >= float(move.at) and move.stop > position.stop:
+        if isinstance(move, Tighten) and price >= float(move.trigger) and move.stop > position.stop:
             position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, move.kind
 
 
 def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduce) -> Iterable[Event]:
     if move.record:
         move.record(current.position)
-    if move.quantity >= current.quantity:
-        return _close(strategy, cause, current.position, Close(move.reason, move.at, kind=move.kind))
-    if not (quantity := floor_to_step(move.quantity, current.instrument.lot_size)):
+    if move.keep <= ZERO:
+        return _close(strategy, cause, current.position, Close(move.reason, move.trigger, kind=move.kind))
+    if not (quantity := floor_to_step(max(current.quantity - move.keep, ZERO), current.instrument.lot_size)):
         key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
         return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
@@ -206,7 +215,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
             position.pauses = {what: until for what, until in position.pauses.items() if until > now}
             is_open = strategy.view.is_staying_open(position)
             possible = _moves(strategy, describe(strategy, event, position)) if is_open else []
-            if closes := [move for move in possible if isinstance(move, Close) and move.when <= now]:
+            if closes := [move for move in possible if isinstance(move, Close) and move.due <= now]:
                 answers += _close(strategy, event, position, closes[-1])
             answers += _plan_next_move(strategy, event, position)
     _reset_due(strategy, event)
@@ -387,9 +396,9 @@ def _plan_next_move(strategy: Strategy, cause: Event, position: ManagedPosition)
         with localcontext(CONTEXT):
             possible = _moves(strategy, describe(strategy, cause, position))
         can_skip_prices = strategy.exits_plan_ahead and position.atr  # any price may complete the ATR
-        level = min((float(move.at) for move in possible), default=inf) if can_skip_prices else -inf
+        level = min((float(move.trigger) for move in possible), default=inf) if can_skip_prices else -inf
         strategy.state.exits.levels[k] = position.side, level
-        times += [move.when for move in possible if isinstance(move, Close)]
+        times += [move.due for move in possible if isinstance(move, Close)]
     if position.due != (due := min(times, default=NEVER)):
         position.due = due
         _reset_due(strategy, cause)

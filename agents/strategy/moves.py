@@ -79,43 +79,43 @@ class OpenPosition(NamedTuple):
 
 
 class Tighten(NamedTuple):
-    """Move the stop once the price is `at`."""
+    """Move the stop once the price is `trigger`."""
 
-    at: Decimal
+    trigger: Decimal
     kind: ExitKind
     stop: Decimal
 
 
 class Reduce(NamedTuple):
-    """Close a quantity at every price that is `at` or better. To do it only once, note it with `record`."""
+    """Reduce the position to `keep` once the price is `trigger` or better. Repeating the move closes nothing more."""
 
-    at: Decimal
+    trigger: Decimal
     kind: Literal["partial_take_profit", "scale_out"]
-    quantity: Decimal
-    """It is rounded down to whole lots. The whole position or more counts as a `Close`."""
+    keep: Decimal
+    """The quantity that remains. What is closed is rounded down to whole lots; keeping 0 counts as a `Close`."""
     reason: str
     record: Callable[[ManagedPosition], None] | None = None
     """Updates what the exit remembers. It is called when the reduction is due, even if that never fills."""
 
 
 class Add(NamedTuple):
-    """Add a fraction of the first entry once the price is `at`."""
+    """Add a fraction of the first entry once the price is `trigger`."""
 
-    at: Decimal
+    trigger: Decimal
     fraction: Decimal
     reason: str
 
 
 class Close(NamedTuple):
-    """Close the position once the price is `at` or better, or the time is `when`, in ns.
+    """Close the position once the price is `trigger` or better, or the time is `due`, in ns.
 
     Its side then waits for a new signal. To close at a worse price, move the stop there with `Tighten`.
     """
 
     reason: str
-    at: Decimal
+    trigger: Decimal
     """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
-    when: int = NEVER
+    due: int = NEVER
     kind: ExitKind = "early_exit"
 
 
@@ -135,9 +135,9 @@ def trail_by_percent(current: OpenPosition, percent: float, step: Decimal | None
     yield _trail(current, (current.position.stop + (step or current.step())) / factor, current.price * factor)
 
 
-def _trail(current: OpenPosition, at: Decimal, stop: Decimal) -> Tighten:
+def _trail(current: OpenPosition, trigger: Decimal, stop: Decimal) -> Tighten:
     gain = current.settings.trail_after_atr
-    return Tighten(max(current.after_gain(gain), at) if gain else at, "trailing_stop", current.on_tick(stop))
+    return Tighten(max(current.after_gain(gain), trigger) if gain else trigger, "trailing_stop", current.on_tick(stop))
 
 
 def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
@@ -151,8 +151,8 @@ def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
     reason = f"the position has been open for {minutes} minutes"
     yield Close(
         reason,
-        at=NO_PRICE,
-        when=current.clock.after(current.position.opened_at, minutes * NS_PER_MIN),
+        trigger=NO_PRICE,
+        due=current.clock.after(current.position.opened_at, minutes * NS_PER_MIN),
         kind="time_exit",
     )
 
@@ -166,7 +166,7 @@ def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Itera
             reduced.taken_atr, reduced.untaken, reduced.may_add = atrs, ZERO, False
 
         reason = f"the position has gained {atrs:g} ATRs"
-        return Reduce(current.after_gain(atrs), "partial_take_profit", quantity, reason, record)
+        return Reduce(current.after_gain(atrs), "partial_take_profit", current.quantity - quantity, reason, record)
 
     if position.untaken and (quantity := current.part(position.untaken)):
         yield take(position.taken_atr, quantity)
@@ -178,5 +178,5 @@ def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Itera
 
 def add_on_gain(current: OpenPosition, gain: float) -> Iterator[Move]:
     """Add after each further gain."""
-    at = current.position.added_at + current.atrs(gain) if current.position.atr else NO_PRICE
-    yield Add(at, exact(current.settings.add_pct) / 100, "the price has moved in its favor")
+    trigger = current.position.added_at + current.atrs(gain) if current.position.atr else NO_PRICE
+    yield Add(trigger, exact(current.settings.add_pct) / 100, "the price has moved in its favor")

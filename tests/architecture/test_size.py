@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_850,
+    "agents": 25_860,
     "api": 6_070,
     "benchmarks": 8_550,
     "cli": 7_790,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_680,
     "streams": 18_230,
     "testkit": 6_520,
-    "tests": 102_510,
+    "tests": 102_530,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from decimal import Decimal
 from typing import Any, get_type_hints
 from unittest import mock
 
@@ -324,21 +325,33 @@ def test_any_partial_exit_pauses_once_the_venue_has_refused_it() -> None:
 
 def test_an_exit_may_sell_a_third_at_a_loss() -> None:
     def third(current: OpenPosition, _: object) -> Iterator[Reduce]:
-        yield Reduce(current.after_gain(-1), "scale_out", current.quantity / 3, "a third")
+        yield Reduce(current.after_gain(-1), "scale_out", current.quantity * 2 / 3, "a third")
 
     with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=third):
         order = only(OrderRequested, Position(PARTS).at(99.9))
     assert order.quantity % make_book().instruments[0].lot_size == 0
 
 
-@pytest.mark.parametrize("times", [1, 2])
-def test_a_reduction_of_everything_is_a_close(times: int) -> None:
+def test_a_repeated_reduction_closes_nothing_more() -> None:
+    def to_a_third(current: OpenPosition, _: object) -> Iterator[Reduce]:
+        yield Reduce(ANY_PRICE, "scale_out", current.position.largest / 3, "a third stays")
+
+    with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=to_a_third):
+        position = Position(PARTS)
+        order = only(OrderRequested, position.at(102.0))
+        position.send(filled(order, 102))
+        later = position.at(102.5)
+    assert not all_of(OrderRequested, later) + all_of(AlertRaised, later)
+
+
+@pytest.mark.parametrize("keep", [0, -1])
+def test_a_reduction_of_everything_is_a_close(keep: int) -> None:
     def outcome(exit_: Callable[[OpenPosition, object], list[Move]]) -> object:
         with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=exit_):
             position = Position(PARTS)
             return only(OrderRequested, position.at(102.0)), position.desk.snapshot()
 
-    reduced = outcome(lambda current, _: [Reduce(ANY_PRICE, "scale_out", times * current.quantity, "all")])
+    reduced = outcome(lambda *_: [Reduce(ANY_PRICE, "scale_out", Decimal(keep), "all")])
     assert reduced == outcome(lambda *_: [Close("all", ANY_PRICE, kind="scale_out")])
 
 

@@ -2,6 +2,8 @@
 
     market ─▶ voting ─▶ strategy ─▶ risk ─▶ orders ─▶ portfolio
 
+`gap.close_gap` proposes a trade, `decisions.on_trade_proposed` judges it, `lifecycle.on_trade_approved` orders it.
+
 An event goes to every handler in its row. Each answer is then dispatched in the same way, with everything that follows
 from it, before the next. A handler runs as the agent whose package it is in.
 A row may name just a module or class: in the row `OrderFilled`, `gap` means `gap.on_order_filled`.

@@ -89,8 +89,8 @@ def on_order_filled(orders: Orders, event: OrderFilled) -> list[Event]:
     order, position = orders.state.known(event.order), orders.view.strategy.exits.positions.get(event.key)
     if order and position and order.protects in position.entries:
         return orders.cancel_entries(event, f"its {order.role} has traded", order.index, OTHER[order.side])
-    is_rules = order and order.exit_kind in ("scale_out", "limit_exit")
-    return _release_emptied(orders, event, position) if position and is_rules else []
+    may_repeat = order and order.exit_kind in ("scale_out", "limit_exit")
+    return _release_emptied(orders, event, position) if position and may_repeat else []
 
 
 def on_position_adjusted(orders: Orders, event: PositionAdjusted) -> list[Event]:

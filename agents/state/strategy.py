@@ -248,10 +248,11 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     """Set once the target has moved."""
     entries: list[str] = []
     largest: Shares = ZERO
+    """Its largest quantity so far."""
     taken_atr: float = 0.0
     """Gain up to which profits have been taken."""
     untaken: Annotated[Decimal, new_lots] = ZERO
-    """Quantity of those profits that the venue has failed to close."""
+    """Unfilled quantity of the last partial take-profit."""
     reducing: ExitKind | None = None
     """Kind of its last partial exit, unless that has failed."""
     failed_parts: int = 0

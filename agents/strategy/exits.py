@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal, localcontext
 from importlib import import_module
 from math import inf
+from operator import attrgetter
 
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
-from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, floor_to_step, level_on_tick, to_tick
+from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
 from quorum.agents.common.order import NOT_RESTING, SIGN, Order
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, SEEN_KIND
@@ -30,12 +31,10 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.exits import EXITS
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import StopApproved, StopProposed, TradeApproved, TradeRejected
-from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRejected
+from quorum.schemas.events.execution import ExitKind, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
-_PRECEDENCE = {Add: 0, Reduce: 1, Close: 2}
-"""Among the trades that are due, Close beats Reduce, which beats Add. The last one wins a tie."""
 REFUSED_S = 60
 """Pause after the venue has refused a moved stop or a partial exit. It grows by as much with each refusal."""
 
@@ -78,30 +77,24 @@ def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
     if percent := current.position.trail_pct:  # only ticks come often enough to flood a venue
         has_bars = strategy.view.market.seen.item(current.position.index, SEEN_KIND) == BAR
         moves += trail_by_percent(current, percent, current.instrument.tick_size if has_bars else None)
-    return [move for move in moves if not _is_done(move, current)]
-
-
-def _is_done(move: Move, current: OpenPosition) -> bool:
-    """Return whether a move is a reduction with no lot left to close, and nothing to record."""
-    if not isinstance(move, Reduce) or move.record:
-        return False
-    return move.keep > max(current.quantity - current.instrument.lot_size, ZERO)
+    return moves
 
 
 def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iterable[Event]:
-    """Choose the tightest stop, and then make at most one trade. Levels are compared as floats, as a scan does."""
-    position, price = current.position, float(current.price)
+    """Choose the tightest stop, and then make the one trade that leaves least. The last one wins a tie.
+
+    Levels are compared as floats, as a scan does.
+    """
     _tighten(strategy, current)
-    trades = [
-        move for move in _moves(strategy, current) if not isinstance(move, Tighten) and price >= float(move.trigger)
-    ]
-    if not trades:
-        return ()
-    if isinstance(trade := max(reversed(trades), key=lambda move: _PRECEDENCE[type(move)]), Close):
-        return _close(strategy, cause, position, trade)
-    if isinstance(trade, Reduce):
-        return _reduce(strategy, cause, current, trade)
-    return _add(strategy, cause, current, trade)
+    price = float(current.price)
+    reached = [move for move in reversed(_moves(strategy, current)) if price >= float(move.trigger)]
+    if closes := [move for move in reached if isinstance(move, Close)]:
+        return _close(strategy, cause, current.position, closes[0])
+    reductions = (move for move in reached if isinstance(move, Reduce))
+    if possible := [move for move in reductions if move.profit_atr or _to_close(current, move)]:
+        return _reduce(strategy, cause, current, min(possible, key=attrgetter("keep")))
+    adds = [move for move in reached if isinstance(move, Add)]
+    return _add(strategy, cause, current, adds[0]) if adds else ()
 
 
 def _tighten(strategy: Strategy, current: OpenPosition) -> None:
@@ -111,17 +104,25 @@ def _tighten(strategy: Strategy, current: OpenPosition) -> None:
             position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, move.kind
 
 
+def _to_close(current: OpenPosition, move: Reduce) -> Decimal:
+    """Return the quantity that a reduction can close now."""
+    return current.part(current.quantity - move.keep) if move.keep > ZERO else current.quantity
+
+
 def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduce) -> Iterable[Event]:
-    if move.record:
-        move.record(current.position)
-    if move.keep <= ZERO:
-        return _close(strategy, cause, current.position, Close(move.reason, move.trigger, kind=move.kind))
-    if not (quantity := floor_to_step(max(current.quantity - move.keep, ZERO), current.instrument.lot_size)):
+    position, quantity = current.position, _to_close(current, move)
+    kind: ExitKind = "partial_take_profit" if move.profit_atr else "scale_out"
+    position.may_add = False
+    if move.profit_atr:
+        position.taken_atr, position.untaken = move.profit_atr, ZERO
+    if quantity == current.quantity:
+        return _close(strategy, cause, position, Close(move.trigger, move.reason, kind=kind))
+    if not quantity:
         key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
         return (strategy.emit(AlertRaised, cause, key, severity="info", text=text),)
-    current.position.reducing = move.kind
-    return _hold(strategy, cause, current.position, current.quantity - quantity, move.reason, exit_kind=move.kind)
+    position.reducing = kind
+    return _resize(strategy, cause, position, current.quantity - quantity, move.reason, exit_kind=kind)
 
 
 def _add(strategy: Strategy, cause: Event, current: OpenPosition, move: Add) -> Iterable[Event]:
@@ -140,20 +141,20 @@ def _add(strategy: Strategy, cause: Event, current: OpenPosition, move: Add) -> 
     # Sized by risk alone, a near stop would make it huge.
     quantity = current.quantity + to_tick(position.opening * move.fraction, current.instrument.lot_size)
     reason = f"add {position.adds + 1} of at most {strategy.book.exits.max_adds}: {move.reason}"
-    return _hold(strategy, cause, position, quantity, reason, **terms)
+    return _resize(strategy, cause, position, quantity, reason, **terms)
 
 
 def _close(strategy: Strategy, cause: Event, position: ManagedPosition, move: Close) -> Iterable[Event]:
     """Close a position. An exit that fails is proposed again after a bar."""
     position.pauses["close"], position.may_add = cause.observed_at + strategy.book.features.bar_s * NS_PER_S, False
     strategy.lock(strategy.listings[position.index][0], position.side)
-    return _hold(strategy, cause, position, ZERO, move.reason, exit_kind=move.kind)
+    return _resize(strategy, cause, position, ZERO, move.reason, exit_kind=move.kind)
 
 
-def _hold(
+def _resize(
     strategy: Strategy, cause: Event, position: ManagedPosition, quantity: Decimal, reason: str, **terms: object
 ) -> Iterable[Event]:
-    """State the quantity that a position should have."""
+    """Propose the trade that leaves `quantity`."""
     size = Size(position.side, quantity, {"price": _price(strategy, position), **terms})
     return close_gap(strategy, position.index, cause, reason, size)
 
@@ -411,7 +412,7 @@ def _close_leftover(strategy: Strategy, cause: Event, position: ManagedPosition)
         return ()
     position.pauses["leftover"] = cause.observed_at + strategy.book.features.bar_s * NS_PER_S
     reason, kind = "the rest of its position was stopped or closed", "early_exit" if strategy.runner else None
-    return _hold(strategy, cause, position, ZERO, reason, exit_kind=kind)  # as after its stop, a rule may enter again
+    return _resize(strategy, cause, position, ZERO, reason, exit_kind=kind)  # as after its stop, a rule may enter again
 
 
 def _reset_due(strategy: Strategy, cause: Event) -> None:

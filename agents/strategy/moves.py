@@ -1,4 +1,4 @@
-"""What may be done with an open position, and from which price on.
+"""The built-in exits, and the moves that an exit may yield.
 
 Prices here are signed: multiplied by the position's side. A higher price is then always better, and a higher stop is
 always tighter. The arithmetic needs `money.CONTEXT`.
@@ -10,9 +10,9 @@ several times at every price of an open position, unless the row says that it `p
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from decimal import Decimal
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from quorum.agents.common.calendar import Clock
 from quorum.agents.common.money import ZERO, exact, floor_to_step, level_on_tick, to_tick
@@ -79,7 +79,7 @@ class OpenPosition(NamedTuple):
 
 
 class Tighten(NamedTuple):
-    """Move the stop once the price is `trigger`."""
+    """Move the stop when the price reaches `trigger`."""
 
     trigger: Decimal
     kind: ExitKind
@@ -87,19 +87,21 @@ class Tighten(NamedTuple):
 
 
 class Reduce(NamedTuple):
-    """Reduce the position to `keep` once the price is `trigger` or better. Repeating the move closes nothing more."""
+    """Reduce the position to `keep` when the price reaches `trigger`. No `Add` follows a reduction.
+
+    It waits while the part to close, or the rest, would be too small to trade.
+    """
 
     trigger: Decimal
-    kind: Literal["partial_take_profit", "scale_out"]
     keep: Decimal
-    """The quantity that remains. What is closed is rounded down to whole lots; keeping 0 counts as a `Close`."""
+    """The quantity that remains; 0 closes all. Derive it from `position.largest`, so that a repeat closes no more."""
     reason: str
-    record: Callable[[ManagedPosition], None] | None = None
-    """Updates what the exit remembers. It is called when the reduction is due, even if that never fills."""
+    profit_atr: float = 0.0
+    """The level of `take_profits` that it uses up, even if its part is too small. Other exits have none."""
 
 
 class Add(NamedTuple):
-    """Add a fraction of the first entry once the price is `trigger`."""
+    """Add a fraction of the first entry when the price reaches `trigger`."""
 
     trigger: Decimal
     fraction: Decimal
@@ -107,14 +109,14 @@ class Add(NamedTuple):
 
 
 class Close(NamedTuple):
-    """Close the position once the price is `trigger` or better, or the time is `due`, in ns.
+    """Close the position when the price reaches `trigger`, or the time is `due`, in ns.
 
     Its side then waits for a new signal. To close at a worse price, move the stop there with `Tighten`.
     """
 
-    reason: str
     trigger: Decimal
     """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
+    reason: str
     due: int = NEVER
     kind: ExitKind = "early_exit"
 
@@ -148,13 +150,8 @@ def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
 
 def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:
     """Close a position whose time is up."""
-    reason = f"the position has been open for {minutes} minutes"
-    yield Close(
-        reason,
-        trigger=NO_PRICE,
-        due=current.clock.after(current.position.opened_at, minutes * NS_PER_MIN),
-        kind="time_exit",
-    )
+    due = current.clock.after(current.position.opened_at, minutes * NS_PER_MIN)
+    yield Close(NO_PRICE, f"the position has been open for {minutes} minutes", due, "time_exit")
 
 
 def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Iterator[Move]:
@@ -162,11 +159,8 @@ def take_profits(current: OpenPosition, levels: tuple[TakeProfit, ...]) -> Itera
     position, percent = current.position, ZERO
 
     def take(atrs: float, quantity: Decimal) -> Reduce:
-        def record(reduced: ManagedPosition) -> None:
-            reduced.taken_atr, reduced.untaken, reduced.may_add = atrs, ZERO, False
-
         reason = f"the position has gained {atrs:g} ATRs"
-        return Reduce(current.after_gain(atrs), "partial_take_profit", current.quantity - quantity, reason, record)
+        return Reduce(current.after_gain(atrs), current.quantity - quantity, reason, atrs)
 
     if position.untaken and (quantity := current.part(position.untaken)):
         yield take(position.taken_atr, quantity)

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable
+from contextlib import AbstractContextManager
 from decimal import Decimal
 from typing import Any, get_type_hints
 from unittest import mock
@@ -13,7 +14,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.state.strategy import ManagedPosition
-from quorum.agents.strategy.moves import ANY_PRICE, Close, Move, OpenPosition, Reduce
+from quorum.agents.strategy.moves import ANY_PRICE, Close, Move, Reduce
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings
@@ -61,9 +62,9 @@ class Position(Scene):
     def command(self, kind: type[Event], **fields: Any) -> list[Event]:
         return self.send(make_input(kind, self.minute, "book", operator="ann", **fields))
 
-    def change(self, exits: ExitSettings) -> list[Event]:
+    def change(self, exits: ExitSettings, **others: Any) -> list[Event]:
         saved, before = self.snapshot(), self.desk.book
-        self.desk = Desk(replace(before, exits=exits), REPLAY)
+        self.desk = Desk(replace(before, exits=exits, **others), REPLAY)
         self.desk.restore(saved)
         self._witness.switch_to(self.desk)
         self.desk.adapt(before)
@@ -310,49 +311,62 @@ def test_contradictions_are_refused(exits: dict[str, Any], strategy: dict[str, A
         make_book(exits=exits, strategy={"stop_atr": 5} | strategy)
 
 
-def test_any_partial_exit_pauses_once_the_venue_has_refused_it() -> None:
-    def halve(current: OpenPosition, _: object) -> Iterator[Reduce]:
-        yield Reduce(ANY_PRICE, "scale_out", current.quantity / 2, "half")
+OWN = {"max_hold_min": 1}
+"""The setting whose exit `own_exit` replaces."""
 
-    with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=halve):
-        position = Position(PARTS)
+
+def own_exit(*moves: Move) -> AbstractContextManager[object]:
+    return mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", max_hold_min=lambda *_: moves)
+
+
+def keeping(quantity: int | Decimal) -> Reduce:
+    return Reduce(ANY_PRICE, Decimal(quantity), "why")
+
+
+def test_a_refused_reduction_pauses_and_is_then_made_once() -> None:
+    with own_exit(keeping(75)):
+        position = Position(OWN | PARTS)
         for second in range(5):
-            answers = position.send(trade(5 + second / 60, 102.0, second))
+            answers = position.send(trade(5 + second / 60, 101.0, second))
             while orders := all_of(OrderRequested, answers):
                 answers = position.send(*map(rejected, orders))
-    assert [each.exit_kind for each in all_of(OrderRequested, position.emitted)].count("scale_out") == 3
+        assert [each.exit_kind for each in all_of(OrderRequested, position.emitted)].count("scale_out") == 3
+        position.minute += 1
+        assert [order for _ in range(4) for order in position.trade_at(101)] == ["scale out 25"]
 
 
-def test_an_exit_may_sell_a_third_at_a_loss() -> None:
-    def third(current: OpenPosition, _: object) -> Iterator[Reduce]:
-        yield Reduce(current.after_gain(-1), "scale_out", current.quantity * 2 / 3, "a third")
+def test_a_reduction_closes_whole_lots_once_and_ends_the_adds() -> None:
+    with own_exit(keeping(Decimal(100) / 3)):
+        position = Position(OWN | ADD)
+        (order,), *later = map(position.trade_at, (100, 102, 104))
+    assert Decimal(order.split()[-1]) % make_book().instruments[0].lot_size == 0
+    assert (later, all_of(AlertRaised, position.emitted)) == ([[], []], [])
 
-    with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=third):
-        order = only(OrderRequested, Position(PARTS).at(99.9))
-    assert order.quantity % make_book().instruments[0].lot_size == 0
+
+@pytest.mark.parametrize(
+    ("keep", "order"), [(90, "partial take profit 25"), (50, "scale out 50"), (0, "scale out 100")]
+)
+def test_the_largest_reduction_wins(keep: int, order: str) -> None:
+    with own_exit(keeping(keep), keeping(95)):
+        assert Position(OWN | PARTS).trade_at(102) == [order]
 
 
-def test_a_repeated_reduction_closes_nothing_more() -> None:
-    def to_a_third(current: OpenPosition, _: object) -> Iterator[Reduce]:
-        yield Reduce(ANY_PRICE, "scale_out", current.position.largest / 3, "a third stays")
-
-    with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=to_a_third):
-        position = Position(PARTS)
-        order = only(OrderRequested, position.at(102.0))
-        position.send(filled(order, 102))
-        later = position.at(102.5)
-    assert not all_of(OrderRequested, later) + all_of(AlertRaised, later)
+def test_a_reduction_waits_while_its_part_is_too_small_to_trade() -> None:
+    with own_exit(keeping(80)):
+        position = Position(OWN)
+        book = position.desk.book
+        position.change(book.exits, instruments=(replace(book.instruments[0], min_notional=Decimal(2_100)),))
+        assert [position.trade_at(price) for price in (104, 105)] == [[], ["scale out 20"]]
 
 
 @pytest.mark.parametrize("keep", [0, -1])
 def test_a_reduction_of_everything_is_a_close(keep: int) -> None:
-    def outcome(exit_: Callable[[OpenPosition, object], list[Move]]) -> object:
-        with mock.patch.dict("quorum.agents.strategy.exits._FUNCTIONS", take_profits=exit_):
-            position = Position(PARTS)
+    def outcome(move: Move) -> object:
+        with own_exit(move):
+            position = Position(OWN)
             return only(OrderRequested, position.at(102.0)), position.desk.snapshot()
 
-    reduced = outcome(lambda *_: [Reduce(ANY_PRICE, "scale_out", Decimal(keep), "all")])
-    assert reduced == outcome(lambda *_: [Close("all", ANY_PRICE, kind="scale_out")])
+    assert outcome(keeping(keep)) == outcome(Close(ANY_PRICE, "why", kind="scale_out"))
 
 
 def test_every_amount_that_an_exit_remembers_follows_a_split() -> None:

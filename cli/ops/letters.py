@@ -50,19 +50,19 @@ def _list(newest: int, *, duplicates: bool) -> None:
     from quorum.schemas.refusals import DUPLICATE, reason_class
 
     listed: list[RecordRefused] = []
-    left_out = 0
+    left_out: set[str] = set()
     for letter in _newest_first():
-        if any(letter.id == each.id for each in listed):  # written again after a crash
+        if any(letter.id == each.id for each in listed):  # written by two sequencers, or again after a crash
             continue
         if reason_class(letter.reason) == DUPLICATE and not duplicates:
-            left_out += 1
+            left_out.add(letter.id)
             continue
         listed.append(letter)
         if len(listed) == newest:
             break
     say(*(map(line_of, reversed(listed)) if listed else ["no dead letters"]))
     if left_out:
-        say(f"{left_out:,} duplicates not shown; --duplicates lists them")
+        say(f"{len(left_out):,} duplicates not shown; --duplicates lists them")
 
 
 def _show(position: str) -> None:

@@ -51,11 +51,11 @@ class Refused(NamedTuple):
 def read_refused(root: Place | Root, start_ns: int, end_ns: int) -> list[Refused]:
     """Return the refused records observed from `start_ns` to before `end_ns`, or none if `root` is not a lake.
 
-    Raises ArchiveError if a dead letter cannot be read.
+    Several letters about a readable record count once. Raises ArchiveError if a dead letter cannot be read.
     """
     span = max(start_ns - LATE_NS, ALWAYS[0]), min(end_ns + LATE_NS, ALWAYS[1])
     found = _letters(lake_files(root, f"{LAKE}/dead-letters", *span))
-    return [refused for refused in found if start_ns <= refused.observed_at < end_ns]
+    return [refused for refused in dict.fromkeys(found) if start_ns <= refused.observed_at < end_ns]
 
 
 def without(files: Sequence[SourceFile], refused: Collection[Refused]) -> list[SourceFile]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Collection, Iterable, Sequence
-from collections.abc import Set as AbstractSet
 
 import msgspec
 
@@ -69,6 +68,10 @@ class Head(msgspec.Struct, frozen=True, gc=False):
     def is_public_on(self, topic: str) -> bool:
         """Return whether this is market data or a text on its proper topic, which concerns only its key's readers."""
         return _PUBLIC_TYPES.get(self.type) == topic and self.key != ""
+
+    def is_market_data_on(self, topic: str) -> bool:
+        """Return whether this is market data on its proper topic, which concerns only its instrument's books."""
+        return topic in MARKET and self.is_public_on(topic)
 
 
 _read_head = msgspec.json.Decoder(Head).decode
@@ -152,11 +155,6 @@ class Intake:
     def is_unread(self, topic: str, head: Head) -> bool:
         """Return whether a record is market data or a text that no book reads."""
         return not self.readers(topic, head.key) and head.is_public_on(topic)
-
-    @property
-    def instruments(self) -> AbstractSet[str]:
-        """The instruments whose market data any book reads."""
-        return self._by_instrument.keys()
 
     def readers(self, topic: str, key: str) -> Sequence[str]:
         """Return the books that read market data, series or texts with this key."""

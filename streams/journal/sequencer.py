@@ -2,9 +2,10 @@
 
 A book's time comes from its journal, so clock entries are written only when the inputs contain nothing older.
 
-Each sequencer refuses invalid commands for its own books. All sequencers read the other inputs, so only one of them
-refuses those records: the sequencer of the first book that ever ran, which no later change affects. But its clock may
-differ, so a sequencer that finds a record of its own books in the future refuses that too, with the same letter.
+Each sequencer refuses invalid commands and market data for its own books, so none has to decode all prices. The other
+inputs are refused by only one: the sequencer of the first book that ever ran, which no later change affects. But its
+clock may differ, so a sequencer that finds a record of its own books in the future refuses that too. Sequencers that
+refuse the same record write letters with the same id.
 """
 
 from __future__ import annotations
@@ -117,6 +118,8 @@ class Sequencer(Part):
         self._known_books: tuple[Book, ...] | None = None
         self._start_times: dict[str, int] = {}
         """This partition's books, each with the time in ns from which it receives market data and texts."""
+        self._instruments: set[str] = set()
+        """The instruments of this partition's books."""
         self._refuses_for_all = False
         """Whether this sequencer refuses records on behalf of all sequencers."""
         self._has_newcomer = False
@@ -162,6 +165,7 @@ class Sequencer(Part):
         self._start_times = {
             book.name: self._start_times.get(book.name, self._start_time(book.name)) for book in assigned
         }
+        self._instruments = {instrument.id for book in assigned for instrument in book.instruments}
         self._refuses_for_all = bool(first_book) and partition_of(first_book) == self._partition
         self._intake.running = books
         self._intake.set_books(books if self._refuses_for_all else assigned, self._journal.seqs, self._registry.retired)
@@ -243,7 +247,7 @@ class Sequencer(Part):
         if not inputs.is_behind:
             wait_s = min(max((self._next_tick - self._clock()) / NS_PER_S, 0.0), WAIT_S)
             gather_s = max(self._gather_until_s - time.monotonic(), 0.0)
-        records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._intake.instruments)
+        records = inputs.poll(wait_s, gather_s, None if self._refuses_for_all else self._instruments)
         now = self._clock()
         self._gather_until_s = time.monotonic() + TRANSACTION_S  # also if all records are for other partitions
         latest = NEVER if self._clock.is_ahead else self._latest()
@@ -280,7 +284,7 @@ class Sequencer(Part):
         """Return whether a record concerns a book of this partition, or this sequencer has to refuse it."""
         if topic in PUBLIC:
             if not self._intake.is_unread(topic, head):
-                return True
+                return head.key in self._instruments or not head.is_market_data_on(topic)
             if self._refuses_for_all:
                 self._meter.unread(topic)
             return False
@@ -294,7 +298,7 @@ class Sequencer(Part):
         if isinstance(accepted, RecordRefused):
             head = head_of(record.value)
             is_early = is_in_the_future(record.topic, head.observed_at, max(now, latest))
-            if self._refuses_for_all or record.topic == CONTROL or is_early:
+            if self._refuses_for_all or record.topic == CONTROL or head.is_market_data_on(record.topic) or is_early:
                 self._letters.append(accepted)
                 alert = alert_about(accepted, self._intake.concerned(record.topic, head.name))
                 self._alerts.extend([alert] if alert else [])

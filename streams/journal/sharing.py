@@ -20,7 +20,7 @@ from typing import Literal
 
 from quorum.schemas.topics import Topic
 from quorum.streams.journal.inputs import MAX_RECORDS, Inputs, Position, size_of
-from quorum.streams.journal.intake import MARKET, Head
+from quorum.streams.journal.intake import Head
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.records import Record
 
@@ -44,7 +44,7 @@ class _Batch:
         self._others: list[int] = []
         for index, (record, head) in enumerate(records):
             self.size += 2 * size_of(record.value)  # with its decoded event
-            if record.topic in MARKET and head.is_public_on(record.topic):
+            if head.is_market_data_on(record.topic):
                 self._prices.setdefault(head.key, []).append(index)
             else:
                 self._others.append(index)

@@ -174,7 +174,8 @@ class Follower(ABC):
             self.overview.apply(event)
             return
         if isinstance(event, RecordRefused):
-            self.dead_letters.append(replace(event, payload=event.payload[:SHOWN_BYTES]))
+            if all(each.id != event.id for each in self.dead_letters):
+                self.dead_letters.append(replace(event, payload=event.payload[:SHOWN_BYTES]))
         elif isinstance(event, AlertRaised | ProcessingFailed) and event not in self.alerts:
             self.alerts.append(event)
         if not event.book or not event.seq:

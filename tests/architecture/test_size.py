@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_680,
     "streams": 18_230,
     "testkit": 6_520,
-    "tests": 102_540,
+    "tests": 102_560,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

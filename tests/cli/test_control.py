@@ -77,7 +77,7 @@ def test_dead_letters_are_printed_with_control_characters_escaped() -> None:
 def test_duplicate_dead_letters_are_listed_only_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     reasons = ["news/0/8: is a duplicate of an event taken before", "record is no JSON"]
     found = [event(RecordRefused, 1, position="news/0/8", reason=reason, payload=b"") for reason in reasons]
-    monkeypatch.setattr(letters, "_newest_first", lambda: iter(found))
+    monkeypatch.setattr(letters, "_newest_first", lambda: iter(found * 2))
     listed = quorum("ops", "letters").out
     assert reasons[0] not in listed
     assert "1 duplicates not shown" in listed

@@ -182,6 +182,17 @@ def test_unread_events_are_counted_but_not_dead_lettered(kafka: Kafka) -> None:
     assert "lies in the future" in reason
 
 
+@pytest.mark.parametrize(("running", "refused"), [("alpha", 0), ("beta", 1)])
+def test_a_sequencer_refuses_the_prices_of_its_own_books(kafka: Kafka, running: str, refused: int) -> None:
+    books = make_book(KEYS[:1], name="alpha"), make_book(KEYS[1:], name="beta")
+    assert partition_of("alpha") != partition_of("beta")
+    trades = [trade(key, 1, time.time_ns()) for key in KEYS[:2]]
+    send(kafka, trades * 2)
+    with sequencing(kafka, Registry(KafkaLog(kafka), books), running, start="earliest"):
+        wait_for(is_ticking(kafka, running, 0))
+    assert [letter.key for letter in letters(kafka)] == [trades[refused].id]
+
+
 # Books that start and stop
 
 

@@ -45,7 +45,7 @@ def lake_of(root: Path, events: Sequence[Event], *, written_s: int = 60, live: b
         topic = "tweets" if isinstance(event, TweetPosted) else "ticks"
         result = intake.accept(Record(topic, 0, offset, written // NS_PER_MS, encode(event)), written)
         if isinstance(result, RecordRefused):
-            letters.append(result)
+            letters += result, replace(result, observed_at=written + 1)  # of two sequencers
     store = FolderStore(root)
     topic = "tweets" if isinstance(events[0], TweetPosted) else "ticks"
     fill(store, topic, 0, [(0, len(events), [kafka_record(offset, event) for offset, event in enumerate(events)])])

@@ -104,6 +104,7 @@ _FILLS = Topic(
         placements.OtherHoldingChanged,
         placements.AccountReconciled,
         placements.DifferenceFound,
+        placements.RequestCopied,
     ),
     written_by=("venue",),
     read_by=("sequencer", "venue"),

@@ -19,18 +19,7 @@ from decimal import localcontext
 from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, plain
-from quorum.agents.executor import (
-    actions,
-    entries,
-    log,
-    lost,
-    markets,
-    protection,
-    reconcile,
-    reports,
-    trades,
-    unlogged,
-)
+from quorum.agents.executor import actions, entries, log, markets, protection, reconcile, reports, trades, unlogged
 from quorum.agents.executor import messages as m
 from quorum.agents.executor.state import (
     MAX_FAILURES,
@@ -137,8 +126,6 @@ def _on_tick(state: State) -> list[m.Command]:
     for inst in state.instruments.values():
         if inst.unbooked:  # a trade may have waited long enough
             trades.book_trades(state, inst)
-        if inst.orphans and not state.is_read_only:
-            lost.adopt_resting(inst)
         if (inst.orders or inst.live or inst.releases or inst.actions) and not state.is_read_only:
             tasks += _duties(state, inst)
         if inst.is_listed:

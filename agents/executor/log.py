@@ -49,7 +49,6 @@ MAX_SEEN = 4096
 """Number of order ids that are remembered. An older repeat is recognized by its `seq`."""
 MAX_PAST = 256
 """Number of finished placements that are remembered per instrument, for late trades."""
-_LOST = "the log has lost the order"
 _REDUCING: dict[OrderType, OrderRole] = {"market": "exit", "limit": "exit", "stop": "stop", "take_profit": "target"}
 
 
@@ -149,12 +148,10 @@ def take(state: State, request: Request) -> None:
     if isinstance(request, CancelRequested):
         if inst and request.order in inst.orders:
             inst.orders[request.order].cancel_reason = request.reason or "requested"
-        elif inst and _names_lost_order(state, inst, request):
-            _stand_in(inst, request.order).cancel_reason = request.reason or "requested"
-            state.reconcile_at = 0
+        elif inst and request.order not in state.seen:
+            inst.early_cancels[request.order] = request.reason or "requested"
         return
-    is_known = inst and (request.id in inst.orders or request.id in inst.ended)
-    if is_known or request.id in state.seen or 0 < request.seq <= state.forgotten_seq:
+    if request.id in state.seen or 0 < request.seq <= state.forgotten_seq or (inst and request.id in inst.orders):
         return
     state.seen[request.id] = request.seq
     if len(state.seen) > MAX_SEEN:
@@ -169,31 +166,16 @@ def take(state: State, request: Request) -> None:
             inst.actions[request.id] = request, state.arrivals
 
 
-def _names_lost_order(state: State, inst: InstrumentState, cancel: CancelRequested) -> bool:
-    """Return whether a cancel's order is unknown. A repeated cancel may name one that ended too long ago to tell."""
-    is_repeat = state.forgotten_seq and 0 < cancel.seq < next(reversed(state.seen.values()))
-    return not (is_repeat or cancel.order in state.seen or cancel.order in inst.ended)
-
-
 def _take_order(state: State, inst: InstrumentState | None, request: OrderRequested) -> None:
     state.arrivals += 1
     order = Order(request, _REDUCING[request.order_type] if request.reduce_only else "entry", state.arrivals)
     if inst:
         inst.orders[request.id] = order
-        if (lost := inst.lost.pop(request.id, None)) and lost.cancel_reason != _LOST:  # restored behind its cancel
-            order.cancel_reason = lost.cancel_reason
+        order.cancel_reason = inst.early_cancels.pop(request.id, "")
         if order.role == "exit" or (order.role == "entry" and inst.market.kind != "spot"):  # the owner may have traded
             inst.doubt()
     elif any(request.instrument.partition("@")[2] == key.partition("@")[2] for key in state.instruments):
         state.strays[request.id] = order
-
-
-def _stand_in(inst: InstrumentState, name: str) -> Order:
-    """Return the stand-in for a lost order. Its terms mean nothing until it is adopted."""
-    key = inst.market.instrument
-    terms: dict[str, Any] = {"side": "buy", "order_type": "limit", "quantity": ZERO, "role": "entry", "approval": name}
-    request = OrderRequested(id=name, key=key, occurred_at=0, observed_at=0, instrument=key, **terms)
-    return inst.lost.setdefault(name, Order(request, "entry", 0, cancel_reason=_LOST))
 
 
 def apply(state: State, event: Event) -> None:
@@ -214,7 +196,7 @@ def _apply_to_instrument(state: State, inst: InstrumentState, event: Event) -> N
         case OrderAccepted() if event.order in inst.orders:
             inst.orders[event.order].is_accepted = True
         case OrderAccepted():
-            inst.has_lost_orders = _stand_in(inst, event.order).is_accepted = True
+            inst.has_lost_orders = True
         case OrderCanceled() | OrderRejected() | OrderExpired():
             _close(state, inst, event.order)
         case PlacementStarted():
@@ -272,11 +254,6 @@ def _note_share(inst: InstrumentState, at: int) -> None:
 
 
 def _close(state: State, inst: InstrumentState, order_id: str) -> None:
-    inst.ended[order_id] = None
-    if len(inst.ended) > MAX_PAST:
-        del inst.ended[next(iter(inst.ended))]
-    if lost := inst.lost.pop(order_id, None):
-        inst.orphans = {name: each for name, each in inst.orphans.items() if each.order is not lost}
     if order := inst.orders.pop(order_id, None):
         order.is_ended = True
         if order.role == "stop":
@@ -290,8 +267,7 @@ def _close(state: State, inst: InstrumentState, order_id: str) -> None:
 
 
 def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None:
-    known = inst.orders.get(event.order) or inst.ended_stops.get(event.order)
-    order, stop = known or _stand_in(inst, event.order), inst.orders.get(event.stop)
+    order, stop = inst.orders.get(event.order) or inst.ended_stops[event.order], inst.orders.get(event.stop)
     earlier = (*inst.live.values(), *reversed(inst.past.values())) if inst.market.attaches_stops else ()
     placement = Placement(
         id=event.id,
@@ -309,11 +285,7 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
         is_unlogged=order.is_unlogged(event.id),
         send_by=event.send_by,
     )
-    placed = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
-    if not known:
-        inst.orphans[event.id] = placed
-        return
-    inst.live[event.id] = placed
+    inst.live[event.id] = Placed(placement, order, event.partner, changed_at=event.observed_at, stop=stop)
     state.entries_today += order.role == "entry" and not order.placements
     order.placements += 1
     if order.is_limit_exit:  # the stops return before it is tried again
@@ -323,8 +295,7 @@ def _start(state: State, inst: InstrumentState, event: PlacementStarted) -> None
 
 
 def _change(inst: InstrumentState, event: PlacementChanged) -> None:
-    orphan = inst.orphans.pop(event.placement, None)
-    placed = orphan or inst.known(event.placement)
+    placed = inst.known(event.placement)
     if placed is None:
         return
     if event.status in ("open", "ending", "missing"):
@@ -333,9 +304,6 @@ def _change(inst: InstrumentState, event: PlacementChanged) -> None:
     placed.changes += 1
     if event.venue_order:
         placed.venue_orders += (event.venue_order,)
-    if orphan:
-        _keep_orphan(inst, orphan, event)
-        return
     if event.quantity:
         trigger = event.trigger_price or placed.placement.trigger_price
         placed.placement = replace(placed.placement, quantity=event.quantity, trigger_price=trigger)
@@ -360,14 +328,6 @@ def _count_outcome(inst: InstrumentState, placed: Placed, event: PlacementChange
         placed.order.unplaced = 0
 
 
-def _keep_orphan(inst: InstrumentState, orphan: Placed, event: PlacementChanged) -> None:
-    """Keep a lost order's placement while it may trade. An amendment hands it to another order."""
-    if event.order and event.order not in inst.orders:
-        orphan.order = _stand_in(inst, event.order)
-    if event.status not in ("ended", "refused"):
-        inst.orphans[event.placement] = orphan
-
-
 def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     if not (event.cause or event.order in inst.orders or event.order.startswith(EXTERNAL)):
         return  # no executor writes this
@@ -375,16 +335,16 @@ def _fill(state: State, inst: InstrumentState, event: OrderFilled) -> None:
     others = (placed for placed in inst.live.values() if placed.placement.id != event.cause)
     if not (inst.may_lack_trades or any(placed.reported > placed.booked for placed in others)):
         inst.trades_until = max(inst.trades_until, event.occurred_at)
-    placed = inst.known(event.cause) or inst.orphans.get(event.cause)
+    placed = inst.known(event.cause)
     order = placed.order if placed else inst.orders.get(event.order)
     if placed:
         placed.booked += event.quantity
     if order:
-        order.filled += ZERO if event.order.startswith(EXTERNAL) else event.quantity  # as the desk counts
+        order.filled += event.quantity
         order.is_triggered |= order.role in PROTECTIVE
-        if order.role == "entry" and order.request.id not in inst.lost:
+        if order.role == "entry":
             inst.lots.setdefault(event.order, Lot(event.price))
-    if event.order in inst.lost or (event.cause and not order):
+    elif event.cause:
         inst.has_lost_orders = True
     _trade(state, inst, SIGN[event.side] * event.quantity, event.price, order.lot if order else "")
     _pay(state, ZERO if event.fee_currency else event.fee, event.fee)

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import ZERO, floor_to_step, plain, total
 from quorum.agents.executor.log import margined_cost, report, signal, write
-from quorum.agents.executor.lost import end_absent
 from quorum.agents.executor.markets import trouble
 from quorum.agents.executor.messages import Command, ReadFunding, ReadHoldings, ReadOrders, ReadTrades, instrument_of
 from quorum.agents.executor.protection import covers
@@ -107,7 +106,7 @@ def _compare(state: State, holdings: Holdings) -> None:
     for inst in () if is_halted else state.instruments.values():
         _agree(state, inst, None if drift else balance)
     is_in_doubt = 1 in state.differences.values()
-    is_in_doubt |= any(inst.unexplained or inst.shortfall or inst.lost for inst in state.instruments.values())
+    is_in_doubt |= any(inst.unexplained or inst.shortfall for inst in state.instruments.values())
     state.reconciled_at = state.now
     state.reconcile_at = state.now + (POLL_NS if is_in_doubt or state.skipped else RECONCILE_NS)
     derivatives = (inst for inst in state.instruments.values() if inst.market.kind != "spot" and inst.is_reachable)
@@ -178,7 +177,6 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
             name = derived_id(key, f"{state.book}/transfer", state.now)
             write(state, OtherHoldingChanged, name, key, 0, quantity=plain(change), reason="transfer")
         inst.shortfall, inst.unexplained = ZERO, inst.held - inst.other - inst.position
-        end_absent(state, inst)
 
 
 def _confirm_shortfall(state: State, inst: InstrumentState, found: Difference, shortfall: Decimal) -> None:

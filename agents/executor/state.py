@@ -256,11 +256,8 @@ class InstrumentState(Struct):
     live: dict[str, Placed] = {}
     past: dict[str, Placed] = {}
     """The latest placements that have ended or are lost."""
-    ended: dict[str, None] = {}
-    """Ids of the latest orders that have ended. A cancel that crosses an end does not name a lost order."""
-    lost: dict[str, Order] = {}
-    orphans: dict[str, Placed] = {}
-    """Stand-ins for the open orders that the log has lost, and their placements until `lost.py` adopts them."""
+    early_cancels: dict[str, str] = {}
+    """Reasons of cancels, by the id of an order that is unknown. A lost order may be repeated behind its cancel."""
     lots: dict[str, Lot] = {}
     position: Decimal = ZERO
     cost: Decimal = ZERO
@@ -287,7 +284,7 @@ class InstrumentState(Struct):
     """Whether a list of trades was reported as incomplete since book and venue agreed. A fill then does not show that
     the earlier ones are booked."""
     has_lost_orders: bool = False
-    """Whether an order that `orders` lacks has been accepted or has filled since the position was last flat."""
+    """Whether an order that the log lacks has been accepted or has filled since the position was last flat."""
 
     entry_ban: str = ""
     """Why the worker allows no entries in this instrument; empty if it does."""

@@ -15,7 +15,6 @@ from quorum.agents.common.money import COST_STEP, ZERO, plain, quantize, total
 from quorum.agents.common.order import SIGN
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.executor.log import report, signal, start, write
-from quorum.agents.executor.lost import adopt_traded, orphan_of
 from quorum.agents.executor.messages import Command, ReadHoldings, ReadTrades
 from quorum.agents.executor.state import (
     OVERLAP_NS,
@@ -117,7 +116,6 @@ def on_funding(state: State, inst: InstrumentState, payments: Sequence[FundingRe
 def book_trades(state: State, inst: InstrumentState) -> None:
     """Book trades in the venue's order, up to the first whose order is unsettled. End placements that add up."""
     for name, seen in sorted(inst.unbooked.items(), key=lambda item: (item[1].trade.at, len(item[0]), item[0])):
-        adopt_traded(inst, seen.trade)
         placed = _placement_of(inst, seen.trade)
         if placed:
             if seen.trade.quantity >= placed.left:
@@ -269,14 +267,13 @@ def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting
 def _book(state: State, inst: InstrumentState, name: str, trade: TradeReport, placed: Placed | None) -> None:
     is_third = bool(trade.fee) and trade.fee_currency != inst.market.quote and not _is_in_coin(inst, trade)
     rate = (trade.fee_price or ZERO) if is_third else trade.price if _is_in_coin(inst, trade) else 1
-    source = placed or orphan_of(inst, trade)  # its trades must add up once it is adopted or restored
     write(
         state,
         OrderFilled,
         name,
         trade.instrument,
         trade.at,
-        cause=source.placement.id if source else "",
+        cause=placed.placement.id if placed else "",
         order=placed.order.request.id if placed else f"{EXTERNAL}{trade.id}",
         side=trade.side,
         quantity=plain(trade.quantity),

@@ -273,6 +273,7 @@ _SENTENCES: dict[type[Event], Callable[[Any], str]] = {
         f"{'Received' if e.amount < 0 else 'Paid'} {price(abs(e.amount))}"
         f" of {e.reason or 'funding'} on {e.currency or e.key}"
     ),
+    placements.RequestCopied: lambda e: f"The executor keeps a copy of a request for {e.key}",
     placements.PlacementStarted: lambda e: f"The executor sends a {e.order_type} order for {e.quantity:f} {e.key}",
     placements.PlacementChanged: lambda e: f"The order at the venue is {e.status}",
     placements.OtherHoldingChanged: lambda e: f"The owner's own {e.key} changed by {e.quantity:+f} ({e.reason})",

@@ -10,10 +10,16 @@ from typing import Literal
 
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderType
-from quorum.schemas.fields import DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
+from quorum.schemas.fields import Blob, DecimalLevel, DecimalSize, DecimalSizeOrZero, Label, Name, Note, Time
 
 PlacementStatus = Literal["sent", "open", "canceling", "ending", "missing", "ended", "refused", "lost"]
 DifferenceKind = Literal["position", "balance", "order", "trades", "fee", "stop", "market"]
+
+
+class RequestCopied(Event, frozen=True, kw_only=True):
+    """The executor keeps the record of `orders` whose id is `cause`, in case that topic loses it."""
+
+    request: Blob
 
 
 class PlacementStarted(Event, frozen=True, kw_only=True):

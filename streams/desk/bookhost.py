@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b, sha256
 
 import msgspec
 
 from quorum.agents.common.money import plain, total
 from quorum.agents.common.records import BARS
+from quorum.agents.desk import Desk
 from quorum.agents.running import RunningBook, bars_needed_by
 from quorum.agents.series.warmup import is_warm
 from quorum.replay.software import Software, this_software
@@ -18,6 +19,7 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError, StoppedError
 from quorum.schemas.events.control import Command
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
 from quorum.schemas.fields import MAX_BLOB_BYTES
@@ -37,6 +39,21 @@ class HostState(msgspec.Struct, frozen=True):
     requests: int
     outputs: bytes
     software: Software
+    unanswered: list[OrderRequested | CancelRequested] = []
+
+
+def unanswered(desk: Desk, events: Iterable[Event]) -> Iterator[OrderRequested | CancelRequested]:
+    """Yield the orders and cancels among a desk's events for which it still awaits the answer of Quorum's executor.
+
+    A user's own executor may know an id from `orders` alone, and would place the order twice if that has lost it.
+    """
+    for event in events:
+        if isinstance(event, OrderRequested | CancelRequested):
+            account = desk.book.accounts.get(event.instrument.partition("@")[2])
+            order = desk.view.orders.working.get(event.order if isinstance(event, CancelRequested) else event.id)
+            is_awaited = order and (isinstance(event, CancelRequested) or order.status == "requested")
+            if is_awaited and account and account.kind != "own":
+                yield event
 
 
 class BookHost:
@@ -61,6 +78,8 @@ class BookHost:
         """Number of questions sent to models so far."""
         self.outputs = b""
         """Chained hash of the ids of all events emitted so far."""
+        self.unanswered: list[OrderRequested | CancelRequested] = []
+        """Requests of which the executor may have no copy."""
         self.failure: ProcessingFailed | None = None
         self.untrusted: Code | None = None
         """The file for which the book has stopped. A new host can continue once it is trusted."""
@@ -88,6 +107,8 @@ class BookHost:
         except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
             reason = f"{type(error).__name__}: {error}"
             emitted.append(self.stop(StoppedError("desk", new[0].id, self.seq + 1, reason), new[-1].observed_at))
+        if (desk := self.running.desk) and desk.book.accounts:
+            self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted)))
         topics = [TOPIC_OF[type(event)] for event in emitted]
         self.orders += topics.count(ORDERS)
         self.requests += topics.count(REQUESTS)
@@ -146,7 +167,9 @@ class BookHost:
 
     def saved(self) -> StateSaved:
         """Return the compressed state with the journal position that it reflects."""
-        saved = HostState(self.running.snapshot(), self.orders, self.requests, self.outputs, self.software)
+        saved = HostState(
+            self.running.snapshot(), self.orders, self.requests, self.outputs, self.software, self.unanswered
+        )
         state = zlib.compress(msgspec.msgpack.encode(saved), COMPRESSION)
         fields = {"seq": self.seq, "state": state, "state_sha256": sha256(state).hexdigest()}
         return derived_event(StateSaved, self.name, "desk-state", self.seq, book=self.name, at=self.now, **fields)
@@ -170,7 +193,7 @@ class BookHost:
             return False
         self.running, self.software, self._estimate = running, state.software, None
         self.orders, self.requests, self.outputs = state.orders, state.requests, state.outputs
-        self.seq, self.now = saved.seq, saved.observed_at
+        self.seq, self.now, self.unanswered = saved.seq, saved.observed_at, state.unanswered
         return True
 
     def processed(self) -> JournalProcessed:

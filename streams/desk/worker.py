@@ -4,6 +4,8 @@ Recovery needs no rebalance hook, because each book's position shows whether a r
 worker is new, or the partition was elsewhere in between), the desk loads the newest snapshot before the record and
 applies the journal since then. It sends the resulting events again, with the same ids, unless they are known to have
 arrived. Every output is thus sent at least once, and consumers drop the ids that they have already seen.
+
+In case `orders` has lost them, unanswered requests are repeated after a recovery and before an operator's command.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.control import ClockTicked, Command
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
@@ -163,6 +165,8 @@ class DeskPartition:
                 host = self.hosts[name] = BookHost(name, self._books.get(name))
             if not host.seq and host.failure is None and name not in silent and name not in self._books:
                 self._publisher.send(host.software_event(entries[0].observed_at))
+            if host.unanswered and name not in silent and any(isinstance(each, Command) for each in entries):
+                self._repeat(host)
             emitted = host.feed(entries)
             for event in emitted if name not in silent else ():
                 self._publisher.send(event)
@@ -170,6 +174,10 @@ class DeskPartition:
             if host.failure is not None and host.failure.id not in self._logged_failures:
                 self._logged_failures.add(host.failure.id)
                 log.critical("book stopped", extra={"book": name, "seq": host.seq, "error": host.failure.error})
+
+    def _repeat(self, host: BookHost) -> None:
+        for request in host.unanswered if host.failure is None else ():
+            self._publisher.send(request)
 
     def _catch_up(self, offset: int) -> None:
         """Bring every book to `offset`, or further if a desk has already been further, and send what is missing.
@@ -258,7 +266,8 @@ class DeskPartition:
                 self.hosts[change.book].software = software
 
     def _take_over(self, host: BookHost, offset: int) -> None:
-        """Publish and log that this software decides from here on, and save the state, if other software did before."""
+        """Repeat a book's unanswered requests. If other software has decided so far, say so and save the state."""
+        self._repeat(host)
         current = this_software()
         if host.software == current or host.failure is not None or not host.seq:
             return

@@ -20,9 +20,10 @@ from quorum.schemas.codec import decode
 from quorum.schemas.errors import KafkaError, RefusedError
 from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_order
 from quorum.schemas.events.operations import ExecutorReported
-from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted, RequestCopied
 from quorum.schemas.fields import as_name
 from quorum.schemas.topics import EXECUTORS, FILLS, ORDERS, TOPIC_OF
+from quorum.streams.executor.copies import Copier, recover
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, read_back, read_events
@@ -32,6 +33,8 @@ from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
 
 REMEDY = 'check the stops at the venue, then follow "A real book has lost records" in docs/runbook/lost-topic.md'
+MAX_COPIES = 1000
+"""Number of copies in one transaction. A book that moves to Kafka has none yet."""
 log = getLogger("quorum.executor")
 
 
@@ -39,13 +42,22 @@ class History(NamedTuple):
     """What the topics contain of a book."""
 
     events: list[Event]
-    """Its orders, followed by its fills. Placements that contradict their order are left out."""
+    """Its orders, followed by its fills. Copies, and placements that belong to no open order, are left out."""
     orders_end: int
     """The next offset of `orders`."""
     orphaned: frozenset[str]
     """The orders that placements name, and that are not open."""
     unreported: list[DifferenceFound]
-    """A difference for each of those placements that no executor has reported yet."""
+    """A difference for each of those placements, and one for lost orders, unless an executor has reported it."""
+    requests: Sequence[Request]
+    copied: frozenset[str]
+    """What `orders` has, and the ids of the requests that have a copy."""
+
+    def copier(self, venue: str) -> Copier:
+        """Return a copier that begins with the copies that are lacking."""
+        copier = Copier(venue, self.copied)
+        copier.note(self.requests)
+        return copier
 
 
 def history(kafka: Kafka, book: str) -> History:
@@ -63,24 +75,32 @@ def history(kafka: Kafka, book: str) -> History:
     # Fills first, so that none answers an order that is not read.
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
     orders = list(read_back(kafka, ORDERS, partition, 0))
-    requests = list(_requests(orders, book))
-    usable, orphans = _find_orphans(requests, fills)
+    end = cast("int", orders[-1].offset()) + 1 if orders else 0
+    return history_of(list(_requests(orders, book)), fills, end, time.time_ns())
+
+
+def history_of(requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int) -> History:
+    """Build a history from a book's records of both topics."""
+    recovered, loss = recover(requests, fills, now)
+    usable, orphans = _find_orphans(recovered, [each for each in fills if not isinstance(each, RequestCopied)])
     reported = {each.id for each in fills if isinstance(each, DifferenceFound)}
     return History(
-        [*requests, *usable],
-        cast("int", orders[-1].offset()) + 1 if orders else 0,
+        [*recovered, *usable],
+        orders_end,
         frozenset(each.order for each in orphans),
-        [found for found in map(_difference, orphans) if found.id not in reported],
+        loss + [found for found in map(_difference, orphans) if found.id not in reported],
+        requests,
+        frozenset(each.cause for each in fills if isinstance(each, RequestCopied)),
     )
 
 
 def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[list[Event], list[PlacementStarted]]:
     """Return the usable fills, and the placements that belong to no open order.
 
-    If `orders` has lost the order, the executor needs them to wind it up. The others are wrong, and are left out.
+    Those must not keep the executor from starting, because nothing could close the book's positions then.
     """
     orders = {(each.instrument, each.id): each for each in requests if isinstance(each, OrderRequested)}
-    open_orders, known = set(orders), {each.id for each in requests}
+    open_orders = set(orders)
     usable: list[Event] = []
     orphans: list[PlacementStarted] = []
     for event in fills:
@@ -90,10 +110,8 @@ def _find_orphans(requests: Sequence[Request], fills: Sequence[Event]) -> tuple[
             and not _is_late_stop(event, orders.get((event.key, event.order)))
         ):
             orphans.append(event)
-            if event.order in known:
-                continue
+            continue
         if isinstance(event, OrderAnswer) and ends_order(event):
-            known.add(event.order)
             open_orders.discard((event.key, event.order))
         usable.append(event)
     return usable, orphans
@@ -138,9 +156,11 @@ def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
 class Orders:
     """Follows a book's orders and cancels."""
 
-    def __init__(self, kafka: Kafka, book: str, offset: int, orphaned: Container[str] = ()) -> None:
+    def __init__(
+        self, kafka: Kafka, book: str, offset: int, orphaned: Container[str] = (), copier: Copier | None = None
+    ) -> None:
         """Start at `offset`. `orphaned` are orders that were placed, and that the executor's history lacks."""
-        self._book, self._orphaned = book, orphaned
+        self._book, self._orphaned, self._copier = book, orphaned, copier
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): offset})
 
     def poll(self, wait_s: float) -> list[Request]:
@@ -151,6 +171,8 @@ class Orders:
         requests = list(_requests(self._reader.poll(wait_s), self._book))
         if any(each.id in self._orphaned for each in requests):
             raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
+        if self._copier:
+            self._copier.note(requests)
         return requests
 
     def close(self) -> None:
@@ -161,27 +183,38 @@ class FencedLog:
     """The driver's log. Opening it fences off every earlier executor of the book and venue."""
 
     def __init__(self, kafka: Kafka, book: str, venue: str) -> None:
-        self._kafka, self._book = kafka, book
+        self._kafka, self._book, self._venue = kafka, book, venue
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self._orders_end, self._orphaned = 0, frozenset[str]()
+        self._orders_end, self._orphaned, self._copier = 0, frozenset[str](), Copier(venue)
 
     def read(self) -> list[Event]:
-        events, self._orders_end, self._orphaned, unreported = history(self._kafka, self._book)
-        if unreported:
-            self.append(unreported)  # halts the book
-        return events
+        found = history(self._kafka, self._book)
+        self._orders_end, self._orphaned, self._copier = found.orders_end, found.orphaned, found.copier(self._venue)
+        if found.unreported:
+            self.append(found.unreported)  # halts the book
+        return found.events
 
     def new_orders(self) -> Orders:
         """Follow the orders after those that `read` has returned."""
-        return Orders(self._kafka, self._book, self._orders_end, self._orphaned)
+        return Orders(self._kafka, self._book, self._orders_end, self._orphaned, self._copier)
 
     def append(self, events: Sequence[Event]) -> None:
-        self._commit(FILLS, partition_of(self._book), events)
+        self._commit_with_copies(events, events[0].observed_at)
         metrics.executed(events)
 
     def report(self, report: ExecutorReported) -> None:
         """Write a sign of life. Like `append`, it raises KafkaException once another executor has taken over."""
+        self._commit_with_copies((), report.observed_at)
         self._commit(EXECUTORS, 0, [report])
+
+    def _commit_with_copies(self, events: Sequence[Event], now: int) -> None:
+        """Write the new copies and then `events`. They share a transaction, so a copy delays no order."""
+        copies, partition = self._copier.take(now), partition_of(self._book)
+        while len(copies) > MAX_COPIES:
+            self._commit(FILLS, partition, copies[:MAX_COPIES])
+            del copies[:MAX_COPIES]
+        if copies or events:
+            self._commit(FILLS, partition, [*copies, *events])
 
     def _commit(self, topic: str, partition: int, events: Sequence[Event]) -> None:
         with transaction(self._producer) as producer:

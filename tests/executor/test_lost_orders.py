@@ -2,29 +2,45 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from decimal import Decimal
 
 import pytest
+from msgspec.structs import replace
 
 from quorum.agents.executor import log
 from quorum.agents.executor.reconcile import KEEP_STOP
 from quorum.schemas.base import Event
+from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
-from quorum.schemas.events.placements import DifferenceFound
+from quorum.schemas.events.placements import DifferenceFound, RequestCopied
+from quorum.streams.desk.bookhost import unanswered
+from quorum.streams.executor.copies import ADVICE, Copier
 from quorum.streams.executor.driver import compare
-from quorum.streams.executor.topics import _find_orphans
+from quorum.streams.executor.topics import history_of
 from tests.agents.builders import BTC
 from tests.executor.test_duties import Case, every_kind
 from tests.executor.test_moved_stops import move_stop
-from tests.executor.world import Topics
+from tests.executor.world import Topics, World
+
+
+class CopyingTopics(Topics):
+    """Reads and writes as `FencedLog` does."""
+
+    def read(self) -> list[Event]:
+        found = history_of(self.world.orders, self.world.fills, 0, self.world.engine.clock())
+        self.copier = found.copier("x")
+        self.world.fills += [each for each in found.unreported if each.advice == ADVICE]
+        return found.events
+
+    def append(self, events: Sequence[Event]) -> None:
+        self.copier.note(self.world.orders[: self.world._submitted])
+        super().append([*self.copier.take(self.world.engine.clock()), *events])
 
 
 @pytest.fixture(autouse=True)
-def read_as_from_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
-    def read(self: Topics) -> list[Event]:
-        return [*self.world.orders, *_find_orphans(self.world.orders, self.world.fills)[0]]
-
-    monkeypatch.setattr(Topics, "read", read)
+def as_on_kafka(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tests.executor.world.Topics", CopyingTopics)
 
 
 def lose(case: Case, kept: int = 0) -> Case:
@@ -34,6 +50,18 @@ def lose(case: Case, kept: int = 0) -> Case:
     return case
 
 
+def uncopied(case: Case) -> Case:
+    """Leave a log like that of a book which has just moved to Kafka."""
+    case.fills[:] = [each for each in case.fills if not isinstance(each, RequestCopied)]
+    case._journaled = len(case.fills)
+    return case
+
+
+def repeat(world: World) -> None:
+    """Do what a desk does when it starts."""
+    world.orders += unanswered(world.desk, world.decisions)
+
+
 def advice(case: Case) -> set[str]:
     found, _ = compare("book", case.account, case.venue, case.topics.read(), case.engine.clock)
     return {each.advice for each in found if each.halts}
@@ -41,7 +69,7 @@ def advice(case: Case) -> set[str]:
 
 @every_kind
 def test_nobody_is_told_to_cancel_the_only_stop(kind: str) -> None:
-    case = lose(Case(kind).long())
+    case = lose(uncopied(Case(kind).long()))
     assert {each.advice for each in case.written(DifferenceFound)} == advice(case) == {KEEP_STOP}
     assert case.stops() == [(2, 90)]
 
@@ -53,7 +81,7 @@ def test_the_difference_outlasts_the_stop(kind: str, is_moved: bool) -> None:
     if is_moved:
         move_stop(case)
         case.cancel("stop", "moved")
-    lose(case, 2 * is_moved)
+    lose(uncopied(case), 2 * is_moved)
     case.engine.cancel(*case.engine.open_orders())
     case.run(90)
     case.order("second")
@@ -63,11 +91,10 @@ def test_the_difference_outlasts_the_stop(kind: str, is_moved: bool) -> None:
 
 @every_kind
 def test_an_exit_follows_the_cancel_and_the_book_can_trade_again(kind: str) -> None:
-    case = lose(Case(kind).long())
+    case = lose(uncopied(Case(kind).long()))
     case.exit()
     case.run(90)
-    if kind != "perpetual":  # there, the exit does not wait, and the executor then cancels the stop
-        case.engine.cancel(*case.engine.open_orders())
+    case.engine.cancel(*case.engine.open_orders())
     case.run(12)
     assert (case.held(), advice(case)) == (Decimal(0), set())
     case.run(90)
@@ -78,15 +105,16 @@ def test_an_exit_follows_the_cancel_and_the_book_can_trade_again(kind: str) -> N
 
 @every_kind
 def test_a_stop_that_fills_ends_the_difference(kind: str) -> None:
-    case = lose(Case(kind).long())
+    case = lose(uncopied(Case(kind).long()))
     case.move(80)
     case.run(90)
     assert (case.held(), advice(case)) == (Decimal(0), set())
 
 
 @every_kind
-def test_a_late_restore_gives_the_stop_back(kind: str) -> None:
-    case = Case(kind).long()
+@pytest.mark.parametrize("has_copies", [False, True])
+def test_a_late_restore_gives_the_stop_back(kind: str, has_copies: bool) -> None:
+    case = Case(kind).long() if has_copies else uncopied(Case(kind).long())
     archived = list(case.orders)
     lose(case).orders.extend(archived)
     case.restart()
@@ -115,7 +143,7 @@ def test_a_lost_entry_is_canceled_and_ends_once(kind: str, is_gone: bool) -> Non
     if is_gone:
         case.engine.cancel(*case.engine.open_orders())
     lose(case)
-    assert (case.engine.resting, canceled(case), advice(case)) == ({}, ["entry", "stop"], set())
+    assert (case.engine.resting, canceled(case), advice(case)) == ({}, ["entry"], set())
     case.cancel("stop")
     case.run(90)
     lose(case, 1).order("second")
@@ -124,15 +152,16 @@ def test_a_lost_entry_is_canceled_and_ends_once(kind: str, is_gone: bool) -> Non
 
 @every_kind
 @pytest.mark.parametrize("depth", [1, 2])
-def test_what_a_lost_entry_has_filled_is_the_books_and_an_exit_closes_it(kind: str, depth: int) -> None:
+def test_what_a_lost_entry_has_filled_gets_its_stop_and_an_exit_closes_it(kind: str, depth: int) -> None:
     case = resting(kind)
     case.engine.set_price(BTC, Decimal(98), depth=Decimal(depth))
     lose(case)
     assert [(each.order, each.leaves_quantity) for each in case.written(OrderFilled)] == [("entry", Decimal(2 - depth))]
-    assert {each.advice for each in case.written(DifferenceFound)} == advice(case) == {KEEP_STOP}
+    assert {each.advice for each in case.written(DifferenceFound)} == {ADVICE}
+    assert case.stops() == [(depth, 90)]
     case.move(98)
     case.exit(quantity=Decimal(depth))
-    case.run(15)
+    case.cancel("stop")
     assert (case.held(), case.engine.resting, canceled(case)[-1], advice(case)) == (Decimal(0), {}, "stop", set())
 
 
@@ -159,7 +188,7 @@ def test_a_lost_stop_is_canceled_once_its_position_is_closed(is_amended: bool) -
     case.cancel("stop", "moved")
     lose(case).exit()
     case.run(15)
-    assert (case.held(), case.engine.resting, len(canceled(case)), advice(case)) == (Decimal(0), {}, 2, set())
+    assert (case.held(), case.engine.resting, advice(case)) == (Decimal(0), {}, set())
 
 
 @every_kind
@@ -175,7 +204,7 @@ def test_a_lost_entry_does_not_end_while_it_may_still_arrive(kind: str) -> None:
     assert canceled(case) == ["entry"]
 
 
-def test_the_cancel_of_an_order_that_never_came_is_answered_for_good() -> None:
+def test_an_order_that_is_repeated_behind_its_cancel_is_not_placed() -> None:
     case = Case()
     case.cancel("entry")
     case.order()
@@ -193,8 +222,7 @@ def test_a_lost_stop_that_has_filled_lacks_no_trades_after_a_restore(kind: str) 
     case.move(80)
     case.run(90)
     assert (case.held(), case.engine.resting, advice(case)) == (Decimal(0), {}, set())
-    case.cancel("stop")  # to the desk, half of it is still open
-    assert canceled(case) == ["stop"]
+    assert [each.leaves_quantity for each in case.written(OrderFilled) if each.order == "stop"] == [1, 0]
 
 
 def test_a_lost_stop_that_has_partly_filled_ends_with_its_position() -> None:
@@ -203,7 +231,8 @@ def test_a_lost_stop_that_has_partly_filled_ends_with_its_position() -> None:
     case.engine.set_price(BTC, Decimal(80))
     case.exit(quantity=Decimal(1))
     case.run(90)
-    assert (case.held(), "stop" in canceled(case), advice(case)) == (Decimal(0), True, set())
+    assert (case.held(), case.engine.resting, advice(case)) == (Decimal(0), {}, set())
+    assert [each.leaves_quantity for each in case.written(OrderFilled) if each.order == "stop"] == [1, 0]
 
 
 def test_a_repeated_cancel_of_a_long_forgotten_order_gets_no_second_answer(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -232,8 +261,63 @@ def test_a_cancel_still_counts_when_its_order_is_restored_behind_it(kind: str) -
 
 @every_kind
 def test_a_lost_stop_that_trades_is_not_said_to_have_opened_anything(kind: str) -> None:
-    case = lose(Case(kind).long())
+    case = lose(uncopied(Case(kind).long()))
     case.move(89)
     case.run(30)
     [found] = [each for each in case.written(DifferenceFound) if each.about == "trades"]
     assert (case.held(), "reduced" in found.advice) == (Decimal(0), True)
+
+
+@every_kind
+def test_a_lost_stop_can_be_moved_and_an_exit_needs_no_help(kind: str) -> None:
+    case = lose(Case(kind).long())
+    case.exit("moved", role="stop", order_type="stop", trigger_price=Decimal(95), protects="entry", replaces="stop")
+    case.cancel("stop", "moved")
+    assert (case.stops(), advice(case)) == ([(2, 95)], set())
+    case.exit()
+    assert (case.held(), case.engine.resting) == (Decimal(0), {})
+
+
+def test_each_loss_is_reported_once() -> None:
+    case = lose(lose(Case().long()))
+    assert case.differences() == ["order"]
+    case.exit()
+    assert len({each.id for each in lose(case).written(DifferenceFound) if each.halts}) == 2
+
+
+def test_a_lost_entry_that_max_notional_has_cut_ends() -> None:
+    case = Case("perpetual")
+    case.order(limit_price=Decimal(99), max_notional=Decimal(99))
+    case.engine.set_price(BTC, Decimal(98))
+    assert (lose(case).held(), canceled(case)) == (Decimal(1), ["entry"])
+
+
+@every_kind
+@pytest.mark.parametrize("unseen", ["entry", "exit", "cancel", "nothing"])
+def test_a_kill_leaves_nothing_whatever_the_executor_has_not_seen(kind: str, unseen: str) -> None:
+    case = Case(kind)
+    case.want("long", stop_price=90.0, max_quantity=Decimal(1))
+    case.run(5 * (unseen != "entry"))
+    if unseen in ("exit", "cancel"):
+        case.want("flat")
+        case.run(int(unseen == "cancel"))
+    assert any(unanswered(case.desk, case.decisions)) == (unseen != "nothing")
+    lose(case).run(600, 10)
+    repeat(case)
+    repeat(case)
+    case.run(5)
+    case.tell(KillSwitchPulled, "book", operator="ann")
+    case.run(15)
+    assert (case.held(), case.engine.resting, case.desk.orders.state.working) == (Decimal(0), {}, {})
+    assert len(case.engine.fills) == (0 if unseen == "entry" else 2)
+
+
+@pytest.mark.parametrize("is_readable", [False, True])
+def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
+    case, copier = Case(), Copier("x")
+    case.driver = None
+    case.order()
+    copier.note(case.orders)
+    [copy] = copier.take(case.engine.clock())
+    case.fills.append(copy if is_readable else replace(copy, request=b"{}"))
+    assert not lose(case).engine.orders

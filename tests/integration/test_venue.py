@@ -23,13 +23,14 @@ from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, ReplacedError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged, BookRetired
+from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
 from quorum.streams.executor import executing, topics
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.executor.worker import VenueExecutor
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.kafka import transactions
-from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.admin import create_topics, delete_topics
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers
@@ -135,9 +136,7 @@ def test_another_writers_open_transaction_cannot_hide_history(kafka: Kafka, monk
 
 
 @pytest.mark.parametrize("order", ["unknown", "of another instrument", "ended"])
-def test_a_placement_of_no_open_order_is_reported_once_and_left_out_unless_the_order_is_lost(
-    kafka: Kafka, order: str
-) -> None:
+def test_a_placement_of_no_open_order_is_reported_once_and_left_out(kafka: Kafka, order: str) -> None:
     as_desk(kafka, BOOK, OrderRequested)
     (request,) = history(kafka, "real").events
     ended = [replace(sparse(OrderRejected), book="real", key=SPOT.instrument, order=request.id)] * (order == "ended")
@@ -147,7 +146,7 @@ def test_a_placement_of_no_open_order_is_reported_once_and_left_out_unless_the_o
     )
     placed = replace(sparse(PlacementStarted), book="real", key=key, order=named)
     FencedLog(kafka, "real", "test").append([*ended, placed])
-    usable = [request, placed] if order == "unknown" else [request, *ended]
+    usable = [request, *ended]
     assert FencedLog(kafka, "real", "test").read() == usable
     *events, found = FencedLog(kafka, "real", "test").read()
     assert (events, type(decode(encode(found))), history(kafka, "real").unreported) == (
@@ -155,6 +154,29 @@ def test_a_placement_of_no_open_order_is_reported_once_and_left_out_unless_the_o
         DifferenceFound,
         [],
     )
+
+
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_requests_are_copied_once_and_outlast_their_topic(
+    kafka: Kafka, monkeypatch: pytest.MonkeyPatch, is_answered: bool
+) -> None:
+    monkeypatch.setattr(topics, "MAX_COPIES", 1)
+    old = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument, reduce_only=True)
+    new, log = replace(old, id="new"), FencedLog(kafka, "real", "test")
+    Publisher(kafka).publish([old, old, replace(old, id="other", instrument="BTC/USDT@other")])
+    log.read()
+    Publisher(kafka).publish([new])
+    with closing(log.new_orders()) as orders:
+        assert orders.poll(PATIENCE_S) == [new]
+    answers = [replace(sparse(OrderAccepted), book="real")] * is_answered
+    if answers:
+        log.append(answers)
+    else:
+        log.report(sparse(ExecutorReported))
+    delete_topics(kafka, ["orders"])
+    create_topics(kafka)
+    assert FencedLog(kafka, "real", "test").read() == [old, new, *answers]
+    assert isinstance(history(kafka, "real").events[-1], DifferenceFound)
 
 
 def test_a_lost_order_that_comes_back_is_not_placed_again(kafka: Kafka) -> None:

@@ -43,6 +43,7 @@ from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.export import export
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.supervision import Part, Turns, until_stopped
+from tests.executor.world import ACCOUNT
 from tests.system import threads
 from tests.system.kafka.broker import Broker, Partition
 from tests.system.kernel import Kernel
@@ -134,9 +135,9 @@ class Stage:
     def end(self, topic: str) -> int:
         return self.broker.topics[topic][N].end()
 
-    def play(self, scene: Any) -> None:
+    def play(self, scene: Any, book: Book = BOOK) -> None:
         def main() -> None:
-            self.send("control", change_request(BOOK, "test"))
+            self.send("control", change_request(book, "test"))
             scene(self)
 
         with simulated(self.broker, {}):
@@ -274,6 +275,25 @@ def test_lost_orders_are_executed_but_not_written_again() -> None:
         assert events(ORDERS) == []
 
     Stage().play(scene)
+
+
+@pytest.mark.parametrize("is_own", [False, True])
+def test_unanswered_orders_are_repeated_at_a_start_and_a_kill_but_not_for_a_users_executor(is_own: bool) -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            stage.trade(32)
+        assert events(ORDERS)
+        repeated = [] if is_own else [*map(encode, events(ORDERS))]
+        stage.cut(ORDERS, 0)
+        with stage.deciding():
+            stage.kernel.sleep(3)
+            assert [*map(encode, events(ORDERS))] == repeated
+            stage.command(KillSwitchPulled, operator="test", reason="test")
+            stage.kernel.sleep(3)
+        assert [encode(each) for each in events(ORDERS) if isinstance(each, OrderRequested)] == repeated * 2
+
+    account = msgspec.structs.replace(ACCOUNT, **{"kind": "own"} if is_own else {"exchange": "binance"})
+    Stage().play(scene, msgspec.structs.replace(BOOK, accounts={BTC.partition("@")[2]: account}))
 
 
 def test_a_book_whose_journal_is_lost_cannot_be_exported(tmp_path: Path) -> None:

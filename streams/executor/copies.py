@@ -1,0 +1,77 @@
+"""An executor's copies of its requests, with which it carries on if `orders` loses records.
+
+A copy is on `fills` before anything follows from its request. A request without a copy is therefore unanswered, and
+the desk repeats those. Only `orders` may open a position: an entry that is known from its copy alone is canceled.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import TypeVar
+
+from quorum.agents.executor.messages import Request
+from quorum.schemas.base import Event, derived_event
+from quorum.schemas.codec import decode, encode
+from quorum.schemas.errors import RefusedError
+from quorum.schemas.events.execution import CancelRequested, OrderRequested
+from quorum.schemas.events.placements import DifferenceFound, RequestCopied
+
+E = TypeVar("E", bound=Event)
+LOST = "topic `orders` has lost records"
+ADVICE = "The executor cancels the lost entries, and keeps their stops and exits; see docs/runbook/lost-topic.md."
+
+
+class Copier:
+    """Collects the requests of one venue that have no copy yet."""
+
+    def __init__(self, venue: str, copied: Iterable[str] = ()) -> None:
+        self._venue, self._noted = venue, set(copied)
+        self._waiting: list[Request] = []
+
+    def note(self, requests: Iterable[Request]) -> None:
+        """Keep those that are new."""
+        for each in requests:
+            if each.id not in self._noted and each.instrument.partition("@")[2] == self._venue:
+                self._noted.add(each.id)
+                self._waiting.append(each)
+
+    def take(self, now: int) -> list[RequestCopied]:
+        """Return the copies to write."""
+        waiting, self._waiting = self._waiting, []
+        return [_derived(RequestCopied, each, now, request=encode(each)) for each in waiting]
+
+
+def recover(
+    requests: Sequence[Request], fills: Sequence[Event], now: int
+) -> tuple[list[Request], list[DifferenceFound]]:
+    """Return the requests together with those that only `fills` has, and a report of their loss if it is news."""
+    known = {each.id: each for each in reversed(requests)}
+    copied: list[Request] = []
+    unreported: list[Request] = []
+    for event in fills:
+        if isinstance(event, RequestCopied) and (request := known.get(event.cause) or _original(event)):
+            copied.append(request)
+            unreported = unreported if request.id in known else [request]
+        elif isinstance(event, DifferenceFound) and event.text == LOST:
+            unreported = []
+    lost = [each for each in copied if each.id not in known]
+    if not lost:
+        return list(requests), []
+    entries = (each for each in lost if isinstance(each, OrderRequested) and not each.reduce_only)
+    cancels = [_derived(CancelRequested, e, now, instrument=e.instrument, order=e.id, reason=LOST) for e in entries]
+    found = [_derived(DifferenceFound, each, now, about="order", text=LOST, advice=ADVICE) for each in unreported]
+    return [*sorted((*copied, *requests), key=lambda each: each.observed_at), *cancels], found
+
+
+def _original(copy: RequestCopied) -> Request | None:
+    """Return the request in a copy, or None if no executor can have written that."""
+    try:
+        request = decode(copy.request)
+    except RefusedError:
+        return None
+    return request if isinstance(request, Request) and (request.id, request.book) == (copy.cause, copy.book) else None
+
+
+def _derived(kind: type[E], request: Request, now: int, /, **fields: object) -> E:
+    fields |= {"key": request.instrument, "cause": request.id}
+    return derived_event(kind, request.id, kind.__name__, 0, book=request.book, at=now, **fields)

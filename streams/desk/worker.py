@@ -5,7 +5,7 @@ worker is new, or the partition was elsewhere in between), the desk loads the ne
 applies the journal since then. It sends the resulting events again, with the same ids, unless they are known to have
 arrived. Every output is thus sent at least once, and consumers drop the ids that they have already seen.
 
-In case `orders` has lost them, unanswered requests are repeated after a recovery and before an operator's command.
+In case `orders` has lost them, unanswered requests are repeated after a recovery, and before a kill or a resume.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import StoppedError
-from quorum.schemas.events.control import ClockTicked, Command
+from quorum.schemas.events.control import BookResumed, ClockTicked, KillSwitchPulled
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
@@ -165,7 +165,7 @@ class DeskPartition:
                 host = self.hosts[name] = BookHost(name, self._books.get(name))
             if not host.seq and host.failure is None and name not in silent and name not in self._books:
                 self._publisher.send(host.software_event(entries[0].observed_at))
-            if host.unanswered and name not in silent and any(isinstance(each, Command) for each in entries):
+            if host.unanswered and name not in silent and _kills_or_resumes(entries, host.seq):
                 self._repeat(host)
             emitted = host.feed(entries)
             for event in emitted if name not in silent else ():
@@ -321,6 +321,10 @@ def _joined(records: Iterable[JournalRecord]) -> Iterator[tuple[JournalRecord, i
 def _continues(entries: list[Event], more: list[Event]) -> bool:
     is_next = len(entries) < MAX_JOINED and more[0].seq == entries[-1].seq + 1
     return is_next and _ROUTINE.issuperset(map(type, entries + more))
+
+
+def _kills_or_resumes(entries: Iterable[Event], after: int) -> bool:
+    return any(isinstance(each, KillSwitchPulled | BookResumed) and each.seq > after for each in entries)
 
 
 def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:

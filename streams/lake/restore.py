@@ -18,7 +18,7 @@ from typing import NamedTuple
 from confluent_kafka import KafkaException, Message
 from msgspec.structs import replace
 
-from quorum.connectors.lake.chains import Partition
+from quorum.connectors.lake.chains import Partition, read_settled
 from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.connectors.lake.records import segments_of
 from quorum.connectors.lake.verify import threads, verify
@@ -78,7 +78,7 @@ def restore(
     Missing topics are created, and all restored topics keep their records forever from now on. An interrupted restore
     is continued. `progress` receives the offsets done and the total. Raises StoreError if the lake is damaged, and
     KafkaError if a topic contains anything but the lake's first records; in both cases nothing is written. `books`
-    comes last, and is left out with a StoreError if the journal has newer settings.
+    comes last, and is left out with a StoreError if the journal has newer settings or is not restored yet.
     """
     chains = _verified(store, topics)
     for chain in chains:
@@ -131,6 +131,9 @@ def _check_settings(kafka: Kafka, store: Store, chain: Partition) -> None:
     answered = {book: head.seq for book, head in answers.items() if head.type != BookRetired.__name__}
     if not answered:
         return
+    _, end = bounds_of(kafka, [(JOURNAL, chain.partition)])[JOURNAL, chain.partition]
+    if any(end < link.manifest.next for link in read_settled(store, JOURNAL, chain.partition, []).links):
+        raise StoreError(f"`{BOOKS}` was not restored: restore the journal first, which may have newer settings")
     processed = newest_progress(kafka, chain.partition, answered)
     journal = read_back(kafka, JOURNAL, chain.partition, 0)
     for entry in (head for each in journal if _REQUEST.search(each.value() or b"") for head in heads_of(each)):

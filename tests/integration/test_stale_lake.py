@@ -85,6 +85,18 @@ def test_replaced_settings_are_not_restored_but_recovered(kafka: Kafka, tmp_path
     assert scene.recovered().book == scene.tight
 
 
+def test_settings_are_not_restored_before_the_journal(kafka: Kafka, tmp_path: Path) -> None:
+    scene = Scene(kafka, tmp_path)
+    scene.archive(JOURNAL)
+    delete_topics(kafka, [BOOKS, JOURNAL])
+    with pytest.raises(StoreError, match="journal first"):
+        restore(kafka, scene.store, [BOOKS])
+    assert not on_kafka(kafka, BOOKS, N)
+    restore(kafka, scene.store, [JOURNAL])
+    restore(kafka, scene.store, [BOOKS])
+    assert loaded_registry(KafkaLog(kafka)).books == (scene.loose,)
+
+
 def test_a_retired_book_is_neither_restored_as_running_nor_recovered(kafka: Kafka, tmp_path: Path) -> None:
     scene = Scene(kafka, tmp_path)
     scene.decide(BookRetirementRequested(**envelope("alpha", "retire", "test")))

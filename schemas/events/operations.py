@@ -66,6 +66,8 @@ class ExecutorReported(Event, frozen=True, kw_only=True):
     """Why it cannot trade normally; empty if it can."""
     has_difference: bool = False
     """Whether the problem is a difference between book and venue, which `DifferenceFound` reports too."""
+    only_bans_entries: bool = False
+    """Whether book and venue agree, and only the settings rule out entries."""
 
 
 class RecordRefused(Event, frozen=True, kw_only=True):

@@ -238,7 +238,7 @@ class Executing(Part):
                     driver.submit(halt)
                 problem = _problem_of(driver) or driver.state.entry_ban
                 if self._report_age_s() >= REPORT_S or problem != self._problem:
-                    self._report(fenced, problem, has_difference=bool(problem) and problem == _difference_of(driver))
+                    self._report(fenced, problem, driver)
                     RECONCILED.labels(book, self._name).set(driver.state.reconciled_at / NS_PER_S)
                     DIFFERENCES.labels(book, self._name).set(len(driver.state.differences))
                 turn(driver, orders)
@@ -275,10 +275,15 @@ class Executing(Part):
             return f"leverage and margin mode cannot be set: {error}"
         return next((each.text for each in findings if each.verdict == "unsafe"), "")
 
-    def _report(self, fenced: OwnLog, problem: str, *, has_difference: bool = False) -> None:
+    def _report(self, fenced: OwnLog, problem: str, driver: Driver | None = None) -> None:
         book, now = self._book.name, self._clock()
         text = printable(problem)[:MAX_NOTE_CHARS]
-        fields = {"venue": self._name, "cause": self._id, "problem": text, "has_difference": has_difference}
+        fields: dict[str, object] = {"venue": self._name, "cause": self._id, "problem": text}
+        if driver and problem:
+            fields |= {
+                "has_difference": problem == _difference_of(driver),
+                "only_bans_entries": not _problem_of(driver),
+            }
         fenced.report(derived_event(ExecutorReported, self._id, PART, now, book=book, at=now, **fields))
         if problem != self._problem:
             log.info(problem or "ready: book and venue agree")

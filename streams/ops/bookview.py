@@ -132,8 +132,8 @@ class BookView(msgspec.Struct, kw_only=True):
         if event.seq == 1:
             self.begun_at = event.observed_at
 
-    def venue_problems(self, now: int, *, differences: bool = True) -> Iterator[str]:
-        """Yield why orders do not reach the book's accounts at `now`, with or without `differences` from the venue."""
+    def venue_problems(self, now: int, *, differences: bool = True, bans: bool = True) -> Iterator[str]:
+        """Yield why orders do not reach the book's accounts at `now`, with or without `differences` and `bans`."""
         is_overdue = self.entry_at - self.ordered_at > OLD_NS + 2 * self.latency_ns
         is_on_paper = self.has_settings and not self.accounts  # its executor sends no reports
         if is_on_paper and is_overdue and self.answered_at < self.ordered_at:
@@ -142,7 +142,9 @@ class BookView(msgspec.Struct, kw_only=True):
             report = self.executors.get(venue)
             if report is None or now - report.observed_at > SILENT_NS:
                 yield f"no executor reports from {venue}; run `quorum ops worker executor BOOK.yaml --venue {venue}`"
-            elif report.problem and (differences or not report.has_difference):
+            elif (
+                report.problem and (differences or not report.has_difference) and (bans or not report.only_bans_entries)
+            ):
                 yield f"executor at {venue}: {report.problem}"
 
     @property

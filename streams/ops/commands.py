@@ -130,9 +130,9 @@ def emitted_at(event_log: EventLog, topic: str, book: str, seq: int) -> Iterator
 
 
 def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
-    """Return the book's remaining positions and working orders as text. An executor with a problem rules none out."""
+    """Return the book's remaining positions and working orders as text. An executor in doubt rules none out."""
     held, orders = _held(event_log, view), view.working_orders
-    if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns())):
+    if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns(), bans=False)):
         return ("possibly orders or positions that only the venue knows",)
     return (*held, f"{orders} working order{'s' if orders > 1 else ''}") if orders else held
 

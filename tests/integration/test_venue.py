@@ -276,6 +276,7 @@ def test_only_closes_while_the_book_differs_and_exits_once_it_is_retired(kafka: 
         wait_for(lambda: bool(venue.engine.fills))
         as_desk(kafka, with_account(BOOK, profile="other"), BookChanged)
         wait_for(lambda: "differ in the account" in str(health.readyz()))
+        assert "only_bans_entries=True" in str(topics.newest_report(kafka, "real", "test"))
         as_desk(kafka, BOOK, OrderRequested)
         as_desk(kafka, BOOK, OrderRequested, side="sell", role="exit", reduce_only=True)
         wait_for(lambda: "sell" in _fills(kafka))

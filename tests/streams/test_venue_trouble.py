@@ -72,6 +72,16 @@ def test_a_kill_is_done_only_if_desk_and_executor_know_of_nothing(
     assert (outcome.status, problem in outcome.sentence(kill, 0)) == (status, True)
 
 
+@pytest.mark.parametrize(("now", "status"), [(5, "done"), (500, "closing")])
+def test_a_ban_on_entries_holds_up_no_kill(now: int, status: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    kill, event_log = replace(full(KillSwitchPulled), key="b"), log_with(monkeypatch, "the files differ")
+    monkeypatch.setattr(commands, "time", Mock(time_ns=lambda: at(now), monotonic=lambda: 0))
+    view = event_log.watcher().__enter__().overview.books["b"]
+    view.projection.orders.clear()
+    view.executors["x"] = replace(view.executors["x"], only_bans_entries=True)
+    assert commands.wait_for_effect(event_log, kill, 5, 0).status == status
+
+
 def test_alerts_blame_a_missing_topic_of_orders(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(alerts, "why_unreachable", lambda _, topics: "no topic" * ("orders" in topics))
     monkeypatch.setattr(alerts, "WATCHED_GROUPS", ["executor"])

@@ -25,7 +25,7 @@ KINDS: dict[NoticeKind, tuple[str, str]] = {
     "worker": ("a worker is missing", "runbook/dead-worker"),
     "lake": ("the lake is behind", "lake"),
     "venue": ("orders do not reach the venue", "runbook/no-venue"),
-    "broker": ("Kafka is unreachable", "runbook/no-kafka"),
+    "broker": ("Kafka cannot be used", "runbook/no-kafka"),
     "disk": ("the log cannot be written", "paper"),
     "channel": ("alerts are not delivered", "operations"),
     "other": ("alert", ""),

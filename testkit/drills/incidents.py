@@ -226,7 +226,7 @@ DRILLS: dict[str, Drill] = {
     "failed-rule": Drill(_deploy_a_faulty_rule, "a rule has failed", _rule_works),
     "dead-worker": Drill(_kill_the_desk, "desk is missing"),
     "stale-data": Drill(_misspell_the_feeds_key, "prices are stale", _has_prices),
-    "no-kafka": Drill(_misdirect_the_workers, "Kafka is unreachable"),
+    "no-kafka": Drill(_misdirect_the_workers, "Kafka cannot be used"),
     "lost-topic": Drill(_delete_the_journal, "no sequencer writes", _is_unchanged),
     "no-venue": Drill(_rotate_the_key, "executor at drill"),
     "broken-invariant": Drill(_withdraw_the_coins, "an invariant is violated", _agrees_with_the_venue),

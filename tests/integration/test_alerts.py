@@ -143,7 +143,7 @@ def test_a_worker_that_starts_without_kafka_reports_it(http: HttpReceiver, tmp_p
         session._has_started = True
         start_alerts(session, write_routes(tmp_path, grace_s=1))
         session.wait_for("the alert", lambda: bool(http.bodies("/a")))
-    assert [each["title"] for each in http.bodies("/a")] == ["[critical] Quorum: Kafka is unreachable"]
+    assert [each["title"] for each in http.bodies("/a")] == ["[critical] Quorum: Kafka cannot be used"]
 
 
 def visit(url: str, answer: str = "") -> tuple[int, str]:

@@ -282,7 +282,7 @@ def test_unanswered_orders_are_repeated_at_a_start_and_a_kill_but_not_for_a_user
     def scene(stage: Stage) -> None:
         with stage.deciding():
             stage.trade(32)
-        assert events(ORDERS)
+        last = events(ORDERS)[-1].seq
         repeated = [] if is_own else [*map(encode, events(ORDERS))]
         stage.cut(ORDERS, 0)
         with stage.deciding():
@@ -290,7 +290,7 @@ def test_unanswered_orders_are_repeated_at_a_start_and_a_kill_but_not_for_a_user
             assert [*map(encode, events(ORDERS))] == repeated
             stage.command(KillSwitchPulled, operator="test", reason="test")
             stage.kernel.sleep(3)
-        assert [encode(each) for each in events(ORDERS) if isinstance(each, OrderRequested)] == repeated * 2
+        assert [encode(each) for each in events(ORDERS) if each.seq <= last] == repeated * 2
 
     account = msgspec.structs.replace(ACCOUNT, **{"kind": "own"} if is_own else {"exchange": "binance"})
     Stage().play(scene, msgspec.structs.replace(BOOK, accounts={BTC.partition("@")[2]: account}))

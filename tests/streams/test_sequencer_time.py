@@ -17,6 +17,7 @@ from quorum.schemas.codec import decode_own, encode
 from quorum.schemas.events.control import BacklogFound, ClockTicked, TradeRequested
 from quorum.schemas.events.market import TradeTicked
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
+from quorum.schemas.events.texts import TweetPosted
 from quorum.streams.journal import sequencer as module
 from quorum.streams.journal.clock import SteadyClock
 from quorum.streams.journal.registry import Registry
@@ -210,11 +211,14 @@ def test_a_wrong_clock_is_reported_as_a_reason_not_to_be_ready(world: World, off
     assert world.clock.reason() == ""
 
 
-def test_only_a_future_time_is_refused_by_a_sequencer_that_does_not_refuse_for_all(world: World) -> None:
+def test_of_texts_only_a_future_one_is_refused_by_a_sequencer_that_does_not_refuse_for_all(world: World) -> None:
+    def text(at: int) -> Record:
+        tweet = TweetPosted(id=str(at), key="BTC", occurred_at=at, observed_at=at, author="ann", text="up")
+        return Record("tweets", 0, 0, at // NS_PER_MS, encode(tweet))
+
     world.books.append(make_book(name="a-first"))
     assert partition_of("a-first") != partition_of(BOOK.name)
-    twice = world.price(0)
-    world.late = [twice, twice, world.price(-60)]
+    world.late = [text(world.now), text(world.now), text(world.now + 60 * NS_PER_S)]
     world.run(10)
     assert [reason.rpartition(": ")[2] for reason in world.refused] == ["lies in the future"]
 

@@ -83,7 +83,7 @@ class Chain:
             if data is None:  # removed between the two calls: the segment was committed
                 raise StoreError(f"{self._store.where}/{plan_key}: was removed; {_RIVAL}")
             next_ = read_link(self._store, plan_key, data, Plan).next
-        elif self._store.get(self._key(first, "json")) is not None:
+        if self._store.get(self._key(first, "json")) is not None:  # a plan that we found may be late too
             self._store.delete(plan_key)
             raise StoreError(f"{self._store.where}/{self._key(first, 'json')}: already exists; {_RIVAL}")
         return next_

@@ -10,8 +10,8 @@ import pytest
 from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.kafkarecord import KafkaRecord
-from quorum.connectors.lake.layout import compactions_folder
-from quorum.connectors.lake.links import Merge
+from quorum.connectors.lake.layout import chain_folder, compactions_folder
+from quorum.connectors.lake.links import Merge, Plan
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.lake.verify import verify
 from quorum.connectors.store.protocol import FolderStore
@@ -140,6 +140,17 @@ def test_a_second_archiver_cannot_commit_conflicting_segments(tmp_path: Path) ->
         second.plan(start, 5)
     with pytest.raises(StoreError, match="contains a different segment; another archiver"):
         Chain(store, "ticks", 0).commit(start, next_, records[1:])
+
+
+def test_a_replaced_archiver_does_not_follow_a_late_plan_for_a_committed_segment(tmp_path: Path) -> None:
+    store, (start, next_, _) = FolderStore(tmp_path), TICKS[0]
+    replaced = Chain(store, "ticks", 0)
+    fill(store, "ticks", 0, TICKS[:1])
+    # Another replaced archiver has died before it could withdraw this plan. Following it would overwrite the files.
+    assert store.create(f"{chain_folder('ticks', 0)}{start:020d}.plan", encode(Plan(next_ - 1)))
+    with pytest.raises(StoreError, match="already exists; another archiver"):
+        replaced.plan(start, next_)
+    assert not verify(store).faults
 
 
 def test_rejects_a_segment_after_a_gap_and_records_outside_it(tmp_path: Path) -> None:

@@ -32,7 +32,6 @@ from quorum.schemas.events.operations import ExecutorReported, ProcessingFailed
 from quorum.schemas.events.placements import PlacementStarted
 from quorum.schemas.events.verdicts import ModelCallStarted
 from quorum.schemas.topics import (
-    ACCOUNTS,
     BOOKS,
     CALLS,
     DEAD_LETTERS,
@@ -44,7 +43,6 @@ from quorum.schemas.topics import (
     PAPER_FILLS,
     PROGRESS,
     REQUESTS,
-    SNAPSHOTS,
     TOPIC_OF,
     TOPICS,
     VERDICTS,
@@ -83,7 +81,7 @@ class Topics:
         self.broker = broker
         self.records: dict[str, list[tuple[Message, Any]]] = {topic: [] for topic in broker.topics}
         """Each with its event; None if it is unreadable."""
-        self._read = {each: 0 for each in broker if each.topic not in (SNAPSHOTS, ACCOUNTS)}
+        self._read = dict.fromkeys(broker, 0)
 
     def refresh(self) -> None:
         for partition, start in self._read.items():
@@ -99,8 +97,11 @@ class Topics:
         return [event for _, event in self.of(book, topic)]
 
     def age(self, message: Message) -> int:
+        return self.broker.kernel.now - self.written_at(message)
+
+    def written_at(self, message: Message) -> int:
         partition = self.broker.partition((cast("str", message.topic()), cast("int", message.partition())))
-        return self.broker.kernel.now - partition.written_at[cast("int", message.offset())]
+        return partition.written_at[cast("int", message.offset())]
 
 
 class BookChecks:
@@ -243,12 +244,12 @@ class BookChecks:
         for request in self._topics.events(self.book, REQUESTS):
             if request.id not in answered:
                 yield "lost", f"request {request.id} of {self.book.name} has no verdict"
-        spent, cap = provider.paid_calls * CALL_USD, self.book.budget.per_day_usd
+        spent, cap = len(provider.paid_at) * CALL_USD, self.book.budget.per_day_usd
         if cap is not None and spent > cap:
             raise ViolationError("limit", f"{self.book.name} has spent ${spent} on models, and its cap is ${cap}")
         logged = sum(isinstance(call, ModelCallStarted) for call in self._topics.events(self.book, CALLS))
-        if logged < provider.paid_calls:
-            yield "lost", f"{self.book.name} has paid for {provider.paid_calls} calls, and logged {logged}"
+        if logged < len(provider.paid_at):
+            yield "lost", f"{self.book.name} has paid for {len(provider.paid_at)} calls, and logged {logged}"
 
     def limits(self) -> None:
         """Check limits and accounts with the checker of replays, which shares no code with the agents."""

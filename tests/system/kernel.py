@@ -41,6 +41,8 @@ class Process:
         self.tasks: dict[Task, None] = {}
         self.is_dead = False
         self.paused_until = self.cut_until = 0
+        self.unaware_until = 0
+        """Until when it hears nothing from its consumer groups, while all else works."""
         self.skew = 0
         """How far the machine's wall clock is ahead."""
         self.on_exit: Callable[[], None] = lambda: None

@@ -3,6 +3,9 @@
 A fault of a process strikes at a random time, or waits at a point: before or after a request to Kafka, the venue, a
 model or the store. Every kind of point that the run has passed so far is equally likely, so that a commit of fills is
 hit as often as the far more frequent commit of a clock entry.
+
+A handover takes milliseconds, so random faults almost never make two owners overlap. A takeover does that on purpose,
+and a slow start stretches the steps of the new owner.
 """
 
 from __future__ import annotations
@@ -10,10 +13,12 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from quorum.schemas.base import NS_PER_S
+from quorum.streams.journal.inputs import IDLE_TIMEOUT_S
+from quorum.streams.kafka.settings import SESSION_MS
 from tests.system.kafka.broker import Broker
-from tests.system.kernel import Process
+from tests.system.kernel import Process, Task
 from tests.system.outside import RemoteStore
-from tests.system.plan import OF_PROCESSES, OF_REQUESTS, Plan
+from tests.system.plan import OF_PROCESSES, OF_SERVICES, Plan
 from tests.system.workers import Machine
 
 AT_POINTS = 0.7
@@ -34,6 +39,10 @@ ELECTED = (
     "books",
 )
 MAX_MACHINES = 9
+SLOW_STEPS = 0.4
+"""In a slow start, the share of points at which a thread waits when it first gets there."""
+SLOW_STEP_S = 2
+"""The longest such wait. A running sequencer writes every second."""
 
 
 class Nemesis:
@@ -45,6 +54,9 @@ class Nemesis:
         self._machines: dict[str, Machine] = {}
         self._points: dict[str, None] = {}
         self._traps: dict[str, str] = {}
+        self._passed: set[tuple[Task, str]] = set()
+        self._slow_until = self._kernel.after(plan.duration_s) if "slow start" in plan.faults else 0
+        self._spares = 0
         self.healed_at = self._kernel.now
         """When the last fault so far ends."""
         self._kernel.on_point = self._on_point
@@ -53,7 +65,11 @@ class Nemesis:
 
     def run(self, until: int) -> None:
         kernel, rng = self._kernel, self._kernel.rng
-        faults = [fault for fault in self._plan.faults if fault not in OF_REQUESTS]
+        faults = [fault for fault in self._plan.faults if fault in OF_PROCESSES + OF_SERVICES]
+        if "takeover" in self._plan.faults:
+            Task(kernel, kernel.task.process, "takeovers", lambda: self._take_over(until))
+        if "power cut" in self._plan.faults:  # late, because little happens after it
+            kernel.at(until - int(rng.uniform(2, 10) * NS_PER_S), self._cut_power)
         while kernel.after(pause_s := rng.expovariate(1 / self._plan.fault_every_s)) < until:
             kernel.sleep(pause_s)
             fault = rng.choice(faults)
@@ -68,6 +84,33 @@ class Nemesis:
         kernel.sleep((until - kernel.now) / NS_PER_S)
         self._traps.clear()
 
+    def _take_over(self, until: int) -> None:
+        """Again and again, give a worker's partitions to a spare while it works on unaware, and then end the spare."""
+        kernel, rng = self._kernel, self._kernel.rng
+        owners = [each for each in self._machines.values() if "venue" not in each.roles]
+        while kernel.after(pause_s := rng.uniform(5, 20)) < until:
+            kernel.sleep(pause_s)
+            owner, unaware_s = rng.choice(owners), rng.uniform(0, SESSION_MS / 1e3)
+            kernel.note("fault", f"takeover: {owner.name}, unaware for {unaware_s:.1f} s", "fault: takeover")
+            owner.process.unaware_until = kernel.after(unaware_s)
+            self._broker.evict(owner.process)
+            spare, seconds = self._add(owner.roles), unaware_s + rng.uniform(2, 10)
+            self._spares += 1
+            self.healed_at = max(self.healed_at, kernel.after(seconds))
+            kernel.sleep(seconds)
+            self._retire(spare)
+
+    def _cut_power(self, _: None) -> None:
+        """Kill all workers at once. One partition of the prices comes back later than a sequencer waits for it."""
+        kernel, ticks = self._kernel, self._broker.topics["ticks"]
+        late = kernel.rng.choice([each for each in ticks if each.messages] or ticks)
+        seconds = IDLE_TIMEOUT_S + kernel.rng.uniform(10, 25)
+        kernel.note("fault", f"power cut: ticks/{late.number} is offline for {seconds:.1f} s", "fault: power cut")
+        late.leaderless_until = max(late.leaderless_until, kernel.after(seconds))
+        self.healed_at = max(self.healed_at, late.leaderless_until)
+        for machine in self._machines.values():
+            kernel.kill(machine.process)
+
     def _add(self, roles: Sequence[str]) -> Machine:
         name = f"{roles[0] if len(roles) == 1 else 'worker'}{len(self._machines) + 1}"
         self._machines[name] = self._start(name, roles)
@@ -77,6 +120,18 @@ class Nemesis:
         self._points[name] = None
         if name in self._traps and not process.is_dead:
             self._strike(self._machines[process.name], self._traps.pop(name), f" at `{name}`")
+        elif self._kernel.now < self._slow_until and not name.endswith("done"):
+            self._slow_down(name)
+
+    def _slow_down(self, point: str) -> None:
+        """Sometimes delay a thread's first request of a kind, as when it has to connect or find a coordinator."""
+        kernel, step = self._kernel, (self._kernel.task, point)
+        if step not in self._passed:
+            self._passed.add(step)
+            if kernel.random() < SLOW_STEPS:
+                seconds, who = kernel.random() * SLOW_STEP_S, f"{kernel.task.name} of {kernel.task.process.name}"
+                kernel.note("fault", f"slow start: {who} at `{point}`, for {seconds:.1f} s", "fault: slow start")
+                kernel.sleep(seconds)
 
     def _begin(self, fault: str, target: str, *, lasts: bool = True) -> int:
         """Record a fault, and return when it ends."""
@@ -113,7 +168,7 @@ class Nemesis:
 
     def _scale(self, machine: Machine, until: int) -> None:
         """Run a second worker with the same roles for a while. A second executor of a venue replaces the first."""
-        if len(self._machines) < MAX_MACHINES:
+        if len(self._machines) - self._spares < MAX_MACHINES:
             extra = self._add(machine.roles)
             if "venue" not in machine.roles:
                 self._kernel.at(until, self._retire, extra)

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.models.prompts import Rendered
 from quorum.connectors.models.provider import FREE, CallError, Reply
+from quorum.connectors.store.protocol import checked
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.codec import encode
@@ -28,7 +29,7 @@ from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import FAULTS, Call, Faults
 from tests.simulation.money import PAIRS
 from tests.system.kafka.broker import Broker
-from tests.system.kernel import Kernel
+from tests.system.kernel import Kernel, ViolationError
 from tests.system.plan import BTC, STOCK, Plan
 from tests.system.store import MemoryStore
 
@@ -163,14 +164,14 @@ class Provider:
 
     def __init__(self, kernel: Kernel, errors: Errors) -> None:
         self._kernel, self._errors = kernel, errors
-        self.paid_calls = 0
+        self.paid_at: list[int] = []
 
     def call(self, rendered: Rendered, correction: str, within_s: float, reply_tokens: int) -> Reply:
         kernel, rng = self._kernel, self._kernel.rng
         symptom = self._errors.draw("model errors", "model hangs", "model throttles", "model talks nonsense")
         if symptom == "model throttles":
             raise CallError("throttled", "slow down", FREE, may_retry=True)
-        self.paid_calls += 1
+        self.paid_at.append(kernel.now)
         kernel.point("model call")
         kernel.sleep(within_s * 3 if symptom == "model hangs" else rng.uniform(0.2, 4))
         vote = {"reasoning": "Why not.", "key_factors": [], "risk_note": "", "confidence": 0.9}
@@ -185,6 +186,16 @@ class RemoteStore(MemoryStore):
         super().__init__({})
         self._kernel, self._errors = kernel, errors
         self.down_until = 0
+
+    def put(self, key: str, data: bytes) -> None:
+        """Also check that only a chain's head ever changes: a manifest may name any other object by now."""
+
+        def put() -> None:
+            if self.objects.get(checked(self.where, key), data) != data and not key.endswith("/head"):
+                self._kernel.error = ViolationError("diverged", f"the lake has had two versions of {key}")
+            self.objects[key] = bytes(data)
+
+        self._call("put", put)
 
     def _call(self, name: str, action: Callable[[], T]) -> T:
         kernel = self._kernel

@@ -44,6 +44,8 @@ OF_PROCESSES = ("kill", "restart", "pause", "stall", "partition", "clock jump", 
 OF_SERVICES = ("broker outage", "leader election", "store outage")
 OF_REQUESTS = ("store errors", "model errors", "venue errors", "bad inputs")
 """Faults that strike single requests, at a rate."""
+OF_HANDOVERS = {"takeover": 0.35, "slow start": 0.35, "power cut": 0.12}
+"""Faults aimed at the moments in which a role changes hands, with their shares of the seeds."""
 
 
 @dataclass(frozen=True)
@@ -55,6 +57,8 @@ class Plan:
     """Whether workers have fixed names, and so are static members of their groups."""
     archived: tuple[str, ...]
     segment_s: float
+    snapshot_s: int
+    """Time between the snapshots of desks and paper executors."""
     faults: tuple[str, ...]
     fault_every_s: float
     error_rate: float
@@ -73,6 +77,7 @@ class Plan:
             f"books: {books}\n"
             f"workers{' with fixed names' * self.has_names}: {', '.join('+'.join(each) for each in self.workers)}\n"
             f"archived: {', '.join(self.archived) or 'nothing'}\n"
+            f"snapshots: every {self.snapshot_s} s\n"
             f"faults, about every {self.fault_every_s:g} s for {self.duration_s:g} s: {', '.join(self.faults)}"
         )
 
@@ -95,13 +100,16 @@ def plan_of(seed: int, *, ladders: bool = False) -> Plan:
     faults = [
         fault for fault in OF_PROCESSES + OF_SERVICES if rng.random() < 0.4 and (archived or "store" not in fault)
     ]
+    handovers = Random(f"handovers {seed}")
+    aimed = [fault for fault, share in OF_HANDOVERS.items() if handovers.random() < share]
     return Plan(
         books=books,
         workers=workers,
         has_names=rng.random() < 0.5,
         archived=archived,
         segment_s=rng.choice([10, 20]),
-        faults=(*(faults or ["kill"]), *(fault for fault in OF_REQUESTS if rng.random() < 0.5)),
+        snapshot_s=handovers.choice([3, 30]),
+        faults=(*(faults or ["kill"]), *(fault for fault in OF_REQUESTS if rng.random() < 0.5), *aimed),
         fault_every_s=rng.choice([4, 8, 16]),
         error_rate=rng.choice([0.02, 0.1, 0.3]),
         duration_s=rng.choice([45, 70, 110]),

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from hashlib import blake2b
 from typing import cast
+from unittest.mock import patch
 
 from quorum.connectors.files.trust import is_trusted
 from quorum.connectors.models import provider_of
@@ -20,6 +21,7 @@ from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.topics import DEAD_LETTERS, JOURNAL, ORDERS, VERDICTS
 from quorum.streams.live import DeskPart
 from quorum.streams.monitoring.logs import extra_fields
+from quorum.streams.paper.executor import PaperExecutor
 from quorum.testkit.venue.engine import Engine
 from quorum.testkit.venue.faults import Faults
 from tests.system.checks import BookChecks, Missing, Topics, check_lake, lake_is_behind
@@ -28,6 +30,7 @@ from tests.system.kernel import START, Kernel, Task, ViolationError
 from tests.system.nemesis import Nemesis
 from tests.system.outside import Errors, Provider, RemoteStore, RemoteVenue, Senders
 from tests.system.plan import MARKET, Plan, plan_of
+from tests.system.recovery import check_recovery
 from tests.system.seams import simulated
 from tests.system.store import MemoryStore
 from tests.system.workers import DeskLoop, Machine
@@ -72,11 +75,13 @@ class Simulation:
     def run(self) -> Outcome:
         stand_ins = {
             DeskPart: partial(DeskLoop, self.broker),
+            PaperExecutor: partial(PaperExecutor, snapshot_every_s=self.plan.snapshot_s),
             is_trusted: lambda _: True,
             provider_of: lambda settings, *_: self._providers[settings.model_id],
         }
         failure = ""
-        with simulated(self.broker, stand_ins), _logged(self.kernel), _uncollected():
+        snapshots = patch("quorum.streams.desk.worker.SNAPSHOT_EVERY_NS", self.plan.snapshot_s * NS_PER_S)
+        with simulated(self.broker, stand_ins), snapshots, _logged(self.kernel), _uncollected():
             try:
                 self.kernel.run(self._main)
             except ViolationError as error:
@@ -131,6 +136,7 @@ class Simulation:
             pause_s = min(pause_s * 1.3, 20)
         for checks in self._books:
             checks.limits()
+            check_recovery(checks.book, self._topics, self._providers[checks.book.name])
         if ends:
             check_lake(lake, self.broker)
 
@@ -164,7 +170,7 @@ class Simulation:
                 events = self._topics.events(checks.book, topic)
                 counts[f"repeat on topic {topic}"] += len(events) - len({event.id for event in events})
         counts["trade at the venue"] = len(self._venue.engine.fills)
-        counts["paid model call"] = sum(provider.paid_calls for provider in self._providers.values())
+        counts["paid model call"] = sum(len(provider.paid_at) for provider in self._providers.values())
         counts["budget stopped a call"] = sum(
             getattr(verdict, "reason", "") == "over_budget" for _, verdict in self._topics.records[VERDICTS]
         )

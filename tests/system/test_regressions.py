@@ -37,7 +37,14 @@ BOOK = next(
 PARTITION = partition_of(BOOK.name)
 WORKERS = (("sequencer",), ("desk",), ("venue",))
 CALM = replace(
-    plan_of(0), books=(BOOK,), workers=WORKERS, archived=(), faults=(), fault_every_s=FOREVER_S, duration_s=90
+    plan_of(0),
+    books=(BOOK,),
+    workers=WORKERS,
+    archived=(),
+    faults=(),
+    fault_every_s=FOREVER_S,
+    duration_s=90,
+    snapshot_s=30,
 )
 
 
@@ -71,7 +78,7 @@ def test_a_new_book_gets_what_its_executor_writes_before_the_sequencer_knows_the
     assert simulation.broker.topics["fills"][PARTITION].written_at[0] < books.written_at[0] + 5 * NS_PER_S
 
 
-def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current() -> None:
+def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current(caplog: pytest.LogCaptureFixture) -> None:
     broker = Broker(kernel := Kernel(1))
 
     def hand_over() -> None:
@@ -88,6 +95,7 @@ def test_a_desk_that_has_missed_entries_does_not_save_its_state_as_current() -> 
             desk.save()
         assert not any(read_own(each, ProcessingFailed) for each in read_back(KAFKA, "alerts", 0, 0))
         assert desk.partitions[PARTITION].hosts[BOOK.name].seq == 3
+        assert "snapshot skipped" not in caplog.text  # the second defence, which would hide a wrong offset
 
     with simulated(broker, {}):
         kernel.run(hand_over)

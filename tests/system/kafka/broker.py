@@ -104,6 +104,12 @@ class Broker:
             self._groups[name] = Group(self.kernel, name)
         return self._groups[name]
 
+    def evict(self, process: Process) -> None:
+        """Drop a process from all its groups."""
+        for group in self._groups.values():
+            for member in [each for each in group.members if each.process is process]:
+                group.leave(member)
+
     # The network
 
     def hop(self) -> int:

@@ -235,7 +235,8 @@ class Consumer:
         if member.is_closed or self._process.is_dead:
             return
         is_out = member not in self._group.members
-        if self._broker.blocked_until(self._process) > now and not (is_out and self._owned):
+        is_blocked = self._broker.blocked_until(self._process) > now and not (is_out and self._owned)
+        if is_blocked or self._process.unaware_until > now:
             self._kernel.at(now + NS_PER_S // 2, self._heartbeat)
             return
         self._is_notified = False

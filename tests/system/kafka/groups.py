@@ -38,6 +38,8 @@ class Group:
         self.members: list[Member] = []
         self.owners: dict[Place, Member] = {}
         self.offsets: dict[Place, int] = {}
+        self.commits: list[tuple[int, dict[Place, int]]] = []
+        """Every commit, with its time."""
 
     def join(self, member: Member) -> None:
         member.heard_at = self._kernel.now
@@ -69,6 +71,7 @@ class Group:
     def commit(self, member: Member, offsets: dict[Place, int]) -> None:
         if member in self.members:
             self.offsets |= offsets
+            self.commits.append((self._kernel.now, offsets))
 
     def check_sessions(self, *, is_down: bool) -> None:
         """Remove the members whose heartbeats have stopped. A coordinator that was down starts all sessions anew."""

@@ -89,6 +89,7 @@ class Producer:
 
     def init_transactions(self, timeout: float) -> None:
         name = f"fence {self._id.partition('-')[0]}"
+        self._kernel.point(name)
         self._epoch = self._broker.request(name, partial(self._broker.fence, self._id), timeout)
 
     def begin_transaction(self) -> None:

@@ -18,6 +18,8 @@ from tests.system.seams import functions_of
 class Bug(NamedTuple):
     role: str
     """A role that a seed must run to reach the bug."""
+    seed: int
+    """A seed that has found it. The test's search begins there."""
     module: str
     right: str
     wrong: str
@@ -26,6 +28,7 @@ class Bug(NamedTuple):
 BUGS = {
     "resumes-before-fencing": Bug(
         "sequencer",
+        2,
         "streams.journal.writer",
         "self._producers = deque(self._make_producer(n) for n in range(PRODUCERS))\n        return self._recover()",
         "found = self._recover()\n"
@@ -33,42 +36,52 @@ BUGS = {
     ),
     "new-transactional-id": Bug(
         "sequencer",
+        0,
         "streams.journal.writer",
         "transactional_id(self._partition, number)",
         'f"sequencer-{self._partition}-{number}-{sum(self.seqs.values())}"',
     ),
     "forgets-ids-at-restart": Bug(
-        "sequencer", "streams.journal.sequencer", "self._intake.remember(self._journal.open())", "self._journal.open()"
+        "sequencer",
+        3,
+        "streams.journal.sequencer",
+        "self._intake.remember(self._journal.open())",
+        "self._journal.open()",
     ),
-    "saves-offset-of-held-input": Bug("sequencer", "streams.journal.inputs", "[source.taken for", "[source.read for"),
-    "reads-uncommitted": Bug("sequencer", "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
+    "saves-offset-of-held-input": Bug("sequencer", 0, "streams.journal.inputs", "else x.taken for", "else x.read for"),
+    "drops-held-input": Bug("sequencer", 6, "streams.journal.inputs", "[source.taken for", "[source.read for"),
+    "reads-uncommitted": Bug("sequencer", 2, "streams.kafka.settings", '"read_committed"', '"read_uncommitted"'),
     "progress-before-delivery": Bug(
-        "desk", "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
+        "desk", 11, "streams.desk.worker", "if self._publisher.sent > sent:", "if self._publisher.sent < sent:"
     ),
-    "misses-gap": Bug("desk", "streams.desk.worker", "has_new_trust or self._has_gaps(by_book)", "has_new_trust"),
-    "snapshot-ahead-of-state": Bug("desk", "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"),
+    "misses-gap": Bug("desk", 0, "streams.desk.worker", "has_new_trust or self._has_gaps(by_book)", "has_new_trust"),
+    "snapshot-ahead-of-state": Bug(
+        "desk", 21, "streams.desk.worker", "self._resume_at.get(name, 0)", "self.offset or 0"
+    ),
     "applies-redelivered-entry": Bug(
-        "desk", "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
+        "desk", 0, "streams.desk.bookhost", "entry.seq > self.seq]", "entry.seq >= self.seq]"
     ),
     "commits-past-open-request": Bug(
-        "gateway", "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
+        "gateway", 7, "streams.models.gateway", "next(iter(self._unfinished[partition]), end)", "end"
     ),
-    "forgets-spending": Bug("gateway", "streams.models.calls", "            account.budget.apply(call)\n", ""),
+    "forgets-spending": Bug("gateway", 11, "streams.models.calls", "            account.budget.apply(call)\n", ""),
     "calls-before-logging": Bug(
-        "gateway", "streams.models.calls", "if isinstance(event, ModelCallStarted):", "if self.failure:"
+        "gateway", 7, "streams.models.calls", "if isinstance(event, ModelCallStarted):", "if self.failure:"
     ),
-    "repeats-fills": Bug("executor", "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
+    "repeats-fills": Bug("executor", 11, "streams.paper.executor", "book.mark_produced(produced[name])", "pass"),
     "takes-repeated-order": Bug(
-        "executor", "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
+        "executor", 1, "streams.paper.account", "order.seq > self.seq and order.id not in", "order.id not in"
     ),
     "saves-end-of-fills": Bug(
         "executor",
+        2,
         "streams.paper.executor",
         "**self._next_offsets, fills=self._fills_end)",
         "**self._next_offsets, fills=self._bounds()[PAPER_FILLS][1])",
     ),
     "places-before-logging": Bug(
         "venue",
+        3,
         "streams.executor.driver",
         "        if events:\n            self._log.append(events)\n",
         "        self.unlogged = [*getattr(self, 'unlogged', ()), *events]\n"
@@ -78,18 +91,23 @@ BUGS = {
     ),
     "timeout-means-refused": Bug(
         "venue",
+        4,
         "streams.executor.driver",
         "result = m.Failure(str(result) if",
         "result = Refusal(kind='busy', reason='') if type(command) is m.Place else m.Failure(str(result) if",
     ),
     "no-fencing-at-venue": Bug(
-        "venue", "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
+        "venue", 0, "streams.executor.topics", '{book}@{venue}")', '{book}@{venue}-{time.monotonic()}")'
     ),
     "ignores-plan": Bug(
-        "archiver", "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
+        "archiver", 94, "streams.lake.segments", "planned = position.chain.plan(position.first, end)", "planned = end"
     ),
     "no-seek-after-failure": Bug(
-        "archiver", "streams.lake.archiver", "            self._consumer.seek(TopicPartition(*place, done.first))\n", ""
+        "archiver",
+        11,
+        "streams.lake.archiver",
+        "            self._consumer.seek(TopicPartition(*place, done.first))\n",
+        "",
     ),
 }
 

@@ -14,6 +14,8 @@ from tests.system.bugs import BUGS, planted
 from tests.system.run import COMMAND, Simulation
 
 SEEDS = range(16)
+MAX_SEARCH = 500
+"""Seeds within which a planted bug must be found. The rarest fails about one in 70."""
 ROOT = Path(__file__).parents[2]
 
 
@@ -56,6 +58,17 @@ def test_a_seed_repeats_in_another_process_with_another_hash_seed() -> None:
 def test_each_bug_can_be_planted(name: str) -> None:
     with planted(name):
         pass
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", BUGS)
+def test_each_planted_bug_is_found(name: str) -> None:
+    """The known seed is usually enough. If a change to a role has shifted its course, the next ones are tried."""
+    first = BUGS[name].seed
+    assert main(f"--planted --bug {name} --first {first} --seeds {MAX_SEARCH} --workers 1".split()) == 0, (
+        f"the simulation no longer finds {name}. Check that its patch still does harm, and add the fault or check that"
+        f" shows it. Then put the seed from `{COMMAND} --planted --bug {name}` into tests/system/bugs.py."
+    )
 
 
 @pytest.mark.nightly

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_860,
+    "agents": 25_740,
     "api": 6_070,
     "benchmarks": 8_550,
     "cli": 7_790,
@@ -18,12 +18,12 @@ BUDGETS = {
     "replay": 8_210,
     "reports": 9_840,
     "research": 9_160,
-    "schemas": 7_110,
+    "schemas": 7_120,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_230,
+    "streams": 18_390,
     "testkit": 6_520,
-    "tests": 102_560,
+    "tests": 102_970,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

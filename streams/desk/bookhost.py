@@ -18,10 +18,12 @@ from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.errors import QuorumError, StoppedError
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import Command
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.operations import JournalProcessed, ProcessingFailed, StateSaved, failure_of
+from quorum.schemas.events.placements import OtherHoldingChanged
 from quorum.schemas.fields import MAX_BLOB_BYTES
 from quorum.schemas.topics import ORDERS, REQUESTS, TOPIC_OF
 from quorum.strategies.runtime import UntrustedError, live
@@ -29,6 +31,8 @@ from quorum.streams.desk.progress import processed
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
+Repeatable = OrderRequested | CancelRequested | ActionApplied
+"""A write-off is not among them: repeated late, it could take another position out of the book."""
 
 
 class HostState(msgspec.Struct, frozen=True):
@@ -39,21 +43,29 @@ class HostState(msgspec.Struct, frozen=True):
     requests: int
     outputs: bytes
     software: Software
-    unanswered: list[OrderRequested | CancelRequested] = []
+    unanswered: list[Repeatable] = []
 
 
-def unanswered(desk: Desk, events: Iterable[Event]) -> Iterator[OrderRequested | CancelRequested]:
-    """Yield the orders and cancels among a desk's events for which it still awaits the answer of Quorum's executor.
+def unanswered(desk: Desk, events: Iterable[Event], entries: Sequence[Event]) -> Iterator[Repeatable]:
+    """Yield the requests among a desk's events that Quorum's executor has not answered, up to the new `entries`.
 
     A user's own executor may know an id from `orders` alone, and would place the order twice if that has lost it.
     """
     for event in events:
-        if isinstance(event, OrderRequested | CancelRequested):
+        if isinstance(event, Repeatable):
             account = desk.book.accounts.get(event.instrument.partition("@")[2])
-            order = desk.view.orders.working.get(event.order if isinstance(event, CancelRequested) else event.id)
-            is_awaited = order and (isinstance(event, CancelRequested) or order.status == "requested")
-            if is_awaited and account and account.kind != "own":
+            if account and account.kind != "own" and _is_awaited(desk, event, entries):
                 yield event
+
+
+def _is_awaited(desk: Desk, request: Repeatable, entries: Sequence[Event]) -> bool:
+    if isinstance(request, ActionApplied):
+        followed = (each.cause for each in entries if isinstance(each, OtherHoldingChanged))
+        return request.action != "dividend" and request.id not in followed
+    working = desk.view.orders.working
+    if isinstance(request, CancelRequested):
+        return request.order in working
+    return request.id in working and working[request.id].status == "requested"
 
 
 class BookHost:
@@ -78,7 +90,7 @@ class BookHost:
         """Number of questions sent to models so far."""
         self.outputs = b""
         """Chained hash of the ids of all events emitted so far."""
-        self.unanswered: list[OrderRequested | CancelRequested] = []
+        self.unanswered: list[Repeatable] = []
         """Requests of which the executor may have no copy."""
         self.failure: ProcessingFailed | None = None
         self.untrusted: Code | None = None
@@ -108,7 +120,7 @@ class BookHost:
             reason = f"{type(error).__name__}: {error}"
             emitted.append(self.stop(StoppedError("desk", new[0].id, self.seq + 1, reason), new[-1].observed_at))
         if (desk := self.running.desk) and desk.book.accounts:
-            self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted)))
+            self.unanswered = list(unanswered(desk, (*self.unanswered, *emitted), new))
         topics = [TOPIC_OF[type(event)] for event in emitted]
         self.orders += topics.count(ORDERS)
         self.requests += topics.count(REQUESTS)

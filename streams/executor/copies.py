@@ -28,12 +28,15 @@ class Copier:
         self._venue, self._noted = venue, set(copied)
         self._waiting: list[Request] = []
 
+    def is_new(self, request: Request) -> bool:
+        """Return whether a request is for this venue, and no repeat."""
+        return request.id not in self._noted and request.instrument.partition("@")[2] == self._venue
+
     def note(self, requests: Iterable[Request]) -> None:
         """Keep those that are new."""
-        for each in requests:
-            if each.id not in self._noted and each.instrument.partition("@")[2] == self._venue:
-                self._noted.add(each.id)
-                self._waiting.append(each)
+        for each in filter(self.is_new, requests):
+            self._noted.add(each.id)
+            self._waiting.append(each)
 
     def take(self, now: int) -> list[RequestCopied]:
         """Return the copies to write."""
@@ -44,7 +47,10 @@ class Copier:
 def recover(
     requests: Sequence[Request], fills: Sequence[Event], now: int
 ) -> tuple[list[Request], list[DifferenceFound]]:
-    """Return the requests together with those that only `fills` has, and a report of their loss if it is news."""
+    """Return the requests together with those that only `fills` has, and a report of their loss if it is news.
+
+    They are in the order of their decisions, which says what a split restates and which of two stops counts.
+    """
     known = {each.id: each for each in reversed(requests)}
     copied: list[Request] = []
     unreported: list[Request] = []
@@ -55,12 +61,11 @@ def recover(
         elif isinstance(event, DifferenceFound) and event.text == LOST:
             unreported = []
     lost = [each for each in copied if each.id not in known]
-    if not lost:
-        return list(requests), []
+    once = {each.id: known.get(each.id, each) for each in (*copied, *requests)}
     entries = (each for each in lost if isinstance(each, OrderRequested) and not each.reduce_only)
     cancels = [_derived(CancelRequested, e, now, instrument=e.instrument, order=e.id, reason=LOST) for e in entries]
     found = [_derived(DifferenceFound, each, now, about="order", text=LOST, advice=ADVICE) for each in unreported]
-    return [*sorted((*copied, *requests), key=lambda each: each.observed_at), *cancels], found
+    return [*sorted(once.values(), key=lambda each: each.observed_at), *cancels], found
 
 
 def _original(copy: RequestCopied) -> Request | None:

@@ -52,6 +52,8 @@ class History(NamedTuple):
     requests: Sequence[Request]
     copied: frozenset[str]
     """What `orders` has, and the ids of the requests that have a copy."""
+    decided_at: int
+    """Time of the desk's latest request. One from the future would make all others seem late, and does not count."""
 
     def copier(self, venue: str) -> Copier:
         """Return a copier that begins with the copies that are lacking."""
@@ -91,6 +93,7 @@ def history_of(requests: Sequence[Request], fills: Sequence[Event], orders_end: 
         loss + [found for found in map(_difference, orphans) if found.id not in reported],
         requests,
         frozenset(each.cause for each in fills if isinstance(each, RequestCopied)),
+        max((each.observed_at for each in recovered if each.observed_at < now), default=0),  # not our own cancels
     )
 
 
@@ -157,22 +160,36 @@ class Orders:
     """Follows a book's orders and cancels."""
 
     def __init__(
-        self, kafka: Kafka, book: str, offset: int, orphaned: Container[str] = (), copier: Copier | None = None
+        self,
+        kafka: Kafka,
+        book: str,
+        offset: int,
+        orphaned: Container[str] = (),
+        copier: Copier | None = None,
+        decided_at: int = 0,
     ) -> None:
-        """Start at `offset`. `orphaned` are orders that were placed, and that the executor's history lacks."""
-        self._book, self._orphaned, self._copier = book, orphaned, copier
+        """Start at `offset`. `orphaned` are orders that were placed, and that the executor's history lacks.
+
+        `decided_at` is the time of the latest request in that history.
+        """
+        self._book, self._orphaned, self._copier, self._decided_at = book, orphaned, copier, decided_at
         self._reader = Reader(kafka, {(ORDERS, partition_of(book)): offset})
 
     def poll(self, wait_s: float) -> list[Request]:
         """Return the new requests as soon as there is one. Raises KafkaError if the cluster fails.
 
-        It also does if an orphaned order turns up: without a new look at the history, it would be placed again.
+        It also does if an orphaned order turns up: without a new look at the history, it would be placed again. A
+        lost request that is repeated behind a later one needs its place in the history too, or it could miss a split.
         """
         requests = list(_requests(self._reader.poll(wait_s), self._book))
         if any(each.id in self._orphaned for each in requests):
             raise KafkaError(f"an order that was already placed is back on topic {ORDERS}")
         if self._copier:
-            self._copier.note(requests)
+            for each in requests:
+                if each.observed_at < self._decided_at and self._copier.is_new(each):
+                    raise KafkaError(f"a request has arrived behind a later one on topic {ORDERS}")
+                self._decided_at = max(self._decided_at, each.observed_at)
+                self._copier.note([each])
         return requests
 
     def close(self) -> None:
@@ -186,17 +203,19 @@ class FencedLog:
         self._kafka, self._book, self._venue = kafka, book, venue
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
         self._orders_end, self._orphaned, self._copier = 0, frozenset[str](), Copier(venue)
+        self._decided_at = 0
 
     def read(self) -> list[Event]:
         found = history(self._kafka, self._book)
         self._orders_end, self._orphaned, self._copier = found.orders_end, found.orphaned, found.copier(self._venue)
+        self._decided_at = found.decided_at
         if found.unreported:
             self.append(found.unreported)  # halts the book
         return found.events
 
     def new_orders(self) -> Orders:
         """Follow the orders after those that `read` has returned."""
-        return Orders(self._kafka, self._book, self._orders_end, self._orphaned, self._copier)
+        return Orders(self._kafka, self._book, self._orders_end, self._orphaned, self._copier, self._decided_at)
 
     def append(self, events: Sequence[Event]) -> None:
         self._commit_with_copies(events, events[0].observed_at)

@@ -11,16 +11,18 @@ from msgspec.structs import replace
 from quorum.agents.executor import log
 from quorum.agents.executor.reconcile import KEEP_STOP
 from quorum.schemas.base import Event
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.events.execution import OrderCanceled, OrderFilled
-from quorum.schemas.events.placements import DifferenceFound, RequestCopied
-from quorum.streams.desk.bookhost import unanswered
+from quorum.schemas.events.placements import DifferenceFound, OtherHoldingChanged, RequestCopied
+from quorum.streams.desk.bookhost import BookHost, unanswered
 from quorum.streams.executor.copies import ADVICE, Copier
 from quorum.streams.executor.driver import compare
 from quorum.streams.executor.topics import history_of
 from tests.agents.builders import BTC
 from tests.executor.test_duties import Case, every_kind
 from tests.executor.test_moved_stops import move_stop
+from tests.executor.test_owner import long, status
 from tests.executor.world import Topics, World
 
 
@@ -59,7 +61,7 @@ def uncopied(case: Case) -> Case:
 
 def repeat(world: World) -> None:
     """Do what a desk does when it starts."""
-    world.orders += unanswered(world.desk, world.decisions)
+    world.orders += unanswered(world.desk, world.decisions, world.fills)
 
 
 def advice(case: Case) -> set[str]:
@@ -301,7 +303,7 @@ def test_a_kill_leaves_nothing_whatever_the_executor_has_not_seen(kind: str, uns
     if unseen in ("exit", "cancel"):
         case.want("flat")
         case.run(int(unseen == "cancel"))
-    assert any(unanswered(case.desk, case.decisions)) == (unseen != "nothing")
+    assert any(unanswered(case.desk, case.decisions, case.fills)) == (unseen != "nothing")
     lose(case).run(600, 10)
     repeat(case)
     repeat(case)
@@ -321,3 +323,47 @@ def test_a_forged_copy_opens_nothing(is_readable: bool) -> None:
     [copy] = copier.take(case.engine.clock())
     case.fills.append(copy if is_readable else replace(copy, request=b"{}"))
     assert not lose(case).engine.orders
+
+
+@pytest.mark.parametrize("remembered", [2, log.MAX_SEEN])
+def test_requests_that_come_back_count_in_the_order_of_their_decisions(
+    monkeypatch: pytest.MonkeyPatch, remembered: int
+) -> None:
+    monkeypatch.setattr(log, "MAX_SEEN", remembered)
+    case = Case().long()
+    case.stop("raised", 92)
+    case.stop("newest", 95)
+    case.orders.insert(0, case.orders.pop())
+    case.restart()
+    case.run(15)
+    assert case.stops() == [(2, 95)]
+
+
+def test_a_repeat_with_an_earlier_time_does_not_replace_the_order_that_was_executed() -> None:
+    case = Case().long()
+    stop, entry = case.orders
+    assert history_of([stop, entry, replace(entry, observed_at=1)], [], 0, 0).events == [stop, entry]
+
+
+def test_a_lost_split_is_repeated_until_the_executor_has_followed_it() -> None:
+    case = long()
+    case.tell(ActionTaken, BTC, action="dividend", per_share=0.01)
+    case.tell(ActionTaken, BTC, action="split", per_share=4.0)
+    repeat(lose(case))
+    case.run(5)
+    case.transfer("BTC", 6)
+    case.move(25)
+    assert status(case)[:2] == (8, [(8, Decimal("22.5"))])
+    repeat(case)
+    assert len(case.orders) == 1
+
+
+def test_a_desk_keeps_a_request_in_its_snapshot_until_the_answer() -> None:
+    case = Case()
+    host, successor = BookHost("book", case.desk.book), BookHost("book")
+    host.feed([ActionTaken(**case.envelope("split"), action="split", per_share=4.0)])
+    assert successor.restore(host.saved())
+    [split] = successor.unanswered
+    answer = OtherHoldingChanged(**case.envelope("followed"), cause=split.id, quantity=Decimal(0), reason="action")
+    successor.feed([replace(answer, seq=2)])
+    assert not successor.unanswered

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
@@ -18,6 +19,7 @@ from confluent_kafka import Producer
 from msgspec.structs import replace
 
 from deploy.kafka.broker import Broker
+from quorum.schemas.base import NS_PER_DAY
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import KafkaError, ReplacedError
@@ -190,6 +192,27 @@ def test_a_lost_order_that_comes_back_is_not_placed_again(kafka: Kafka) -> None:
     with closing(log.new_orders()) as orders, pytest.raises(KafkaError, match="already placed"):
         orders.poll(PATIENCE_S)
     assert placed in log.read()
+
+
+@pytest.mark.parametrize("is_in_history", [False, True])
+def test_a_request_that_arrives_behind_a_later_one_is_taken_from_the_history(kafka: Kafka, is_in_history: bool) -> None:
+    order = replace(sparse(OrderRequested), book="real", instrument=SPOT.instrument)
+    first, late, last, new = (replace(order, id=str(n), observed_at=order.observed_at + n) for n in range(4))
+    future = replace(order, id="future", observed_at=time.time_ns() + NS_PER_DAY)
+    log, publisher = FencedLog(kafka, "real", "test"), Publisher(kafka)
+    publisher.publish([first, future, last] if is_in_history else [first, future])
+    log.read()
+    with closing(log.new_orders()) as orders:
+        for harmless in [last] * (not is_in_history) + [first, replace(late, id="other", instrument="BTC/USDT@other")]:
+            publisher.publish([harmless])
+            assert orders.poll(PATIENCE_S) == [harmless]
+        publisher.publish([late])
+        with pytest.raises(KafkaError, match="behind a later one"):
+            orders.poll(PATIENCE_S)
+    assert [each.id for each in log.read()] == ["0", "other", "1", "2", "future"]
+    publisher.publish([new])
+    with closing(log.new_orders()) as orders:
+        assert orders.poll(PATIENCE_S) == [new]
 
 
 def test_a_history_that_ends_before_the_journal_is_refused(kafka: Kafka) -> None:

@@ -367,3 +367,9 @@ def test_a_desk_keeps_a_request_in_its_snapshot_until_the_answer() -> None:
     answer = OtherHoldingChanged(**case.envelope("followed"), cause=split.id, quantity=Decimal(0), reason="action")
     successor.feed([replace(answer, seq=2)])
     assert not successor.unanswered
+
+
+@pytest.mark.parametrize("field", ["cause", "book"])
+def test_a_copy_of_another_request_or_book_is_ignored(field: str) -> None:
+    copy = Case().long().written(RequestCopied)[0]
+    assert not history_of([], [replace(copy, **{field: "other"})], 0, 0).events

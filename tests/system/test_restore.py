@@ -278,7 +278,9 @@ def test_lost_orders_are_executed_but_not_written_again() -> None:
 
 
 @pytest.mark.parametrize("is_own", [False, True])
-def test_unanswered_orders_are_repeated_at_a_start_and_a_kill_but_not_for_a_users_executor(is_own: bool) -> None:
+def test_unanswered_orders_are_repeated_at_a_start_a_kill_and_a_resume_but_not_for_a_users_executor(
+    is_own: bool,
+) -> None:
     def scene(stage: Stage) -> None:
         with stage.deciding():
             stage.trade(32)
@@ -290,7 +292,9 @@ def test_unanswered_orders_are_repeated_at_a_start_and_a_kill_but_not_for_a_user
             assert [*map(encode, events(ORDERS))] == repeated
             stage.command(KillSwitchPulled, operator="test", reason="test")
             stage.kernel.sleep(3)
-        assert [encode(each) for each in events(ORDERS) if each.seq <= last] == repeated * 2
+            stage.command(BookResumed, operator="test")
+            stage.kernel.sleep(3)
+        assert [encode(each) for each in events(ORDERS) if each.seq <= last] == repeated * 3
 
     account = msgspec.structs.replace(ACCOUNT, **{"kind": "own"} if is_own else {"exchange": "binance"})
     Stage().play(scene, msgspec.structs.replace(BOOK, accounts={BTC.partition("@")[2]: account}))

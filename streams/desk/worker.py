@@ -5,7 +5,8 @@ worker is new, or the partition was elsewhere in between), the desk loads the ne
 applies the journal since then. It sends the resulting events again, with the same ids, unless they are known to have
 arrived. Every output is thus sent at least once, and consumers drop the ids that they have already seen.
 
-In case `orders` has lost them, unanswered requests are repeated after a recovery, and before a kill or a resume.
+In case `orders` has lost them, unanswered requests are repeated after a recovery, before a kill or a resume, and when
+an executor reports a difference, such as that loss.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ from quorum.schemas.events.control import BookResumed, ClockTicked, KillSwitchPu
 from quorum.schemas.events.lifecycle import SoftwareChanged
 from quorum.schemas.events.market import MARKET_EVENTS
 from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import BOOKS, JOURNAL
 from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import UPGRADE, Snapshots, restore
@@ -165,7 +167,7 @@ class DeskPartition:
                 host = self.hosts[name] = BookHost(name, self._books.get(name))
             if not host.seq and host.failure is None and name not in silent and name not in self._books:
                 self._publisher.send(host.software_event(entries[0].observed_at))
-            if host.unanswered and name not in silent and _kills_or_resumes(entries, host.seq):
+            if host.unanswered and name not in silent and _calls_for_repeats(entries, host.seq):
                 self._repeat(host)
             emitted = host.feed(entries)
             for event in emitted if name not in silent else ():
@@ -323,8 +325,8 @@ def _continues(entries: list[Event], more: list[Event]) -> bool:
     return is_next and _ROUTINE.issuperset(map(type, entries + more))
 
 
-def _kills_or_resumes(entries: Iterable[Event], after: int) -> bool:
-    return any(isinstance(each, KillSwitchPulled | BookResumed) and each.seq > after for each in entries)
+def _calls_for_repeats(entries: Iterable[Event], after: int) -> bool:
+    return any(type(each) in (KillSwitchPulled, BookResumed, DifferenceFound) and each.seq > after for each in entries)
 
 
 def _by_book(entries: Iterable[Event]) -> dict[str, list[Event]]:

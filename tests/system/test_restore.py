@@ -19,7 +19,7 @@ from quorum.agents.common.snapshot import unpack
 from quorum.replay.audit.run import audit
 from quorum.replay.exchange.state import ExchangeState
 from quorum.replay.software import Software
-from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.base import NS_PER_MS, Event, derived_event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
@@ -278,7 +278,7 @@ def test_lost_orders_are_executed_but_not_written_again() -> None:
 
 
 @pytest.mark.parametrize("is_own", [False, True])
-def test_unanswered_orders_are_repeated_at_a_start_a_kill_and_a_resume_but_not_for_a_users_executor(
+def test_unanswered_orders_are_repeated_when_they_may_be_lost_but_not_for_a_users_executor(
     is_own: bool,
 ) -> None:
     def scene(stage: Stage) -> None:
@@ -290,11 +290,14 @@ def test_unanswered_orders_are_repeated_at_a_start_a_kill_and_a_resume_but_not_f
         with stage.deciding():
             stage.kernel.sleep(3)
             assert [*map(encode, events(ORDERS))] == repeated
+            fields = {"book": BOOK.name, "key": BTC, "about": "order", "text": "lost", "advice": "look"}
+            stage.send("fills", derived_event(DifferenceFound, "loss", "test", 0, at=stage.kernel.now, **fields))
+            stage.kernel.sleep(3)
             stage.command(KillSwitchPulled, operator="test", reason="test")
             stage.kernel.sleep(3)
             stage.command(BookResumed, operator="test")
             stage.kernel.sleep(3)
-        assert [encode(each) for each in events(ORDERS) if each.seq <= last] == repeated * 3
+        assert [encode(each) for each in events(ORDERS) if each.seq <= last] == repeated * 4
 
     account = msgspec.structs.replace(ACCOUNT, **{"kind": "own"} if is_own else {"exchange": "binance"})
     Stage().play(scene, msgspec.structs.replace(BOOK, accounts={BTC.partition("@")[2]: account}))

@@ -30,6 +30,9 @@ PRODUCERS = 3
 
 A commit returns before its markers are written. Until they are, for the 20 ms that the client waits, the same producer
 cannot begin another transaction.
+
+Writers that start together may each keep some of the ids. So the first transaction uses the id that is taken first:
+only the writer that started last can commit it, and that one has fenced every writer that ever committed.
 """
 
 
@@ -96,11 +99,11 @@ class Journal(Entries):
         """
         if events:
             self._publisher.publish(events)
-        self._producers.rotate(1)
         topic, position = self._kafka.name(JOURNAL), Position(self.seqs, self.offsets)
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(map(encode, entries)):
                 producer.produce(topic, pack(frame), None, self._partition, headers=frame_headers(position, len(frame)))
+        self._producers.rotate(1)
 
 
 def frames_of(lines: Iterable[bytes]) -> list[list[bytes]]:

@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_120,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_420,
+    "streams": 18_430,
     "testkit": 6_520,
-    "tests": 103_050,
+    "tests": 103_070,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -14,6 +14,7 @@ from typing import Any, cast
 
 import msgspec
 import pytest
+from confluent_kafka import KafkaException
 
 from quorum.agents.common.snapshot import unpack
 from quorum.replay.audit.run import audit
@@ -35,9 +36,11 @@ from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.desk.snapshots import restore
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.sequencer import Sequencer
+from quorum.streams.journal.writer import Journal, transactional_id
 from quorum.streams.kafka.reading import Reader, newest_position, read_back, read_events
 from quorum.streams.kafka.records import JournalRecord
 from quorum.streams.kafka.settings import partition_of
+from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
 from quorum.streams.ops.export import export
@@ -343,5 +346,16 @@ def test_the_journal_has_read_no_further_than_the_last_fill() -> None:
             stage.trade(3)
         *_, last = read_back(KAFKA, PAPER_FILLS, N, 0)
         assert newest_position(KAFKA, N).offsets[PAPER_FILLS][str(N)] - 1 == last.offset() == stage.end(PAPER_FILLS) - 2
+
+    Stage().play(scene)
+
+
+def test_a_writer_that_another_has_begun_to_fence_never_writes() -> None:
+    def scene(stage: Stage) -> None:
+        (overtaken := Journal(KAFKA, N)).open()
+        open_transactions(KAFKA, transactional_id(N, 0))  # its rival may have taken the other ids before it did
+        with pytest.raises(KafkaException, match="fenced"):
+            overtaken.write([])
+        assert stage.end(JOURNAL) == 0
 
     Stage().play(scene)

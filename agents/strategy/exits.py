@@ -64,7 +64,7 @@ def on_price(strategy: Strategy, event: Event) -> list[Event]:
 
 
 def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
-    """Return the moves that pauses, working orders and `max_adds` allow."""
+    """Return the moves that pauses, working orders and `max_adds` allow, without the reductions that are done."""
     pauses, orders = current.position.pauses, strategy.view.orders.in_flight(current.position.index)
     allowed = {
         Tighten: True,
@@ -77,7 +77,7 @@ def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
     if percent := current.position.trail_pct:  # only ticks come often enough to flood a venue
         has_bars = strategy.view.market.seen.item(current.position.index, SEEN_KIND) == BAR
         moves += trail_by_percent(current, percent, current.instrument.tick_size if has_bars else None)
-    return moves
+    return [move for move in moves if not isinstance(move, Reduce) or move.profit_atr or move.keep < current.quantity]
 
 
 def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iterable[Event]:

@@ -351,6 +351,14 @@ def test_the_largest_reduction_wins(keep: int, order: str) -> None:
         assert Position(OWN | PARTS).trade_at(102) == [order]
 
 
+def test_a_reduction_that_is_done_lets_the_scan_skip_prices() -> None:
+    with own_exit(keeping(75)):
+        position = Position(OWN)
+        assert position.trade_at(101) == ["scale out 25"]
+        frame = Frame.of_events([trade(position.minute + n / 60, 101.0, n) for n in range(1, 4)], (BTC,))
+        assert position.desk.scan(frame, 0, 3) == 3
+
+
 def test_a_reduction_waits_while_its_part_is_too_small_to_trade() -> None:
     with own_exit(keeping(80)):
         position = Position(OWN)

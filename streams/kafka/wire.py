@@ -8,7 +8,7 @@ the last record of a partition is all that a sequencer needs to resume.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Literal
 
 import msgspec
 
@@ -25,7 +25,10 @@ BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and top
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}
 Place = tuple[str, int]
 """A topic, without the namespace, and a partition."""
-_Partition = Annotated[str, msgspec.Meta(pattern=r"\A[0-9]{1,4}\Z")]
+if TYPE_CHECKING:
+    _Partition = str
+else:  # a pattern would be matched for every input partition in every record of the journal
+    _Partition = Literal[tuple(map(str, range(max(PARTITIONS_OF.values()))))]
 
 
 class Position(msgspec.Struct, frozen=True):

@@ -68,7 +68,7 @@ _PROTECTS = attrgetter("protects")
 def on_trade_approved(orders: Orders, event: TradeApproved) -> list[Event]:
     """Request an entry with stop and target, or request an exit and cancel the entries on the side that it closes.
 
-    An exit leaves out what a schedule has never sent. An entry that has a style is left to `schedules`.
+    An exit's quantity excludes the unsent part of a scheduled entry. An entry with a style is left to `schedules`.
     """
     if not event.reduce_only:
         return [] if event.style else orders.enter(event, event)

@@ -12,8 +12,8 @@ from quorum.schemas.events.execution import REMOVED, OrderFilled, OrderRole, Pos
 NOT_WANTED = "the strategy no longer wants it"
 
 
-def follow(orders: Orders, entry: Event) -> list[Event]:
-    """Move or cancel the orders that are not where they should be, in the instruments that an entry has changed."""
+def follow(orders: Orders, cause: Event) -> list[Event]:
+    """Move or cancel the orders that are not where they should be, in the instruments that `cause` has changed."""
     view = orders.view
     answers: list[Event] = []
     for k in sorted(view.changed):
@@ -21,12 +21,12 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
         for key, order in orders.state.working_in.get(k, {}).items() if ladder.trades else ():
             is_ladders = order.price and not order.canceling and order.approval in ladder.trades
             if is_ladders and not ladder.rung_of(order.approval):
-                answers.append(orders.cancel(entry, key, order, NOT_WANTED))
+                answers.append(orders.cancel(cause, key, order, NOT_WANTED))
                 orders.update_side(k)
         position = view.strategy.exits.positions.get(view.instruments[k])
         has_moved = position and (position.stop_kind or position.target_kind) and not ladder.awaits_fills
         if position and has_moved and view.is_staying_open(position):
-            tick, side = orders.book.instruments[k].at(entry.observed_at).tick_size, position.side
+            tick, side = orders.book.instruments[k].at(cause.observed_at).tick_size, position.side
             stop = multiply(position.stop, side) if position.stop.is_finite() else None
             wanted: dict[OrderRole, Levels] = {
                 "stop": Levels(stop, None, position.stop_kind).on_tick(tick, -side),
@@ -34,7 +34,7 @@ def follow(orders: Orders, entry: Event) -> list[Event]:
             }
             for role, levels in wanted.items():
                 for entry_id in position.entries if levels.kind and role not in position.pauses else ():
-                    answers += _move(orders, entry, entry_id, role, levels, may_widen=entry_id in position.widened)
+                    answers += _move(orders, cause, entry_id, role, levels, may_widen=entry_id in position.widened)
     return answers
 
 

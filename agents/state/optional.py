@@ -14,7 +14,7 @@ STATEFUL = """
     risk.breakers.rolling risk.breakers.fills risk.breakers.silence risk.breakers.slippage
     memory.trades
 """.split()
-"""The optional modules that have a state of their own: the field of their name in their agent's state."""
+"""The optional modules that have a state of their own. Each keeps it in `agent.state.<module>`."""
 
 
 def in_use(book: Book) -> dict[str, bool]:

@@ -11,6 +11,7 @@ from decimal import Decimal, localcontext
 from importlib import import_module
 from math import inf
 from operator import attrgetter
+from typing import get_args
 
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
@@ -81,13 +82,13 @@ def _moves(strategy: Strategy, current: OpenPosition) -> list[Move]:
 
 
 def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iterable[Event]:
-    """Choose the tightest stop, and then make the one trade that leaves least. The last one wins a tie.
+    """Choose the tightest stop, and then make the trade that leaves the smallest position. The last wins a tie.
 
     Levels are compared as floats, as a scan does.
     """
     _tighten(strategy, current)
     price = float(current.price)
-    reached = [move for move in reversed(_moves(strategy, current)) if price >= float(move.trigger)]
+    reached = [move for move in reversed(_moves(strategy, current)) if price >= float(move.at_or_above)]
     if closes := [move for move in reached if isinstance(move, Close)]:
         return _close(strategy, cause, current.position, closes[0])
     reductions = (move for move in reached if isinstance(move, Reduce))
@@ -100,8 +101,15 @@ def _make_moves(strategy: Strategy, cause: Event, current: OpenPosition) -> Iter
 def _tighten(strategy: Strategy, current: OpenPosition) -> None:
     position, price = current.position, float(current.price)
     for move in _moves(strategy, current):
-        if isinstance(move, Tighten) and price >= float(move.trigger) and move.stop > position.stop:
-            position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, move.kind
+        if isinstance(move, Tighten) and price >= float(move.at_or_above) and move.stop > position.stop:
+            position.stop, position.widest_stop, position.stop_kind = move.stop, move.stop, _kind(move)
+
+
+def _kind(move: Tighten | Close) -> ExitKind:
+    """Return a move's kind. Raises ValueError for an unknown one, because no executor could decode its order."""
+    if move.kind not in get_args(ExitKind):
+        raise ValueError(f"an exit's kind is {move.kind!r}; use one of {', '.join(get_args(ExitKind))}")
+    return move.kind
 
 
 def _to_close(current: OpenPosition, move: Reduce) -> Decimal:
@@ -116,7 +124,7 @@ def _reduce(strategy: Strategy, cause: Event, current: OpenPosition, move: Reduc
     if move.profit_atr:
         position.taken_atr, position.untaken = move.profit_atr, ZERO
     if quantity == current.quantity:
-        return _close(strategy, cause, position, Close(move.trigger, move.reason, kind=kind))
+        return _close(strategy, cause, position, Close(move.at_or_above, move.reason, kind=kind))
     if not quantity:
         key = current.instrument.id
         text = f"{key}: {move.reason}, but no profit is taken: the part or the rest would be too small to trade"
@@ -148,7 +156,7 @@ def _close(strategy: Strategy, cause: Event, position: ManagedPosition, move: Cl
     """Close a position. An exit that fails is proposed again after a bar."""
     position.pauses["close"], position.may_add = cause.observed_at + strategy.book.features.bar_s * NS_PER_S, False
     strategy.lock(strategy.listings[position.index][0], position.side)
-    return _resize(strategy, cause, position, ZERO, move.reason, exit_kind=move.kind)
+    return _resize(strategy, cause, position, ZERO, move.reason, exit_kind=_kind(move))
 
 
 def _resize(
@@ -397,7 +405,7 @@ def _plan_next_move(strategy: Strategy, cause: Event, position: ManagedPosition)
         with localcontext(CONTEXT):
             possible = _moves(strategy, describe(strategy, cause, position))
         can_skip_prices = strategy.exits_plan_ahead and position.atr  # any price may complete the ATR
-        level = min((float(move.trigger) for move in possible), default=inf) if can_skip_prices else -inf
+        level = min((float(move.at_or_above) for move in possible), default=inf) if can_skip_prices else -inf
         strategy.state.exits.levels[k] = position.side, level
         times += [move.due for move in possible if isinstance(move, Close)]
     if position.due != (due := min(times, default=NEVER)):

@@ -6,6 +6,9 @@ always tighter. The arithmetic needs `money.CONTEXT`.
 An exit is a function of the position and of its setting's value. It yields moves, and changes only what it remembers of
 the position. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
 several times at every price of an open position, unless the row says that it `plans_ahead`.
+
+A move is made as soon as the price is `at_or_above` its level, so a level below the price means now. To act on a loss,
+move the stop there, or compare `price` and then yield a move at ANY_PRICE.
 """
 
 from __future__ import annotations
@@ -79,42 +82,39 @@ class OpenPosition(NamedTuple):
 
 
 class Tighten(NamedTuple):
-    """Move the stop when the price reaches `trigger`."""
+    """Move the stop, unless it is tighter already."""
 
-    trigger: Decimal
-    kind: ExitKind
+    at_or_above: Decimal
     stop: Decimal
+    kind: ExitKind = "trailing_stop"
 
 
 class Reduce(NamedTuple):
-    """Reduce the position to `keep` when the price reaches `trigger`. No `Add` follows a reduction.
+    """Reduce the position to `keep`. No `Add` follows a reduction.
 
     It waits while the part to close, or the rest, would be too small to trade.
     """
 
-    trigger: Decimal
+    at_or_above: Decimal
     keep: Decimal
     """The quantity that remains; 0 closes all. Derive it from `position.largest`, so that a repeat closes no more."""
     reason: str
     profit_atr: float = 0.0
-    """The level of `take_profits` that it uses up, even if its part is too small. Other exits have none."""
+    """The level of `take_profits` to mark as done, in ATRs, even if its part is too small. Other exits have none."""
 
 
 class Add(NamedTuple):
-    """Add a fraction of the first entry when the price reaches `trigger`."""
+    """Add a fraction of the first entry."""
 
-    trigger: Decimal
+    at_or_above: Decimal
     fraction: Decimal
     reason: str
 
 
 class Close(NamedTuple):
-    """Close the position when the price reaches `trigger`, or the time is `due`, in ns.
+    """Close the position at a price, or when the time is `due`, in ns. Its side then waits for a new signal."""
 
-    Its side then waits for a new signal. To close at a worse price, move the stop there with `Tighten`.
-    """
-
-    trigger: Decimal
+    at_or_above: Decimal
     """ANY_PRICE closes at once; with NO_PRICE, only the time counts."""
     reason: str
     due: int = NEVER
@@ -139,13 +139,13 @@ def trail_by_percent(current: OpenPosition, percent: float, step: Decimal | None
 
 def _trail(current: OpenPosition, trigger: Decimal, stop: Decimal) -> Tighten:
     gain = current.settings.trail_after_atr
-    return Tighten(max(current.after_gain(gain), trigger) if gain else trigger, "trailing_stop", current.on_tick(stop))
+    return Tighten(max(current.after_gain(gain), trigger) if gain else trigger, current.on_tick(stop))
 
 
 def break_even_stop(current: OpenPosition, gain: float) -> Iterator[Move]:
     """Move the stop to where the trade loses nothing."""
     if (stop := current.on_tick(current.break_even)) > current.position.stop:
-        yield Tighten(max(current.after_gain(gain), stop + current.step()), "break_even_stop", stop)
+        yield Tighten(max(current.after_gain(gain), stop + current.step()), stop, "break_even_stop")
 
 
 def time_limit(current: OpenPosition, minutes: int) -> Iterator[Move]:

@@ -1,4 +1,4 @@
-"""Gives hostile scenarios every breaker with random actions and resets, and checks `ask` and `close` from the log."""
+"""Gives hostile scenarios more breakers, with random actions and resets, and checks `ask` and `close` from the log."""
 
 from __future__ import annotations
 

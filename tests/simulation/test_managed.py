@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from functools import cache
-from typing import get_args
+from typing import Any, get_args
 
 import pytest
 from msgspec.structs import replace
 
 from quorum.agents.desk import Desk
 from quorum.schemas.base import Event
+from quorum.schemas.book.exits import EXITS, ExitSettings, TakeProfit
 from quorum.schemas.events.decisions import TradeApproved
 from quorum.schemas.events.execution import ExitKind, OrderRequested
 from quorum.strategies.runtime import REPLAY
@@ -21,6 +22,8 @@ from tests.tiers import sampled
 pytestmark = pytest.mark.slow
 
 SEEDS = (*range(40), 285, 321, 322)
+VALUES: dict[str, Any] = {"take_profits": (TakeProfit(at_atr=0.5, close_pct=30), TakeProfit(at_atr=1, close_pct=30))}
+"""Settings at which an exit acts often, where that is not 1."""
 
 
 @cache
@@ -45,6 +48,22 @@ def test_single_events_with_restarts_give_the_log_of_the_bulk_replay(seed: int) 
             saved, desk = desk.snapshot(), Desk(scenario.book, REPLAY)
             desk.restore(saved)
     assert log == events
+
+
+@pytest.mark.parametrize("setting", [setting for setting, row in EXITS.items() if row.plans_ahead])
+def test_an_exit_that_plans_ahead_trades_as_if_it_saw_every_price(
+    setting: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def orders(**exits: Any) -> list[list[OrderRequested]]:
+        scenarios = (came_of(seed).scenario for seed in range(4))
+        runs = (run(each._replace(book=replace(each.book, exits=ExitSettings(**exits)))) for each in scenarios)
+        return [all_of(OrderRequested, each.events) for each in runs]
+
+    on = {setting: VALUES.get(setting, 1)}
+    skipping = orders(**on)
+    monkeypatch.setitem(EXITS, setting, EXITS[setting]._replace(plans_ahead=False))
+    assert orders(**on) == skipping, "the exit does not yield all its moves in advance; remove plans_ahead"
+    assert orders() != skipping, "the exit never acted; add a better setting to VALUES"
 
 
 def test_the_seeds_cover_adds_and_every_kind_of_exit() -> None:

@@ -31,7 +31,7 @@ def _is_needless(risk: Risk, order: Order, reason: str) -> bool:
 
 
 def on_verdict(risk: Risk, event: VerdictGiven | VerdictFailed) -> Iterable[Event]:
-    """Count a model's answer, unless it is no vote."""
+    """Count a model's answer, except an analysis or a shadow verdict."""
     if event.question.startswith(ANALYSIS) or event.model in risk.view.panel(event.question).shadows:
         return ()
     return _count(risk, event, "failed_verdicts", is_bad=type(event) is VerdictFailed)

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Frame
 from quorum.agents.desk import Desk
 from quorum.agents.state.strategy import ManagedPosition
-from quorum.agents.strategy.moves import ANY_PRICE, Close, Move, Reduce
+from quorum.agents.strategy.moves import ANY_PRICE, Close, Move, Reduce, Tighten
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import settings_of
 from quorum.schemas.book.exits import ExitSettings
-from quorum.schemas.errors import BookError
+from quorum.schemas.errors import BookError, StoppedError
 from quorum.schemas.events.control import BookPaused, KillSwitchPulled, TradeConfirmed, TradeDeclined
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
@@ -321,6 +321,12 @@ def own_exit(*moves: Move) -> AbstractContextManager[object]:
 
 def keeping(quantity: int | Decimal) -> Reduce:
     return Reduce(ANY_PRICE, Decimal(quantity), "why")
+
+
+@pytest.mark.parametrize("move", [Tighten(ANY_PRICE, Decimal(95)), Close(ANY_PRICE, "why")])
+def test_no_order_has_an_unknown_kind_of_exit(move: Any) -> None:
+    with own_exit(move._replace(kind="creeping")), pytest.raises(StoppedError, match="creeping"):
+        Position(OWN).at(101)
 
 
 def test_a_refused_reduction_pauses_and_is_then_made_once() -> None:

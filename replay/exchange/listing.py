@@ -220,8 +220,8 @@ class Listing:
         """Return the way through a bar that leaves the book with less; nothing if no way can change anything."""
         first, high, low = bar.values[:3]
         falls, rises = (
-            first_hit(orders, bar, Leg("inside", first, low)),
-            first_hit(orders, bar, Leg("inside", first, high)),
+            first_hit(orders, bar, Leg("inside", first, low), {}),
+            first_hit(orders, bar, Leg("inside", first, high), {}),
         )
         if not (falls or rises or (self._is_contract and self.held.quantity)):
             return ()
@@ -248,8 +248,13 @@ class Listing:
         return value
 
     def _follow(self, waiting: list[Working], moment: Moment, leg: Leg, events: list[Event]) -> None:
-        """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`."""
-        while waiting and (found := first_hit(waiting, moment, leg)):
+        """Trade the orders that a leg reaches, nearest first, and take them from `waiting`. Append to `events`.
+
+        A stop entry fills beyond its trigger. The prices in between came before its position, so they count for all
+        orders but its own stop and target.
+        """
+        entered: dict[str, float] = {}
+        while waiting and (found := first_hit(waiting, moment, leg, entered)):
             order, hit = found
             if self._is_contract:
                 reached = leg.end if leg.start == leg.end else float(self._costs.reached(hit))
@@ -257,6 +262,8 @@ class Listing:
             if not self._comes_to_rest(order, hit, moment):
                 waiting.remove(order)
                 self._reach(order, hit, moment, events)
+                if hit.worst is not None and order.request.role == "entry":
+                    entered[order.request.id] = float(self._costs.reached(hit))
             if leg.phase == "inside":
                 leg = Leg(leg.phase, hit.price, leg.end)
             elif leg.phase == "close" and hit.liquidity == "maker":

@@ -6,7 +6,7 @@ Prices are compared as floats, as in the data; `replay.exchange.costs` computes 
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from math import inf, nextafter
 from typing import Literal
 
@@ -89,16 +89,21 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
     return outlasts_bar or meets_open(order, last_at, next_at)
 
 
-def first_hit(orders: Iterable[Working], moment: Moment, leg: Leg) -> tuple[Working, Hit] | None:
+def first_hit(
+    orders: Iterable[Working], moment: Moment, leg: Leg, entered: Mapping[str, float]
+) -> tuple[Working, Hit] | None:
     """Return the order that a leg reaches first, and where; None if it reaches none.
 
     Where the price jumps, market and limit orders go first, by arrival, then stops, then take-profits: a price that
     jumps to a stop has passed the limit of its entry. Where it moves, it touches a trigger before it goes through a
     limit at the same price. A stop entry follows the other triggers, so it can reverse a position at its stop.
+
+    `entered` has the prices at which entries have filled on this leg, by id. Their stops and targets start there.
     """
     first, least = None, (inf, False, 0)
     for order in orders:
-        if not order.is_dormant and (hit := match(order, moment, leg)):
+        own = Leg(leg.phase, entered[entry], leg.end) if (entry := order.request.protects) in entered else leg
+        if not order.is_dormant and (hit := match(order, moment, own)):
             rank = (
                 0
                 if order.triggered

@@ -19,12 +19,14 @@ def test_an_entry_that_fills_in_parts_earns_nothing() -> None:
 
 @pytest.mark.nightly
 def test_a_stop_that_spares_the_rest_of_its_entry_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    def stops_first(orders: list[Working], bar: Moment, leg: Leg) -> tuple[Working, Hit] | None:
-        found = first_hit(orders, bar, leg)
+    def stops_first(
+        orders: list[Working], bar: Moment, leg: Leg, entered: dict[str, float]
+    ) -> tuple[Working, Hit] | None:
+        found = first_hit(orders, bar, leg, entered)
         if found is None or found[0].request.order_type != "limit":
             return found
         stops = [order for order in orders if order.request.order_type == "stop"]
-        hits = (first_hit(stops, bar, Leg("inside", leg.start, extreme)) for extreme in bar.values[1:3])
+        hits = (first_hit(stops, bar, Leg("inside", leg.start, extreme), entered) for extreme in bar.values[1:3])
         return next(filter(None, hits), found)
 
     monkeypatch.setattr(listing, "first_hit", stops_first)

@@ -53,7 +53,8 @@ def backtest(side: int, terms: dict[str, float], *markets: Sequence[str], **sect
             prices = map(mirrored, (first, *(high, low)[::side], last))
             start = START + count * NS_PER_MIN
             rows.append(Row(start + NS_PER_MIN, BAR, k, start, start + NS_PER_MIN, (*prices, volume, NS_PER_MIN)))
-    want = f"Want({side}, {', '.join(f'{name}={mirrored(price)}' for name, price in terms.items())})"
+    levels = (f"{name}={value if name.endswith('_pct') else mirrored(value)}" for name, value in terms.items())
+    want = f"Want({side}, {', '.join(levels)})"
     free = dict.fromkeys(("latency_ms", "maker_bps", "taker_bps", "slippage_bps", "stop_overrun_pct"), 0)
     book = rule_book(
         rule_file(f"return {want} if bar.time == {START // NS_PER_S} else last"),
@@ -128,6 +129,17 @@ def test_the_bar_of_arrival_stops_an_entry_out_by_the_usual_overrun(side: int) -
     found = backtest(side, {"stop": 95}, [FLAT, "100 102 85 90", FLAT], venue=venue)
     assert found.fills == [(100, 100), (100, 93.5)]
     assert found.doubt == pytest.approx(100 * (2 / 10 + 8.5)), "a tenth of the way to the high, and the stop at the low"
+
+
+@both_sides
+@pytest.mark.parametrize(("slippage_bps", "prices"), [(0, [106, 102.5]), (200, [108, 104])])
+def test_a_stop_does_not_fill_at_a_price_from_before_its_entry(
+    side: int, slippage_bps: int, prices: list[float]
+) -> None:
+    """It fills on the way back to the low, or at once if slippage has put it beyond the market."""
+    venue = {"stop_overrun_pct": 50, "slippage_bps": slippage_bps}
+    found = backtest(side, {"trigger": 101, "stop_pct": 1}, [FLAT, FLAT, "100 111 100 111"], venue=venue)
+    assert [price for _, price in found.fills] == pytest.approx(prices, abs=0.15)
 
 
 @both_sides

@@ -24,6 +24,7 @@ from quorum.agents.desk import Desk
 from quorum.agents.scan.marks import MarkedSpan
 from quorum.agents.scan.rows import MAX_MARK_TICKS
 from quorum.formats import moment
+from quorum.replay.exchange.carry import is_night_after
 from quorum.replay.ports import Exchange, Gateway, Pacer, Predictor
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -273,12 +274,15 @@ class Engine:
         if self._pending:
             self._start(self._pending[0][0])
         self._horizon = NEVER
-        last = self.desk.portfolio.state.due
+        last, end = self.desk.portfolio.state.due, self.now if self._has_clock else NEVER
         while self._started:
             due, rank = self._next_due(self.desk.due)
             if due > last:
                 break
-            self._process_next(due, rank)
+            if self._pending and is_night_after(self._pending[0][3], end):
+                heappop(self._pending)
+            else:
+                self._process_next(due, rank)
         self._pending = [entry for entry in self._pending if type(entry[3]) not in ARCHIVED]
         heapify(self._pending)
         while self._pending:

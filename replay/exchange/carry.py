@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
+from typing import get_args
 
 from quorum.agents.common.money import ZERO, add, divide, exact, magnitude, percent_of, plain, to_step
 from quorum.agents.common.snapshot import NEVER
@@ -15,6 +16,11 @@ from quorum.replay.exchange.costs import FEE_STEP
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.currencies import money_of
 from quorum.schemas.events.execution import FundingPaid, Overnight
+
+
+def is_night_after(event: Event, end: int) -> bool:
+    """Return whether an event pays for a night after `end`, in ns. A replay's clock runs on, but its period is over."""
+    return type(event) is FundingPaid and event.reason in get_args(Overnight) and event.observed_at > end
 
 
 class Carry:

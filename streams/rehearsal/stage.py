@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.snapshot import NEVER
 from quorum.replay.engine import CLOCK_RANK, MARKET_RANK
+from quorum.replay.exchange.carry import is_night_after
 from quorum.replay.pace import WallPacer
 from quorum.schemas.base import NS_PER_MIN, Event, derived_id
 from quorum.schemas.book.book import Book
@@ -115,7 +116,9 @@ class RehearsalSequencer(Part):
         self._places = places_of(topic.name for topic in INPUTS)
         self._places += [(PROGRESS, self._partition), (REQUESTS, self._partition)]
         self._publisher = Producer(kafka.producer() | {"linger.ms": 5})
-        self._archive = _in_order(source, book.mark_every_min * NS_PER_MIN)
+        self._archive = self._in_order(source)
+        self._prices_end = NEVER
+        """Time of the archive's last price, once that has been read."""
         self._published = self._consumed = 0
         self._arrived: dict[int, Event | None] = {}
         self._answers: list[tuple[int, int, int, Event]] = []
@@ -125,7 +128,7 @@ class RehearsalSequencer(Part):
         """Verdicts received since the last step."""
         self._answered = self._fills = 0
         self._desk = self._executor = JournalProcessed(id="-", key="-", occurred_at=NS_PER_MIN, observed_at=NS_PER_MIN)
-        self._last_price = self._shown = 0
+        self._shown = 0
         self._last_shown = ""
         self._is_shown = False
         """Whether the next input has been shown to the executor."""
@@ -181,7 +184,8 @@ class RehearsalSequencer(Part):
         if venue == first:
             self._show(first[0])
         elif answer is not None and answer[:2] == first:
-            self._advance([heappop(self._answers)[3]])
+            if not is_night_after(heappop(self._answers)[3], self._prices_end):
+                self._advance([answer[3]])
         elif next_input is not None and next_input[:2] == first:
             if self._executor.requests and not self._is_shown and next_input[1] == MARKET_RANK:
                 self._show(next_input[0], next_input[2])
@@ -192,9 +196,27 @@ class RehearsalSequencer(Part):
         else:
             self._advance([], first[0])
 
+    def _in_order(self, source: Archive) -> Iterator[Event]:
+        """Yield the archive's inputs in the order of a local replay. Texts end with the clock."""
+        texts = archived_inputs(source)
+        text = next(texts, None)
+        last = 0
+        for frame in source.frames():
+            for row in range(len(frame)):
+                event = frame.event(row, "", 0)
+                while text is not None and (text.observed_at, _rank(text)) < (event.observed_at, MARKET_RANK):
+                    yield text
+                    text = next(texts, None)
+                yield event
+                last = event.observed_at
+        self._prices_end = last
+        while text is not None and text.observed_at <= self._end():
+            yield text
+            text = next(texts, None)
+
     def _end(self) -> int:
         """Return how far the clock runs: to the first valuation of the book at or after the last price."""
-        return -(-self._last_price // self._mark_ns) * self._mark_ns
+        return -(-self._prices_end // self._mark_ns) * self._mark_ns
 
     def _next_input(self) -> tuple[int, int, Event] | None:
         """Return the archive's next input with its time and rank. Refused inputs are skipped."""
@@ -215,8 +237,6 @@ class RehearsalSequencer(Part):
             following = self._next_input()
             if first[1] != MARKET_RANK or self._is_shown:
                 break
-        if first[1] == MARKET_RANK:
-            self._last_price = first[0]
         return events
 
     def _advance(self, events: list[Event], tick: int | None = None) -> None:
@@ -319,21 +339,3 @@ class RehearsalSequencer(Part):
 def _rank(event: Event) -> int:
     topic = TOPIC_OF[type(event)]
     return MARKET_RANK if topic in ("ticks", "bars") else RANKS[topic]
-
-
-def _in_order(source: Archive, mark_ns: int) -> Iterator[Event]:
-    """Yield the archive's inputs in the order of a local replay. Texts after the last price end at the next mark."""
-    texts = archived_inputs(source)
-    text = next(texts, None)
-    last = 0
-    for frame in source.frames():
-        for row in range(len(frame)):
-            event = frame.event(row, "", 0)
-            while text is not None and (text.observed_at, _rank(text)) < (event.observed_at, MARKET_RANK):
-                yield text
-                text = next(texts, None)
-            yield event
-            last = event.observed_at
-    while text is not None and text.observed_at <= -(-last // mark_ns) * mark_ns:
-        yield text
-        text = next(texts, None)

@@ -15,6 +15,7 @@ from quorum.storage.archive.sources import open_archive
 from quorum.storage.book.files import load_book
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.rehearsal.run import rehearse
+from tests.replay.test_costs import at_five
 
 pytestmark = pytest.mark.nightly
 
@@ -27,7 +28,15 @@ SPANS = {
 
 @pytest.mark.parametrize("path", SPANS, ids=lambda path: path.parent.name)
 def test_a_rehearsal_writes_the_same_log_as_a_local_replay(broker: Kafka, tmp_path: Path, path: Path) -> None:
-    archive, minutes = SPANS[path]
+    check_rehearsal(broker, tmp_path, path, *SPANS[path])
+
+
+def test_a_rehearsal_pays_no_night_after_its_last_price_either(broker: Kafka, tmp_path: Path) -> None:
+    at_five(tmp_path, "SHORT", venue={"borrow_pct": 3.65}, mark_every_min=43_200)
+    check_rehearsal(broker, tmp_path, tmp_path / "book.yaml", tmp_path / "archive", None)
+
+
+def check_rehearsal(broker: Kafka, tmp_path: Path, path: Path, archive: Path, minutes: int | None) -> None:
     book = load_book(path)
     first = open_archive(archive, book, None, None).span[0]
     end_ns = None if minutes is None else first + minutes * NS_PER_MIN
@@ -38,4 +47,4 @@ def test_a_rehearsal_writes_the_same_log_as_a_local_replay(broker: Kafka, tmp_pa
     for line in sorted((tmp_path / "local" / "log").iterdir()):
         assert (tmp_path / "kafka" / "log" / line.name).read_bytes() == line.read_bytes(), line.name
     assert done.log_sha256 == local.log_sha256
-    assert audit(tmp_path / "kafka").derived_events > 0
+    assert audit(tmp_path / "kafka", code=list(tmp_path.glob("*.py"))).derived_events > 0

@@ -111,6 +111,12 @@ def test_a_night_with_twice_the_equity(
     assert "do not add up" not in quorum("explain", tmp_path / "run").out
 
 
+@pytest.mark.parametrize("minutes", [60, 1440, 10_080, 43_200])
+def test_no_night_after_the_last_price_is_paid(tmp_path: Path, minutes: int) -> None:
+    summary = at_five(tmp_path, "SHORT", venue={"borrow_pct": 3.65}, mark_every_min=minutes)
+    assert summary["end_equity"] == 100_000 - 9 * 10
+
+
 def test_each_currency_has_its_own_interest(tmp_path: Path) -> None:
     venue = {"interest": {"USD": {"credit_pct": 3.65}, "JPY": {"debit_pct": 0.365}}}
     summary = summary_of(in_yen(tmp_path, [100] * 3, [1000] * 3, venue=venue))

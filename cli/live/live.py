@@ -106,7 +106,7 @@ def live(
         service.add_archiver(lake, every_s)
     moving = service.move_of(read) if move else None
     unfinished = moving if moving and not moving.is_done else None
-    starts = service.starts(read, unfinished)
+    starts = service.starts(read, unfinished, lake)
     running = [each.book for each in starts]
     if warm_up:
         service.add_warm_up(warm_up, running)

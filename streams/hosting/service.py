@@ -19,7 +19,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.topics import Role as User
 from quorum.streams.eventlog import EventLog
 from quorum.streams.hosting.process import Process, keys_of
-from quorum.streams.hosting.recovery import starts_of
+from quorum.streams.hosting.recovery import refuse_archived, starts_of
 from quorum.streams.kafka import admin
 from quorum.streams.kafka.cluster import wait_until
 from quorum.streams.kafka.denials import await_rights
@@ -68,10 +68,12 @@ class Service(Process):
             source.store.set_fact("arrived", self.event_log.where)
         return move
 
-    def starts(self, files: Sequence[Book], move: Move | None) -> list[Start]:
-        """Connect, and return the settings to run with. Raises BookError if a book cannot move with them."""
+    def starts(self, files: Sequence[Book], move: Move | None, lake: str) -> list[Start]:
+        """Connect, and return the settings to run with. Raises BookError if a book cannot start or move with them."""
         self.connect()
         registry = self.registry
+        if lake:
+            refuse_archived(self.kafka, registry, files, lake)
         starts = [move.start(x, registry.books) for x in files] if move else starts_of(self.event_log, registry, files)
         self.hide(keys_of([each.book for each in starts if each.book != each.file]))
         return starts

@@ -138,8 +138,9 @@ class Cluster:
 def no_topic(kafka: Kafka, names: Iterable[str]) -> str:
     """Return the sentence about topics that do not exist. `names` are those on the cluster."""
     return (
-        f"Kafka at {kafka.bootstrap} has no topic {', '.join(names)}; restore a lost one (docs/runbook/lost-topic.md),"
-        " or start any worker, which creates it empty"
+        f"Kafka at {kafka.bootstrap} has no topic {', '.join(names)}; if it was lost and you have a lake, stop all"
+        " workers and run `quorum ops lake restore` first (docs/runbook/lost-topic.md), because a worker that starts"
+        " creates it empty and writes to it"
     )
 
 

@@ -89,7 +89,6 @@ def restore(
             )
     _abort_transactions(kafka)
     create_topics(kafka)
-    disable_retention(kafka, sorted({chain.topic for chain in chains}))
     bounds = bounds_of(kafka, [(chain.topic, chain.partition) for chain in chains])
     ranges = [bounds[chain.topic, chain.partition] for chain in chains]
     reached = [high for _, high in ranges]
@@ -103,10 +102,13 @@ def restore(
             if stopping.is_set():
                 raise KafkaError("the restore was stopped")
 
-        return _write(kafka, store, chains[index], ranges[index][1], existing[index], report)
+        return _write(kafka, store, chains[index], ranges[index][1], existing[index] or 0, report)
 
     with _short_turns(), threads(THREADS) as pool:
         existing = list(pool.map(partial(_count_existing, kafka, store), chains, ranges))
+        if occupied := [(chains[index], reached[index]) for index, count in enumerate(existing) if count is None]:
+            raise KafkaError(_why_occupied(kafka, store, occupied))
+        disable_retention(kafka, sorted({chain.topic for chain in chains}))
         try:
             books = [index for index, chain in enumerate(chains) if chain.topic == BOOKS]
             done = list(pool.map(write, (index for index in range(len(chains)) if index not in books)))
@@ -190,8 +192,8 @@ def records_in(store: Store, chain: Partition, start: int = 0) -> Iterator[list[
         yield [record for _, records in segments for record in records if record.offset >= start]
 
 
-def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[int, int]) -> int:
-    """Return the number of records that a partition already has. Raises KafkaError unless all are the lake's."""
+def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[int, int]) -> int | None:
+    """Return the number of records that a partition already has, or None unless all are the lake's."""
     low, high = bounds
     if not high:
         return 0
@@ -201,12 +203,34 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
     count = 0
     for record, message in zip_longest(archived, read_back(kafka, chain.topic, chain.partition, low, high)):
         if record is None or message is None or not is_same(record, record_of(message)):
-            raise KafkaError(
-                f"{kafka.name(chain.topic)}/{chain.partition} already contains records that differ from the lake's; "
-                "delete the topic, or restore into another --namespace"
-            )
+            return None
         count += 1
     return count
+
+
+def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition, int]]) -> str:
+    """Return what to do about these partitions, each with its end. Nobody should delete a topic that has survived."""
+    if survived := {chain.topic for chain, high in occupied if _has_survived(kafka, store, chain, high)}:
+        return (
+            f"nothing was restored, because Kafka still has {', '.join(sorted(survived))} up to the lake's end, and"
+            " deleting them would lose anything newer; name only the lost topics with --topic"
+        )
+    names = ", ".join(sorted({kafka.name(chain.topic) for chain, _ in occupied}))
+    return (
+        f"nothing was restored, because the records in {names} differ from the lake's, as if a worker ran after the"
+        " loss; stop all workers, delete these topics and repeat the command (docs/runbook/lost-topic.md), or restore"
+        " into another --namespace"
+    )
+
+
+def _has_survived(kafka: Kafka, store: Store, chain: Partition, high: int) -> bool:
+    """Return whether Kafka has the lake's last segment, as far as retention and compaction have left it."""
+    if not chain.links:
+        return True
+    last = chain.links[-1].manifest
+    archived = {each.offset: each for batch in records_in(store, chain, last.first) for each in batch}
+    found = map(record_of, read_back(kafka, chain.topic, chain.partition, last.first, last.next))
+    return high >= last.next and all(each.offset in archived and is_same(archived[each.offset], each) for each in found)
 
 
 def record_of(message: Message) -> KafkaRecord:

@@ -182,7 +182,7 @@ def check_history(kafka: Kafka, chain: Chain, topic: str, partition: int) -> Non
     if differs or (missing and max(missing) >= bounds_of(kafka, [(topic, partition)])[topic, partition][0]):
         raise StoreError(
             f"{topic}/{partition}: Kafka has other records than the lake up to offset {max(archived):,}: the topic was "
-            "recreated or truncated, and has grown since; start a new lake elsewhere"
+            "recreated or truncated, and has grown since; keep this lake, and see docs/runbook/lost-topic.md"
         )
 
 

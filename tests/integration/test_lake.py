@@ -217,7 +217,7 @@ def test_refuses_to_restore_over_other_records(
     producer = Producer(target.producer())
     producer.produce(target.name("ticks"), partition=3, value=b"mine")
     assert not producer.flush(PATIENCE_S)
-    with pytest.raises(KafkaError, match=r"ticks/3 already contains records that differ"):
+    with pytest.raises(KafkaError, match=r"ticks differ from the lake's"):
         restore(target, store)
     assert [record.value for record in held(target, "ticks", 3)] == [b"mine"]
     assert held(target, "journal", 1) == []

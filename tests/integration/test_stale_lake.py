@@ -16,7 +16,7 @@ from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import FolderStore
 from quorum.envelope import envelope
 from quorum.schemas.base import Event
-from quorum.schemas.errors import BookError, StoreError
+from quorum.schemas.errors import BookError, KafkaError, StoreError
 from quorum.schemas.events.control import BookRetirementRequested
 from quorum.schemas.topics import BOOKS, JOURNAL, PROGRESS
 from quorum.streams.desk.bookhost import BookHost
@@ -32,9 +32,10 @@ from quorum.streams.lake.segments import check_history
 from quorum.streams.lake.writer import Writer
 from quorum.streams.ops.changes import Start, change_request
 from quorum.streams.ops.operators import public_key, signed
+from tests.cli.commands import quorum, refusal
 from tests.integration.commits import wait_for_commits
 from tests.integration.lakes import TextPublisher, archiving, in_lake, on_kafka
-from tests.integration.session import write_live_book
+from tests.integration.session import settings_of, write_live_book
 from tests.patience import wait_for
 
 N = partition_of("alpha")
@@ -183,3 +184,37 @@ def test_only_a_compacted_topic_may_lack_archived_records(kafka: Kafka, tmp_path
     chain.commit(0, 3, records[:3])
     with nullcontext() if topic == PROGRESS else pytest.raises(StoreError, match="recreated"):
         check_history(kafka, chain, topic, 0)
+
+
+def test_a_restore_asks_to_delete_all_recreated_topics_but_none_that_survived(kafka: Kafka, tmp_path: Path) -> None:
+    scene, lost = Scene(kafka, tmp_path), [BOOKS, PROGRESS]
+    scene.archive(JOURNAL)
+    scene.archive(PROGRESS)
+    scene.sequence(change_request(scene.tight, "test"))
+    delete_topics(kafka, lost)
+    create_topics(kafka)
+    for topic in lost:
+        with closing(Writer(kafka, topic, N, 0)) as writer:
+            list(writer.write([KafkaRecord(n, time.time_ns() // 10**6, 1, b"k", b"", b"x") for n in range(9)], 9))
+    with pytest.raises(KafkaError, match=r"still has journal up to.*--topic"):
+        restore(kafka, scene.store)
+    with pytest.raises(KafkaError, match=r"books, \S*progress differ.*delete"):
+        restore(kafka, scene.store, lost)
+    delete_topics(kafka, lost)
+    restore(kafka, scene.store, lost)
+    assert loaded_registry(KafkaLog(kafka)).books == (scene.loose,)
+
+
+def test_a_book_that_only_the_lake_knows_is_restored_before_it_starts(
+    kafka: Kafka, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name, value in settings_of(kafka).items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.setattr("quorum.streams.hosting.service.Service.run", lambda *_, **__: None)
+    monkeypatch.setattr("quorum.streams.supervision.tune_interpreter", lambda: None)
+    Scene(kafka, tmp_path).archive(JOURNAL)
+    delete_topics(kafka, [BOOKS, JOURNAL, PROGRESS])
+    live = "live", tmp_path / "alpha.yaml", "--lake", tmp_path / "lake"
+    assert "quorum ops lake restore" in refusal(*live)
+    assert quorum("ops", "lake", "restore", tmp_path / "lake").code == 0
+    assert quorum(*live).code == 0

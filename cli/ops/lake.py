@@ -206,6 +206,7 @@ def restore(
     from quorum.console import counted_progress
     from quorum.formats import moment
     from quorum.schemas.topics import JOURNAL
+    from quorum.streams.kafka.reading import newest_position
     from quorum.streams.lake.restore import restore as write
 
     kafka = cluster()
@@ -217,11 +218,14 @@ def restore(
         parts = [each for each in done if each.topic == topic]
         records, there = sum(each.records for each in parts), sum(each.there for each in parts)
         before = f" in addition to {there:,} already there" if there else ""
-        say(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}")
+        until = f", up to {moment(at)} UTC" if (at := max(each.ends_at for each in parts)) else ""
+        say(f"{kafka.name(topic)}: {records:,} records in {len(parts)} partitions{before}{until}")
         if retimed := sum(each.retimed for each in parts):
             say(f"  {retimed:,} of them had no producer timestamp and got new ones")
-        for each in (each for each in parts if topic == JOURNAL and each.ends_at):
-            say(f"  partition {each.partition} ends at {moment(each.ends_at)} UTC")
+    for each in (each for each in done if each.topic == JOURNAL):
+        for book, seq in sorted(newest_position(kafka, each.partition).seqs.items()):
+            say(f"book {book} is restored up to journal entry {seq:,}, at {moment(each.ends_at)} UTC")
+    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook/lost-topic.md.")
 
 
 @commands.command("postgres")

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 import zlib
 from array import array
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -21,7 +21,7 @@ import msgspec
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.connectors.files.unpacking import file_lines
-from quorum.replay.audit.log import Audited, CheckedLog, Head
+from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head
 from quorum.replay.audit.verdicts import trusted_predictions
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import Event
@@ -50,35 +50,70 @@ class _Span(NamedTuple):
     """Snapshot from which the release started; empty at the start of the journal."""
 
 
+class _IncompleteLog(CheckedLog):
+    """A log whose audit has failed, compared again without the events that only it or only the journal has.
+
+    A lake's topics end at different times, so a restore leaves both kinds.
+    """
+
+    def __init__(self, root: Path, opened: ExitStack, times: Sequence[int]) -> None:
+        """`times` are those of the journal's entries."""
+        super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
+        self._times, self._recorded = times, set[tuple[int, str]]()
+        self.surplus = +Counter({topic: self.set_aside(topic, self._has_no_entry) for topic in DERIVED_TOPICS})
+        self.missing: Counter[str] = Counter()
+        self.missing_seqs = array("q")
+
+    def _has_no_entry(self, line: bytes) -> bool:
+        """Return whether no entry has an event's number and time. A restored journal gives the numbers to others."""
+        try:
+            head = msgspec.json.decode(line, type=Head)
+        except UNREADABLE:
+            return False
+        if head.observed_at not in self._times[head.seq - 1 : head.seq]:
+            return not _is_report(line)
+        self._recorded.add((head.seq, head.id))
+        return False
+
+    def derived(self, event: Event) -> None:
+        """Expect an event if it was recorded, and count it otherwise."""
+        if (event.seq, event.id) in self._recorded:
+            super().derived(event)
+        else:
+            self.missing[FILE_OF[type(event)]] += 1
+            self.missing_seqs.append(event.seq)
+
+    def losses(self) -> Iterator[str]:
+        """Yield what was left out of the comparison."""
+        if self.surplus:
+            yield f"the journal lacks the entries that led to some events ({_by_file(self.surplus)})"
+        if seqs := self.missing_seqs:
+            yield f"the log lacks events of journal entries {seqs[0]:,} to {seqs[-1]:,} ({_by_file(self.missing)})"
+
+
+def _by_file(counts: Counter[str]) -> str:
+    return ", ".join(f"{count:,} in {topic}.jsonl" for topic, count in counts.items())
+
+
 def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -> Audited:
     """Feed the journal to the agents and compare their events with the log. Raises as `replay.audit.run.audit` does."""
-    open_log = partial(CheckedLog, run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False)
     try:
-        return _audit(run_dir, book, runtime, open_log())
-    except DivergedError:
-        times, log = array("q"), open_log()
+        return _audit(run_dir, book, runtime, CheckedLog(run_dir / "log", opened, DERIVED_TOPICS, may_end_early=False))
+    except DivergedError as first:
+        times = array("q")
         for entry in read_journal(run_dir / "log" / f"{JOURNAL}.jsonl"):
             times.append(entry.observed_at)
             if entry.seq != len(times):
                 raise
-        lost = {topic: log.set_aside(topic, partial(_has_no_entry, times)) for topic in DERIVED_TOPICS}
-        if not any(lost.values()):
-            raise
-    rest = _audit(run_dir, book, runtime, log)
-    counts = ", ".join(f"{count:,} in {topic}.jsonl" for topic, count in lost.items() if count)
+        log = _IncompleteLog(run_dir / "log", opened, times)
+        try:
+            rest = _audit(run_dir, book, runtime, log)
+        except DivergedError as error:
+            raise (error if log.surplus else first) from None
     raise DivergedError(
-        f"the journal lacks the entries that led to some events ({counts}), as after a restore from a lake that lagged."
-        f" {rest.derived_events:,} other events were verified, and none differs"
+        f"{' and '.join(log.losses())}, as after a restore from a lake that lagged; if no topic was lost, the log was"
+        f" altered. {rest.derived_events:,} other events were verified, and none differs"
     )
-
-
-def _has_no_entry(times: Sequence[int], line: bytes) -> bool:
-    """Return whether no entry has an event's number and time. A restored journal gives the numbers to other entries."""
-    try:
-        head = msgspec.json.decode(line, type=Head)
-    except UNREADABLE:
-        return False
-    return head.observed_at not in times[head.seq - 1 : head.seq] and not _is_report(line)
 
 
 def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audited:

@@ -41,6 +41,7 @@ class Head(msgspec.Struct):
     """The fields of a recorded event that an audit reads without decoding the rest."""
 
     type: str = ""
+    id: str = ""
     seq: int = 0
     observed_at: int = 0
 

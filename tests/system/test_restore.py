@@ -335,6 +335,31 @@ def test_an_audit_names_the_decisions_whose_entries_were_lost_and_verifies_the_r
         audit(tmp_path)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("journal_s", [0, 12, 24])
+def test_an_audit_names_the_losses_if_topics_were_restored_to_different_times(journal_s: int, tmp_path: Path) -> None:
+    def scene(stage: Stage) -> None:
+        ends = {}
+        for at_s in (0, 12, 24):
+            with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+                stage.trade(12 if at_s else 32)
+            ends[at_s] = {topic: stage.end(topic) for topic in (JOURNAL, ORDERS, "portfolio")}
+        stage.cut(JOURNAL, ends[journal_s][JOURNAL])
+        stage.cut(ORDERS, ends[0][ORDERS] - 1)
+        stage.cut("portfolio", ends[12]["portfolio"])
+        with stage.deciding(), stage.running(PaperExecutor(KAFKA, N)):
+            stage.trade(30)
+        export(KafkaLog(KAFKA), BOOK.name, tmp_path)
+
+    Stage().play(scene)
+    with pytest.raises(DivergedError, match=r"^the \w+ lacks [^{]* restore.*none differs"):
+        audit(tmp_path)
+    orders = tmp_path / "log/orders.jsonl"
+    orders.write_text('"quantity":"9'.join(orders.read_text().rsplit('"quantity":"', 1)))
+    with pytest.raises(DivergedError, match=r"jsonl differs"):
+        audit(tmp_path)
+
+
 def test_the_journal_has_read_no_further_than_the_last_fill() -> None:
     """A restore leaves out the marker after it, and gives that offset to the next fill."""
 

@@ -1,8 +1,13 @@
-"""Classifies the reasons for which records were refused."""
+"""Classifies the reasons for which records were refused, and recognizes repeated dead letters."""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Iterator
+from hashlib import sha256
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.operations import RecordRefused
 
 DUPLICATE = "duplicate"
 CONFLICT = "conflict"
@@ -23,3 +28,15 @@ value."""
 def reason_class(reason: str) -> str:
     """Return the class of a refusal. The set of classes is fixed, so no outside text can become a metric label."""
     return next((name for name, pattern in REASONS if pattern.search(reason)), "invalid")
+
+
+def distinct_letters(events: Iterable[Event]) -> Iterator[RecordRefused]:
+    """Yield the first dead letter of each refusal. Several sequencers may write one, and again after a crash.
+
+    Ids do not tell: a reason can contain an age, and a recreated topic has other records at the same positions.
+    """
+    seen: set[tuple[str, str, bytes]] = set()
+    for letter in (each for each in events if isinstance(each, RecordRefused)):
+        if (refusal := (letter.position, reason_class(letter.reason), sha256(letter.payload).digest())) not in seen:
+            seen.add(refusal)
+            yield letter

@@ -50,19 +50,17 @@ def _list(newest: int, *, duplicates: bool) -> None:
     from quorum.schemas.refusals import DUPLICATE, reason_class
 
     listed: list[RecordRefused] = []
-    left_out: set[str] = set()
+    left_out = 0
     for letter in _newest_first():
-        if any(letter.id == each.id for each in listed):  # written by two sequencers, or again after a crash
-            continue
         if reason_class(letter.reason) == DUPLICATE and not duplicates:
-            left_out.add(letter.id)
+            left_out += 1
             continue
         listed.append(letter)
         if len(listed) == newest:
             break
     say(*(map(line_of, reversed(listed)) if listed else ["no dead letters"]))
     if left_out:
-        say(f"{len(left_out):,} duplicates not shown; --duplicates lists them")
+        say(f"{left_out:,} duplicates not shown; --duplicates lists them")
 
 
 def _show(position: str) -> None:
@@ -89,9 +87,8 @@ def escaped(payload: bytes) -> str:
 
 
 def _newest_first() -> Iterator[RecordRefused]:
-    from quorum.schemas.events.operations import RecordRefused
+    from quorum.schemas.refusals import distinct_letters
     from quorum.schemas.topics import DEAD_LETTERS
 
     of_logs = (chain.from_iterable(map(reversed, each.newest(DEAD_LETTERS))) for each in live_logs())
-    merged = merge(*of_logs, key=attrgetter("observed_at"), reverse=True)
-    return (letter for letter in merged if isinstance(letter, RecordRefused))
+    return distinct_letters(merge(*of_logs, key=attrgetter("observed_at"), reverse=True))

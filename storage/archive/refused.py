@@ -14,11 +14,11 @@ from typing import NamedTuple
 import msgspec
 
 from quorum.connectors.archive.folders import MARKET_KINDS, TOPIC_FOLDERS
-from quorum.schemas.base import NS_PER_DAY
+from quorum.schemas.base import NS_PER_DAY, Event
 from quorum.schemas.codec import UNREADABLE, decode
 from quorum.schemas.errors import ArchiveError, RefusedError
 from quorum.schemas.events.operations import RecordRefused
-from quorum.schemas.refusals import UNKNOWN_KEY, reason_class
+from quorum.schemas.refusals import UNKNOWN_KEY, distinct_letters, reason_class
 from quorum.storage.archive.ahead import prefetch
 from quorum.storage.archive.files import EVERYTHING, Place, SourceFile, tables
 from quorum.storage.archive.listing import ALWAYS
@@ -51,11 +51,11 @@ class Refused(NamedTuple):
 def read_refused(root: Place | Root, start_ns: int, end_ns: int) -> list[Refused]:
     """Return the refused records observed from `start_ns` to before `end_ns`, or none if `root` is not a lake.
 
-    Several letters about a readable record count once. Raises ArchiveError if a dead letter cannot be read.
+    Several letters about a record count once. Raises ArchiveError if a dead letter cannot be read.
     """
     span = max(start_ns - LATE_NS, ALWAYS[0]), min(end_ns + LATE_NS, ALWAYS[1])
-    found = _letters(lake_files(root, f"{LAKE}/dead-letters", *span))
-    return [refused for refused in dict.fromkeys(found) if start_ns <= refused.observed_at < end_ns]
+    letters = distinct_letters(_events(lake_files(root, f"{LAKE}/dead-letters", *span)))
+    return [refused for refused in map(_refused, letters) if refused and start_ns <= refused.observed_at < end_ns]
 
 
 def without(files: Sequence[SourceFile], refused: Collection[Refused]) -> list[SourceFile]:
@@ -78,16 +78,14 @@ def _offsets(file: SourceFile, refused: Collection[Refused]) -> frozenset[int]:
     )
 
 
-def _letters(files: Sequence[SourceFile]) -> Iterator[Refused]:
+def _events(files: Sequence[SourceFile]) -> Iterator[Event]:
     for file in prefetch(files, EVERYTHING):
         for table in tables(file):
             for line in table["event"].to_pylist():
                 try:
-                    letter = decode(line)
+                    yield decode(line)
                 except RefusedError as error:
                     raise ArchiveError(f"{file.place}: contains an invalid dead letter: {error}") from None
-                if isinstance(letter, RecordRefused) and (refused := _refused(letter)) is not None:
-                    yield refused
 
 
 def _refused(letter: RecordRefused) -> Refused | None:

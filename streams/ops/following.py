@@ -31,6 +31,7 @@ from quorum.schemas.events.operations import (
     ProcessingFailed,
     RecordRefused,
 )
+from quorum.schemas.refusals import distinct_letters
 from quorum.schemas.topics import (
     DEAD_LETTERS,
     EXECUTORS,
@@ -174,8 +175,9 @@ class Follower(ABC):
             self.overview.apply(event)
             return
         if isinstance(event, RecordRefused):
-            if all(each.id != event.id for each in self.dead_letters):
-                self.dead_letters.append(replace(event, payload=event.payload[:SHOWN_BYTES]))
+            known = [each for each in self.dead_letters if each.position == event.position]
+            letters = distinct_letters([*known, replace(event, payload=event.payload[:SHOWN_BYTES])])
+            self.dead_letters.extend(islice(letters, len(known), None))
         elif isinstance(event, AlertRaised | ProcessingFailed) and event not in self.alerts:
             self.alerts.append(event)
         if not event.book or not event.seq:

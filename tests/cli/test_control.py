@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from decimal import Decimal
 from pathlib import Path
+from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
@@ -77,11 +78,22 @@ def test_dead_letters_are_printed_with_control_characters_escaped() -> None:
 def test_duplicate_dead_letters_are_listed_only_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
     reasons = ["news/0/8: is a duplicate of an event taken before", "record is no JSON"]
     found = [event(RecordRefused, 1, position="news/0/8", reason=reason, payload=b"") for reason in reasons]
-    monkeypatch.setattr(letters, "_newest_first", lambda: iter(found * 2))
+    monkeypatch.setattr(letters, "live_logs", lambda: [SimpleNamespace(newest=lambda _: [found * 2])])
     listed = quorum("ops", "letters").out
     assert reasons[0] not in listed
     assert "1 duplicates not shown" in listed
     assert reasons[0] in quorum("ops", "letters", "--duplicates").out
+
+
+def test_a_refusal_is_known_by_its_record_and_not_by_its_id(monkeypatch: pytest.MonkeyPatch) -> None:
+    stale = "tick: is stale: {} s before the newest tick".format
+    found = [
+        event(RecordRefused, 1, id=age, position="ticks/0/8", reason=stale(age), payload=payload)
+        for age, payload in (("70", b"a"), ("71", b"a"), ("71", b"after the topic was recreated"))
+    ]
+    monkeypatch.setattr(letters, "live_logs", lambda: [SimpleNamespace(newest=lambda _: [found])])
+    listed = quorum("ops", "letters").out
+    assert (listed.count(stale(70)), listed.count(stale(71))) == (0, 2)
 
 
 def test_the_keys_of_two_operators_fit_under_one_heading(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -14,6 +14,7 @@ import argparse
 import gc
 import multiprocessing
 import os
+import re
 import signal
 import sys
 import time
@@ -85,8 +86,9 @@ def sweep(seeds: range, workers: int, variants: dict[str, bool]) -> int:
         for outcome, took_s in _each(partial(_timed, variants), seeds, workers, "seeds"):
             done, simulated_s, cpu_s = done + 1, simulated_s + outcome.simulated_s, cpu_s + took_s
             settled_s = max(settled_s, outcome.settled_s)
-            times += outcome.counts
-            reached.update(outcome.counts.keys())
+            rows = rows_of(outcome.counts)
+            times += rows
+            reached.update(rows.keys())
             if outcome.failure:
                 failed += 1
                 print(
@@ -101,6 +103,14 @@ def sweep(seeds: range, workers: int, variants: dict[str, bool]) -> int:
         )
     print(f"{done:,} of {len(seeds):,} seeds from {seeds.start} on, {failed:,} failed")
     return 1 if failed else 128 + signal.SIGINT if done < len(seeds) else 0
+
+
+def rows_of(counts: Counter[str]) -> Counter[str]:
+    """Return a seed's counts, with one row for messages that differ only in a position."""
+    rows: Counter[str] = Counter()
+    for name, count in counts.items():
+        rows[re.sub(r"\S+/\d+ after offset \S+;", "TOPIC/N after offset X;", name)] += count
+    return rows
 
 
 def hunt(bugs: Sequence[str], seeds: range, workers: int) -> int:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
-from benchmarks.simulation import main
+from benchmarks.simulation import main, rows_of
+from quorum.streams.kafka.reading import blocked
 from tests.system.bugs import BUGS, planted
 from tests.system.run import COMMAND, Simulation
 
@@ -86,3 +88,8 @@ def test_a_planted_bug_is_found_and_the_printed_command_shows_it(capsys: pytest.
 def test_the_command_rejects_what_it_cannot_do(arguments: str) -> None:
     with pytest.raises(SystemExit, match="2"):
         main(arguments.split())
+
+
+def test_the_tally_has_one_row_for_all_blocked_partitions() -> None:
+    counts = Counter({blocked("ticks", 1, 5): 2, blocked("paper-fills", 3, 1_700): 1, "zombie": 4})
+    assert list(rows_of(counts).values()) == [3, 4]

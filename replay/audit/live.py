@@ -60,6 +60,7 @@ class _IncompleteLog(CheckedLog):
         """`times` are those of the journal's entries."""
         super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
         self._times, self._recorded = times, set[tuple[int, str]]()
+        self._foreign = [span for span in _spans(RunDir(root.parent)) if span.software not in (None, this_software())]
         self.surplus = +Counter({topic: self.set_aside(topic, self._has_no_entry) for topic in DERIVED_TOPICS})
         self.missing: Counter[str] = Counter()
         self.missing_seqs = array("q")
@@ -76,8 +77,9 @@ class _IncompleteLog(CheckedLog):
         return False
 
     def derived(self, event: Event) -> None:
-        """Expect an event if it was recorded, and count it otherwise."""
-        if (event.seq, event.id) in self._recorded:
+        """Count an event that was not recorded, unless another release decided then. Expect any other."""
+        is_foreign = any(span.first <= event.seq <= (span.last or event.seq) for span in self._foreign)
+        if is_foreign or (event.seq, event.id) in self._recorded:
             super().derived(event)
         else:
             self.missing[FILE_OF[type(event)]] += 1

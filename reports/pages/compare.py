@@ -37,7 +37,10 @@ class Finished(NamedTuple):
         """Read a run's folder, and run no code from it. Raises ArchiveError if it has no run with metrics."""
         book, path = open_run(folder).book(), folder / SUMMARY
         if not path.is_file():
-            raise ArchiveError(f"{folder}: has no {SUMMARY}; only a replay that ended without an error has metrics")
+            raise ArchiveError(
+                f"{folder}: has no {SUMMARY}; only a replay that ended without an error has metrics. If it is a live"
+                f" session, `quorum compare {folder}` alone compares it with its backtest"
+            )
         try:
             data = path.read_bytes()
             if msgspec.json.decode(data, type=Ended).log == "none":

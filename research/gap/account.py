@@ -118,6 +118,10 @@ class Account:
         self.units |= {name: desk.view.unit(k) for name, k in desk.view.index_of.items()}
         self.profit = plain(desk.view.equity() - desk.book.cash)
 
+    def filled(self) -> int:
+        """Return the number of orders with a fill."""
+        return len(self.traded.keys() & self.orders.keys())
+
     def revalued(self, instrument: str, unit: Decimal) -> Decimal:
         """Return how much more the open position is worth at this replay's last price than at `unit`."""
         position = self.positions.get(instrument)

@@ -38,6 +38,8 @@ class Link(msgspec.Struct, frozen=True):
     """Profit of this step's replay."""
     orders: list[Changed]
     """Their amounts add up to the step's."""
+    filled: tuple[int, int]
+    """Number of orders with a fill, before and after this step."""
 
 
 class Part(msgspec.Struct, frozen=True):
@@ -130,7 +132,8 @@ def _part(steps: Mapping[Step, str], session: Session, accounts: Mapping[Step, A
     for step, label in steps.items():
         before, after = accounts[Step(step - 1)], accounts[step]
         orders = changes(before, after, units, session.book.features.bar_s * NS_PER_S, session.end)
-        links.append(Link(step.name.lower(), label, plain(after.profit - before.profit), after.profit, orders))
+        amount, filled = plain(after.profit - before.profit), (before.filled(), after.filled())
+        links.append(Link(step.name.lower(), label, amount, after.profit, orders, filled))
     return Part(plain(sum((link.amount for link in links), ZERO)), links)
 
 

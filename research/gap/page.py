@@ -61,6 +61,9 @@ def headline(gap: Gap) -> str:
 
 def remarks(gap: Gap) -> Iterator[str]:
     """Yield what a reader needs to know to judge the amounts."""
+    steps = [(step.label, *step.filled) for part in gap.parts.values() for step in part.steps]
+    if causes := "; ".join(f"{signed(new - old, 0)} from {label}" for label, old, new in steps if new != old):
+        yield f"The backtest filled {steps[0][1]:,} orders and the session {steps[-1][2]:,}: {causes}."
     yield "Each step includes its effects on later trades. In another order, the parts could differ, but not their sum."
     if found := gap.market_events:
         yield (

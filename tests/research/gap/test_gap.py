@@ -16,7 +16,7 @@ from quorum.replay.run import Run
 from quorum.replay.settings import Settings
 from quorum.research.gap import host
 from quorum.research.gap.chain import Gap, split_gap
-from quorum.research.gap.page import rows
+from quorum.research.gap.page import remarks, rows
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.parse import parse_book
@@ -243,3 +243,12 @@ def test_a_session_that_cannot_be_repeated_is_refused(tmp_path: Path, monkeypatc
     assert "does not repeat the session's orders" in quorum("compare", tmp_path).err
     (tmp_path / "log" / "orders.jsonl").write_bytes(b"")
     assert "does not match log/SHA256SUMS" in quorum("compare", tmp_path).err
+
+
+def test_the_orders_that_a_pause_prevented_are_counted_under_commands(tmp_path: Path) -> None:
+    calm, paused = tmp_path / "calm", tmp_path / "paused"
+    Played(calm, RULE, EVENTS, Planted())
+    gap = gap_of(paused, RULE, Planted(extra=[command(BookPaused, minute(60.5))]))
+    many, few = (len({x.order for x in RunDir(run).events("journal", OrderFilled)}) for run in (calm, paused))
+    assert f"{many} orders and the session {few}: \N{MINUS SIGN}{many - few} from commands" in next(remarks(gap))
+    assert f"`quorum compare {paused}` alone" in refusal("compare", paused, calm)

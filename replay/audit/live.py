@@ -12,6 +12,7 @@ from array import array
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -21,12 +22,12 @@ import msgspec
 from quorum.agents.running import RunningBook
 from quorum.agents.series.evaluate import Runtime
 from quorum.connectors.files.unpacking import file_lines
-from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head
+from quorum.replay.audit.log import FILE_OF, Audited, CheckedLog, Head, difference
 from quorum.replay.audit.verdicts import trusted_predictions
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.codec import UNREADABLE, decode
+from quorum.schemas.codec import UNREADABLE, decode, encode
 from quorum.schemas.errors import ArchiveError, DivergedError, QuorumError, RefusedError
 from quorum.schemas.events.control import BookChangeRequested
 from quorum.schemas.events.lifecycle import SoftwareChanged
@@ -51,50 +52,57 @@ class _Span(NamedTuple):
 
 
 class _IncompleteLog(CheckedLog):
-    """A log whose audit has failed, compared again without the events that only it or only the journal has.
+    """A log whose audit has failed, compared again in any order, to count the events that only one side has.
 
-    A lake's topics end at different times, so a restore leaves both kinds.
+    A lake's topics end at different times, and a restored journal gives the lost numbers to other entries.
     """
 
     def __init__(self, root: Path, opened: ExitStack, times: Sequence[int]) -> None:
         """`times` are those of the journal's entries."""
         super().__init__(root, opened, DERIVED_TOPICS, may_end_early=False)
-        self._times, self._recorded = times, set[tuple[int, str]]()
+        self._times, self._missing = times, list[tuple[str, Head]]()
         self._foreign = [span for span in _spans(RunDir(root.parent)) if span.software not in (None, this_software())]
-        self.surplus = +Counter({topic: self.set_aside(topic, self._has_no_entry) for topic in DERIVED_TOPICS})
-        self.missing: Counter[str] = Counter()
-        self.missing_seqs = array("q")
+        self.unmatched: dict[tuple[str, Head], bytes] = {}
+        for topic in DERIVED_TOPICS:
+            self.set_aside(topic, partial(self._take, topic))
+        seqs = [head.seq for _, head in self.unmatched if not self._has_entry(head)]
+        self.lost = range(min(seqs), max(seqs) + 1) if seqs else range(0)
+        """Numbers that other entries had before. Some of these had the same time, too."""
 
-    def _has_no_entry(self, line: bytes) -> bool:
-        """Return whether no entry has an event's number and time. A restored journal gives the numbers to others."""
+    def _has_entry(self, head: Head) -> bool:
+        return head.observed_at in self._times[head.seq - 1 : head.seq]
+
+    def _is_foreign(self, seq: int) -> bool:
+        return any(span.first <= seq <= (span.last or seq) for span in self._foreign)
+
+    def _take(self, topic: str, line: bytes) -> bool:
+        """Keep a line to be matched, and return whether it was kept. Another release's are compared in order."""
         try:
             head = msgspec.json.decode(line, type=Head)
         except UNREADABLE:
             return False
-        if head.observed_at not in self._times[head.seq - 1 : head.seq]:
-            return not _is_report(line)
-        self._recorded.add((head.seq, head.id))
-        return False
+        is_other = self._has_entry(head) and (head.type == SoftwareChanged.__name__ or self._is_foreign(head.seq))
+        return not (is_other or _is_report(line)) and self.unmatched.setdefault((topic, head), line) is line
 
     def derived(self, event: Event) -> None:
-        """Count an event that was not recorded, unless another release decided then. Expect any other."""
-        is_foreign = any(span.first <= event.seq <= (span.last or event.seq) for span in self._foreign)
-        if is_foreign or (event.seq, event.id) in self._recorded:
+        """Match an event with its line, or count it as missing. Raises DivergedError if the two differ."""
+        topic, _ = key = FILE_OF[type(event)], Head(type(event).__name__, event.id, event.seq, event.observed_at)
+        if self._is_foreign(event.seq):
             super().derived(event)
+        elif self.unmatched.get(key) == encode(event) + b"\n":
+            del self.unmatched[key]
+            self.lines[topic] += 1
+        elif key in self.unmatched and event.seq not in self.lost:
+            raise difference(self.unmatched[key], event)
         else:
-            self.missing[FILE_OF[type(event)]] += 1
-            self.missing_seqs.append(event.seq)
+            self._missing.append(key)
 
     def losses(self) -> Iterator[str]:
-        """Yield what was left out of the comparison."""
-        if self.surplus:
-            yield f"the journal lacks the entries that led to some events ({_by_file(self.surplus)})"
-        if seqs := self.missing_seqs:
-            yield f"the log lacks events of journal entries {seqs[0]:,} to {seqs[-1]:,} ({_by_file(self.missing)})"
-
-
-def _by_file(counts: Counter[str]) -> str:
-    return ", ".join(f"{count:,} in {topic}.jsonl" for topic, count in counts.items())
+        """Yield what only one side has."""
+        for what, keys in (("journal lacks the entries that led to", self.unmatched), ("log lacks", self._missing)):
+            if seqs := [head.seq for _, head in keys]:
+                counts = ", ".join(f"{n:,} in {topic}.jsonl" for topic, n in Counter(key[0] for key in keys).items())
+                yield f"the {what} some events (entries {min(seqs):,} to {max(seqs):,}: {counts})"
 
 
 def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -> Audited:
@@ -111,9 +119,12 @@ def audit_live(run_dir: Path, book: Book, runtime: Runtime, opened: ExitStack) -
         try:
             rest = _audit(run_dir, book, runtime, log)
         except DivergedError as error:
-            raise (error if log.surplus else first) from None
+            raise (error if log.lost else first) from None
+        losses = " and ".join(log.losses())
+        if not losses or (log.unmatched and not log.lost):
+            raise
     raise DivergedError(
-        f"{' and '.join(log.losses())}, as after a restore from a lake that lagged; if no topic was lost, the log was"
+        f"{losses}, as after a restore from a lake that lagged; if no topic was lost, the log was"
         f" altered. {rest.derived_events:,} other events were verified, and none differs"
     )
 

@@ -37,7 +37,7 @@ class Audited(msgspec.Struct, frozen=True, kw_only=True):
     """Statements of the run that the audit cannot verify."""
 
 
-class Head(msgspec.Struct):
+class Head(msgspec.Struct, frozen=True):
     """The fields of a recorded event that an audit reads without decoding the rest."""
 
     type: str = ""
@@ -121,11 +121,7 @@ class CheckedLog:
         if self._may_end_early and not recorded and not self._holds_more():
             raise LogEndedError
         self._files[topic].seek(-len(recorded), SEEK_CUR)
-        cut = " without its line break" if recorded + b"\n" == rebuilt else ""
-        raise DivergedError(
-            f"{topic}.jsonl differs at journal entry {event.seq}:"
-            f" recorded {shown(recorded) or 'nothing'}{cut}, rebuilt {shown(rebuilt)}"
-        )
+        raise difference(recorded, event)
 
     def _equal(self, topic: str, block: bytes, lines: int) -> None:
         self.lines[topic] += lines
@@ -182,6 +178,15 @@ class CheckedLog:
         if topic in self._sums:
             return self._sums[topic].hexdigest()
         return file_sha256(self._root / f"{topic}.jsonl")
+
+
+def difference(recorded: bytes, event: Event) -> DivergedError:
+    """Return the error about a line that is not the rebuilt event."""
+    cut = " without its line break" if recorded == encode(event) else ""
+    return DivergedError(
+        f"{FILE_OF[type(event)]}.jsonl differs at journal entry {event.seq}:"
+        f" recorded {shown(recorded) or 'nothing'}{cut}, rebuilt {shown(encode(event))}"
+    )
 
 
 def shown(line: bytes, most: int = MAX_SHOWN) -> str:

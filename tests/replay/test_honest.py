@@ -247,6 +247,23 @@ def test_audit_accepts_alerts_raised_outside_the_agents(tmp_path: Path) -> None:
         audit(run)
 
 
+def test_audit_counts_lost_events_although_an_entry_has_their_number_and_time(tmp_path: Path) -> None:
+    run = live_run(tmp_path)
+    path = run / "log" / "orders.jsonl"
+    orders = [*map(decode, path.read_bytes().splitlines())]
+    lost, coinciding = replace(orders[0], observed_at=1), replace(orders[-1], id="other")
+    for events, error in (
+        ([lost, coinciding, *orders], r"^the journal lacks .* 2 in orders.jsonl.* 196 other events"),
+        (orders[1:], r"^the log lacks .* 1 in orders.jsonl.* 195 other events"),
+        ([coinciding, *orders], "^orders.jsonl differs"),
+        (orders[::-1], "^orders.jsonl differs"),
+    ):
+        path.write_bytes(encode_lines(events))
+        seal(run)
+        with pytest.raises(DivergedError, match=error):
+            audit(run)
+
+
 def test_a_replay_cannot_pass_for_a_live_session(tmp_path: Path) -> None:
     run = run_of(tmp_path)
     path = run / "log" / f"{JOURNAL}.jsonl"

@@ -6,8 +6,11 @@ from typing import Any
 
 from msgspec import Struct
 
+from quorum.schemas.codec import decode
+from quorum.schemas.errors import RefusedError
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested, ReleaseRequested
+from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.venue import Placement, TradeReport
 
 
@@ -127,3 +130,12 @@ class Answer(Struct, frozen=True):
 Request = OrderRequested | CancelRequested | ReleaseRequested | ActionApplied
 Halt = Pause | Kill
 Input = Request | Halt | Tick | Answer
+
+
+def original_of(copy: RequestCopied) -> Request | None:
+    """Return the request in a copy, or None if no executor can have written that."""
+    try:
+        request = decode(copy.request)
+    except RefusedError:
+        return None
+    return request if isinstance(request, Request) and (request.id, request.book) == (copy.cause, copy.book) else None

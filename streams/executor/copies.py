@@ -6,13 +6,13 @@ the desk repeats those. Only `orders` may open a position: an entry that is know
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import TypeVar
 
-from quorum.agents.executor.messages import Request
+from quorum.agents.executor.messages import Request, original_of
 from quorum.schemas.base import Event, derived_event
-from quorum.schemas.codec import decode, encode
-from quorum.schemas.errors import RefusedError
+from quorum.schemas.codec import encode
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import CancelRequested, OrderRequested
 from quorum.schemas.events.placements import DifferenceFound, RequestCopied
 
@@ -55,26 +55,27 @@ def recover(
     copied: list[Request] = []
     unreported: list[Request] = []
     for event in fills:
-        if isinstance(event, RequestCopied) and (request := known.get(event.cause) or _original(event)):
+        if isinstance(event, RequestCopied) and (request := known.get(event.cause) or original_of(event)):
             copied.append(request)
             unreported = unreported if request.id in known else [request]
         elif isinstance(event, DifferenceFound) and event.text == LOST:
             unreported = []
-    lost = [each for each in copied if each.id not in known]
     once = {each.id: known.get(each.id, each) for each in (*copied, *requests)}
-    entries = (each for each in lost if isinstance(each, OrderRequested) and not each.reduce_only)
-    cancels = [_derived(CancelRequested, e, now, instrument=e.instrument, order=e.id, reason=LOST) for e in entries]
+    decided = sorted(once.values(), key=lambda each: each.observed_at)
+    cancels = {each.id: each for each in _cancels(decided, known, now)}  # no copy may pass for one of them
     found = [_derived(DifferenceFound, each, now, about="order", text=LOST, advice=ADVICE) for each in unreported]
-    return [*sorted(once.values(), key=lambda each: each.observed_at), *cancels], found
+    return [*(each for each in decided if each.id not in cancels), *cancels.values()], found
 
 
-def _original(copy: RequestCopied) -> Request | None:
-    """Return the request in a copy, or None if no executor can have written that."""
-    try:
-        request = decode(copy.request)
-    except RefusedError:
-        return None
-    return request if isinstance(request, Request) and (request.id, request.book) == (copy.cause, copy.book) else None
+def _cancels(decided: Sequence[Request], known: Container[str], now: int) -> Iterator[CancelRequested]:
+    """Yield a cancel for each entry that `orders` lacks, or that a split which it lacks could enlarge."""
+    split = set[str]()
+    for each in reversed(decided):
+        is_lost = each.id not in known
+        if isinstance(each, ActionApplied) and is_lost and each.action != "dividend":
+            split.add(each.instrument)
+        elif isinstance(each, OrderRequested) and not each.reduce_only and (is_lost or each.instrument in split):
+            yield _derived(CancelRequested, each, now, instrument=each.instrument, order=each.id, reason=LOST)
 
 
 def _derived(kind: type[E], request: Request, now: int, /, **fields: object) -> E:

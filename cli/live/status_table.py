@@ -69,8 +69,9 @@ def _row(view: BookView, now: int) -> list[Text]:
     is_off = not -MAX_CLOCK_SKEW_NS <= now - view.entry_at <= OLD_NS
     doubt = " (unconfirmed)" if any(view.venue_problems(now)) else ""
     stops = {name: f"\n  stop {at}{doubt}" for name, at in stops_of(projection.working_orders(view.ticks)).items()}
+    unread = "\n  stop unknown" if view.desk_orders > len(projection.orders) else ""
     held = (
-        f"{e.quantity:f} {printable(name)}{stops.get(name, '')}" for name, e in sorted(projection.positions.items())
+        f"{e.quantity:f} {printable(name)}{stops.get(name, unread)}" for name, e in sorted(projection.positions.items())
     )
     return [
         Text(printable(view.book), style="bold"),

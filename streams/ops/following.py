@@ -15,6 +15,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from quorum.agents.executor.messages import original_of
 from quorum.formats import moment
 from quorum.reports.timeline.reading import add_events
 from quorum.reports.timeline.shelf import Shelf
@@ -31,6 +32,7 @@ from quorum.schemas.events.operations import (
     ProcessingFailed,
     RecordRefused,
 )
+from quorum.schemas.events.placements import RequestCopied
 from quorum.schemas.topics import (
     DEAD_LETTERS,
     EXECUTORS,
@@ -168,6 +170,12 @@ class Follower(ABC):
             if entry.seq > self._journaled[entry.book]:
                 self._journaled[entry.book] = entry.seq
                 self._pending[entry.book].append(entry)
+                self._add_original(entry)
+
+    def _add_original(self, event: Event) -> None:
+        """Show the request in an executor's copy, in case it is lost. It stays out of `orders`, which others trade."""
+        if type(event) is RequestCopied and (request := original_of(event)) and request.seq:
+            self._pending[event.book].append(request)
 
     def _on_output(self, event: Event) -> None:
         if isinstance(event, ExecutorReported):

@@ -1,7 +1,7 @@
 """The current state of every book, from the newest records of the topics and all that follow.
 
-Settings are read first. The order of the other topics does not matter, and duplicates change nothing. Only the newest
-records are read, so older facts may be missing; `Overview.partial` shows where.
+Settings are read first. The order of the other topics matters only between a split and fills, and duplicates change
+nothing. Only the newest records are read, so older facts may be missing; `Overview.partial` shows where.
 """
 
 from __future__ import annotations
@@ -10,10 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import Any, Self
 
+from quorum.agents.executor.messages import original_of
 from quorum.reports.handlers import handlers_of
 from quorum.reports.projection import PROJECTED
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
+from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.control import (
     BookPaused,
     BookResumed,
@@ -30,7 +32,7 @@ from quorum.schemas.events.decisions import (
     NewsFlagged,
     NewsVetted,
 )
-from quorum.schemas.events.execution import OrderAnswer, OrderRejected, OrderRequested, ends_order
+from quorum.schemas.events.execution import OrderAnswer, OrderRejected, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import (
     AlertRaised,
@@ -39,7 +41,7 @@ from quorum.schemas.events.operations import (
     ProcessingFailed,
     RecordRefused,
 )
-from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
+from quorum.schemas.events.placements import PlacementChanged, PlacementStarted, RequestCopied
 from quorum.schemas.fields import BOOK_NAME
 from quorum.schemas.refusals import CONFLICT, DUPLICATE, reason_class
 from quorum.schemas.topics import (
@@ -84,8 +86,12 @@ class Overview:
         self._unjournaled: set[str] = set()
         """Shared by all views, because a dead letter names no book."""
         self._seqs: dict[tuple[str, str], int] = {}
-        self._closed: set[tuple[str, str, str]] = set()
-        """Book, kind and id of the orders and texts that have ended. Another topic may bring their start later."""
+        self._known: set[tuple[str, str, str]] = set()
+        """Book, kind and id of the orders and actions that were applied, and of the texts that were decided."""
+        self._early: dict[tuple[str, str], list[OrderAnswer]] = {}
+        """Answers that wait for their order, by book and order. A stop's level may count from one of them."""
+        self._copies: dict[tuple[str, str], OrderRequested] = {}
+        """Copied orders that wait for an answer. After a move to Kafka, those that ended long ago are copied too."""
 
     def at_end_of_journal(self, seqs: Mapping[str, int], written_at: int) -> None:
         """Update the last journal entry of each book. `written_at` is when the last record was written, in ns."""
@@ -131,7 +137,8 @@ class Overview:
     def is_answered(self, view: BookView, order: str) -> bool:
         """Return whether an order is known to be accepted or to have ended."""
         working = view.projection.orders.get(order)
-        return working.is_accepted if working else (view.book, "order", order) in self._closed
+        is_known = (view.book, "order", order) in self._known or (view.book, order) in self._early
+        return working.is_accepted if working else is_known
 
     def _view(self, book: str) -> BookView:
         if book not in self.books:
@@ -170,15 +177,30 @@ class Overview:
 
     def on_order_requested(self, view: BookView, event: OrderRequested) -> None:
         view.ordered_at = max(view.ordered_at, event.observed_at)
-        if (view.book, "order", event.id) not in self._closed:
+        if (view.book, "order", event.id) not in self._known:
+            self._known.add((view.book, "order", event.id))
+            for each in (event, *self._early.pop((view.book, event.id), ())):
+                view.projection.apply(each)
+
+    def on_action_applied(self, view: BookView, event: ActionApplied) -> None:
+        if (view.book, "action", event.id) not in self._known:
+            self._known.add((view.book, "action", event.id))
             view.projection.apply(event)
+
+    def on_request_copied(self, view: BookView, event: RequestCopied) -> None:
+        if isinstance(request := original_of(event), OrderRequested):
+            self._copies[view.book, request.id] = request
+        elif request:
+            self.apply(request)
 
     def on_order_answered(self, view: BookView, event: OrderAnswer) -> None:
         view.answered_at = max(view.answered_at, event.observed_at)
         if isinstance(event, OrderRejected):
             view.rejected = event
-        if ends_order(event):
-            self._closed.add((view.book, "order", event.order))
+        if copied := self._copies.pop((view.book, event.order), None):
+            self.on_order_requested(view, copied)
+        if (view.book, "order", event.order) not in self._known:
+            self._early.setdefault((view.book, event.order), []).append(event)
         view.projection.apply(event)
 
     def on_confirmation_requested(self, view: BookView, event: ConfirmationRequested) -> None:
@@ -190,12 +212,12 @@ class Overview:
         view.requests.add(event.id)
 
     def on_news_flagged(self, view: BookView, event: NewsFlagged) -> None:
-        if (view.book, "text", event.cause) not in self._closed:
+        if (view.book, "text", event.cause) not in self._known:
             view.projection.apply(event)
 
     def on_text_decided(self, view: BookView, event: TextAccepted | TextRejected | NewsVetted | NewsDiscarded) -> None:
         if event.text:
-            self._closed.add((view.book, "text", event.text))
+            self._known.add((view.book, "text", event.text))
             view.projection.flagged.pop(event.text, None)
 
     def on_command(self, view: BookView, event: BookPaused | BookResumed | KillSwitchPulled) -> None:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from bisect import bisect_right
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from heapq import merge
 from itertools import chain
 from operator import attrgetter
 from typing import Self
@@ -85,7 +86,7 @@ class KafkaWatcher(Watcher):
             starts[place] = min(at, starts[place])
         settings = {place: starts.pop(place) for place in places if place[0] == BOOKS}
         for each in (settings, starts):
-            for message in chain.from_iterable(self._reader.read_to_end(each)):
+            for message in _by_time(chain.from_iterable(self._reader.read_to_end(each))):
                 self._process(message)
         self._read_journal_ends()
         return self
@@ -118,7 +119,7 @@ class KafkaWatcher(Watcher):
             return reader.offsets_at({(topic, n): at_ms for topic in fills for n, at_ms in oldest.items()})
 
     def follow(self, seconds: float) -> None:
-        for message in self._reader.gather(seconds, 10_000):
+        for message in _by_time(self._reader.gather(seconds, 10_000)):
             self._process(message)
         self._read_journal_ends()
 
@@ -147,6 +148,14 @@ class KafkaWatcher(Watcher):
             for message in chain.from_iterable(reader.read_to_end(starts)):
                 if (position := position_of(message)) is not None:
                     self.overview.at_end_of_journal(position.seqs, message.timestamp()[1] * NS_PER_MS)
+
+
+def _by_time(messages: Iterable[Message]) -> Iterable[Message]:
+    """Merge partitions by the time of writing, so that a split restates only the fills before it."""
+    partitions = defaultdict(list)
+    for each in messages:
+        partitions[each.topic(), each.partition()].append(each)
+    return merge(*partitions.values(), key=lambda each: each.timestamp()[1])
 
 
 def _reader(kafka: Kafka) -> Reader:
@@ -218,6 +227,7 @@ class KafkaFollower(Follower):
                     read = skipped.get(partition_of(book), Position()).offsets.get(topic, {}).get(n, 0)
                     if book in self._skipped and (message.offset() or 0) < read:
                         inputs[book].append(event)
+                        self._add_original(event)
         for book, events in inputs.items():
             self._pending[book] += list(_positioned(events, self._pending[book], self._skipped[book]))
 

@@ -1,0 +1,122 @@
+"""`quorum status` and the API show a stop whichever topic is read first, and after `orders` has lost it."""
+
+from __future__ import annotations
+
+from decimal import Decimal
+from unittest.mock import Mock
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from quorum.cli.live.status_table import _row, stops_of
+from quorum.schemas.base import Event
+from quorum.schemas.codec import encode
+from quorum.schemas.events.accounting import PositionChanged
+from quorum.schemas.events.actions import ActionApplied
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
+from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.placements import RequestCopied
+from quorum.schemas.topics import TOPIC_OF
+from quorum.streams.embedded.log import EmbeddedFollower
+from quorum.streams.kafka.settings import Kafka
+from quorum.streams.ops import watching
+from quorum.streams.ops.overview import Overview
+from tests.agents.builders import BTC, at, make_book
+from tests.streams.test_overview import event, overview, processed
+
+ENTRY = OrderRequested(
+    id="entry",
+    key=BTC,
+    book="b",
+    seq=2,
+    occurred_at=at(2),
+    observed_at=at(2),
+    instrument=BTC,
+    side="buy",
+    order_type="market",
+    quantity=Decimal(2),
+    role="entry",
+    approval="a",
+)
+STOP = replace(
+    ENTRY,
+    id="stop",
+    side="sell",
+    order_type="stop",
+    role="stop",
+    reduce_only=True,
+    protects="entry",
+    trigger_distance=Decimal(8),
+)
+ACCEPTED = event(OrderAccepted, 5, key=BTC, order="stop", occurred_at=at(5))
+FILL = event(OrderFilled, 6, key=BTC, order="entry", price=Decimal(100), leaves_quantity=Decimal(0), occurred_at=at(6))
+SPLIT = event(
+    ActionApplied,
+    7,
+    key=BTC,
+    instrument=BTC,
+    action="split",
+    factor=0.25,
+    new_shares=4,
+    old_shares=1,
+    tick_size=Decimal(1),
+    occurred_at=at(7),
+)
+
+
+def copy_of(request: Event, seq: int) -> Event:
+    return event(RequestCopied, seq, key=BTC, cause=request.id, request=encode(request), occurred_at=at(seq))
+
+
+COPIES = [copy_of(STOP, 3), copy_of(ENTRY, 4)]
+
+
+def stops(seen: Overview) -> dict[str, str]:
+    return stops_of(seen.books["b"].projection.working_orders({}))
+
+
+@pytest.mark.parametrize(
+    "events",
+    [
+        pytest.param([ACCEPTED, FILL, STOP, ENTRY], id="fills first"),
+        pytest.param([STOP, ENTRY, replace(FILL, leaves_quantity=Decimal(1)), STOP, ENTRY], id="repeated"),
+        pytest.param([*COPIES, ACCEPTED, FILL], id="lost"),
+    ],
+)
+def test_a_stop_counts_from_the_fill_of_its_entry(events: list[Event]) -> None:
+    assert stops(overview(events)) == {BTC: "92"}
+
+
+def test_a_late_copy_does_not_revive_an_order_whose_end_was_not_read() -> None:
+    assert not overview(COPIES).books["b"].working_orders
+
+
+def test_a_split_restates_an_earlier_fill_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    def record(each: Event) -> Mock:
+        topic, written = TOPIC_OF[type(each)], (1, each.observed_at)
+        return Mock(topic=lambda: topic, partition=int, timestamp=lambda: written, value=lambda: encode(each))
+
+    reader = Mock(topic_of=lambda message: message.topic())
+    reader.gather.return_value = map(record, (STOP, ENTRY, SPLIT, FILL, copy_of(SPLIT, 8)))
+    monkeypatch.setattr(watching, "_reader", lambda _: reader)
+    monkeypatch.setattr(watching, "bounds_of", lambda *_: {})
+    monkeypatch.setattr(watching, "header_of", lambda *_: None)
+    watcher = watching.KafkaWatcher(Kafka())
+    watcher.follow(0)
+    assert stops(watcher.overview) == {BTC: "23"}
+
+
+def test_the_stop_is_unknown_if_the_desk_has_orders_that_were_not_read() -> None:
+    seen = overview([event(PositionChanged, 6, quantity=Decimal(2)), replace(processed(6), working_orders=1)])
+    assert any("stop unknown" in cell.plain for cell in _row(seen.books["b"], at(6)))
+
+
+def test_the_api_shows_a_copied_stop_but_hands_it_to_no_executor() -> None:
+    follower = EmbeddedFollower(Mock(), 60)
+    follower._on_output(event(BookChanged, 1, settings=msgspec.json.encode(make_book(name="b")).decode()))
+    follower._on_entries([*COPIES, ACCEPTED, FILL])
+    follower._on_output(processed(6))
+    follower.apply([])
+    assert stops_of(follower.timelines["b"].state_at(6).orders) == {BTC: "92"}
+    assert not follower.orders["b"]

@@ -20,6 +20,10 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved
 
 Status = Literal["refused", "sent", "journaled", "closing", "done"]
 NOT_SENT = "the command was not sent"
+UNPROCESSED_KILL = (
+    ". POSITIONS MAY STILL BE OPEN: until a desk processes the kill, only those with a stop or a target are closed, and"
+    " only while their account's executor works; if it is urgent, close the rest at the venue"
+)
 
 
 class Outcome(msgspec.Struct, frozen=True):
@@ -74,27 +78,24 @@ class Outcome(msgspec.Struct, frozen=True):
         """Return what became of a command within `wait_s`, and what to do if it has not taken effect."""
         kind, book, after = type(event).__name__, event.key, f"after {wait_s:g} s"
         entry = f"{kind} is journal entry {self.seq:,} of {book}"
-        is_kill = isinstance(event, KillSwitchPulled)
-        direct = " (only an account's executor that still runs closes what has a stop)" if is_kill else ""
+        still_open = UNPROCESSED_KILL if isinstance(event, KillSwitchPulled) else ""
         match self.status:
             case "refused":
                 return f"{kind} for {book} was refused: {self.refused}"
             case _ if self.unknown:
                 return (
                     f"{kind} for {book} was sent (id {event.id}) and may have taken effect, so look at the venue before"
-                    f" you repeat it or act there; it could not be followed: {self.unknown}"
+                    f" you repeat it or act there; it could not be followed: {self.unknown}{still_open}"
                 )
             case "sent":
                 return (
                     f"{kind} for {book} was sent (id {event.id}), but was not in the journal {after}; it takes "
-                    f"effect once `quorum paper` or a sequencer runs{direct}: check `quorum status`"
-                    + (", and if it is urgent, act at the venue" if is_kill else "")
+                    f"effect once `quorum paper` or a sequencer runs: check `quorum status`{still_open}"
                 )
             case "journaled":
                 why = f"has stopped ({self.stopped})" if self.stopped else f"is at entry {self.taken_seq:,} {after}"
-                return (
-                    f"{entry}, but its desk {why}: nothing has changed yet{direct}; if it is urgent, act at the venue"
-                )
+                advice = still_open or ": nothing has changed yet; if it is urgent, act at the venue"
+                return f"{entry}, but its desk {why}{advice}"
             case "closing":
                 found = "; ".join((", ".join(self.left), *self.obstacles))
                 return (

@@ -128,7 +128,7 @@ def test_the_preview_knows_a_limit_that_waits(rig: Rig, capsys: pytest.CaptureFi
 def test_a_kill_that_waits_promises_no_exit(rig: Rig) -> None:
     result = quorum("control", "kill", rig.log.book, "--yes", "--wait", "0")
     assert result.code == 7
-    assert "act at the venue" in result.err
+    assert "close the rest at the venue" in result.err
 
 
 def test_an_unreadable_file_hides_no_settings(rig: Rig) -> None:

@@ -145,7 +145,7 @@ def test_the_kill_switch_completes_once_all_positions_are_closed(kafka: Kafka) -
     hold(kafka, 1, "0.5")
     with sequencing(kafka):
         journaled = unfinished(5, "kill", "btc", "--yes")
-        assert re.search(r"but its desk is at entry 0 after \d+ s: nothing has changed yet", journaled)
+        assert re.search(r"but its desk is at entry 0 after \d+ s\. POSITIONS MAY STILL BE OPEN", journaled)
         assert commanded() == ""
         with deciding(kafka):
             reported_seq(patiently("control", "pause", "btc"))  # the desk is running

@@ -40,6 +40,7 @@ def test_a_failure_after_sending_leaves_the_effect_unknown(step: str, error: typ
     outcome = kill(**{step: mock.Mock(side_effect=error("gone"))})
     assert (outcome.status, outcome.unknown) == (status, "gone")
     assert "may have taken effect" in outcome.sentence(KILL, 1)
+    assert "POSITIONS MAY STILL BE OPEN" in outcome.sentence(KILL, 1)
 
 
 def test_a_command_that_the_broker_rejects_is_an_error() -> None:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any, ClassVar
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from faust.types import TP
 from hypothesis import given
 from hypothesis import strategies as st
 
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.topics import JOURNAL
 from quorum.streams.desk.app import DeskAgent, make_app
 from quorum.streams.kafka.settings import Kafka
@@ -89,3 +91,32 @@ def test_a_desk_saves_no_state_that_another_has_continued(monkeypatch: pytest.Mo
     asyncio.run(rebalance())
     agent.save()
     assert [n for n, desk in desks.items() if desk.close.called] == [0, 2]
+
+
+def test_a_consumer_stops_quietly_after_its_thread_has_ended(caplog: pytest.LogCaptureFixture) -> None:
+    async def stop() -> None:
+        app: Any = make_app(Kafka(), Mock())
+        app.loop = asyncio.get_running_loop()
+        app.finalize()
+        consumer, thread = app.consumer, app.consumer._thread
+        consumer.commit = lambda **_: thread.commit({PLACE: 1})
+        consumer._crash(KafkaError("gone"))
+        thread._started.set()
+        thread._consumer = AsyncMock(stop=AsyncMock(side_effect=asyncio.CancelledError))  # as without a broker
+        await thread._shutdown_thread()
+        thread._consumer._client.close.assert_awaited()
+        thread.thread_loop.close()
+        await consumer.stop()
+
+    asyncio.run(stop())
+    assert "Event loop is closed" not in caplog.text
+
+
+@pytest.mark.parametrize("error", [KafkaError, KeyError])
+def test_only_a_bug_in_an_agent_logs_a_traceback(error: type[Exception], caplog: pytest.LogCaptureFixture) -> None:
+    async def fail() -> None:
+        make_app(Kafka(), Mock())
+        logging.getLogger("faust.agents.actor").error("Crashed", exc_info=error("gone"))
+
+    asyncio.run(fail())
+    assert bool(caplog.records) == (error is KeyError)

@@ -8,12 +8,14 @@ import threading
 from abc import abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
+from logging import LogRecord, getLogger
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
 import aiokafka
 import faust
+from confluent_kafka import KafkaException
 from faust.transport.drivers.aiokafka import AIOKafkaConsumerThread, Consumer, Transport
 from faust.types import TP
 from faust.types.tuples import ConsumerMessage
@@ -53,6 +55,17 @@ class CommittedThread(AIOKafkaConsumerThread):
         consumer._fetch_max_wait_ms = FETCH_WAIT_MS  # noqa: SLF001 - Faust has no setting for it
         return consumer
 
+    async def on_thread_stop(self) -> None:
+        """Close the consumer. Without a broker, aiokafka raises a fetch's cancellation, and Faust would then hang."""
+        try:
+            await super().on_thread_stop()
+        except asyncio.CancelledError:
+            await self._ensure_consumer()._client.close()  # noqa: SLF001 - the step that it has skipped
+
+    def _stopped_set(self) -> None:
+        with suppress(RuntimeError):  # after a crash, the thread ends by itself and closes its event loop
+            super()._stopped_set()
+
 
 class CommittedConsumer(Consumer):
     """Reads only committed records."""
@@ -74,10 +87,15 @@ class CommittedConsumer(Consumer):
     async def on_stop(self) -> None:
         """Commit processed records, within a time limit.
 
-        After a crash, the thread that commits may have ended, and Faust would keep waiting for it.
+        After a crash, the thread that commits may have ended, and Faust would fail or keep waiting for it.
         """
-        with suppress(TimeoutError):
+        with suppress(TimeoutError, *([RuntimeError] if self.crashed else [])):
             await asyncio.wait_for(super().on_stop(), COMMIT_S)
+
+
+def _is_unexplained(record: LogRecord) -> bool:
+    """Return whether an agent's failure needs its traceback. The supervisor explains those of Kafka in a sentence."""
+    return not (record.exc_info and isinstance(record.exc_info[1], KafkaError | KafkaException))
 
 
 def make_app(
@@ -95,6 +113,7 @@ def make_app(
     the application; Faust's default would acknowledge the record and continue.
     """
     batches.install()
+    getLogger("faust.agents.actor").addFilter(_is_unexplained)
     app = faust.App(
         kafka.name(group),
         broker=f"aiokafka://{kafka.bootstrap}",

@@ -135,7 +135,7 @@ class KafkaLog(EventLog):
 
     def executions(self, book: str) -> tuple[list[Event], list[DifferenceFound]]:
         found = history(self.kafka, book)
-        return found.events, found.unreported
+        return found.events, list(found.unreported)
 
     def _reachable(self, places: list[Place]) -> list[Place]:
         """Return the places, or raise a KafkaError that says why they cannot be read. A consumer's own does not."""

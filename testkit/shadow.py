@@ -22,7 +22,7 @@ from quorum.schemas.topics import ORDERS
 from quorum.schemas.venue import Market, OrderReport, Placement, Quote, Refusal
 from quorum.streams.executor.driver import Driver
 from quorum.streams.executor.executing import await_book, turn
-from quorum.streams.executor.topics import Orders
+from quorum.streams.executor.topics import History, Orders
 from quorum.streams.journal.registry import Registry
 from quorum.streams.kafka.reading import bounds
 from quorum.streams.kafka.settings import Kafka, partition_of
@@ -47,7 +47,7 @@ def run_shadow(kafka: Kafka, book: Book, name: str, venue: Venue, stopping: thre
             return
     driver = Driver(copy, account, _ShadowVenue(book, venue.markets(), venue.quote), _NoLog(), time.time_ns)
     log.info("shadowing; nothing is sent", extra={"book": copy})
-    with closing(Orders(kafka, copy, end)) as orders:
+    with closing(Orders(kafka, copy, History([], end))) as orders:
         while not stopping.is_set():
             turn(driver, orders)
 

@@ -7,7 +7,7 @@ that opens the id therefore finds everything that its predecessor may still send
 from __future__ import annotations
 
 import time
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from logging import getLogger
 from typing import NamedTuple, cast
 
@@ -45,14 +45,14 @@ class History(NamedTuple):
     """Its orders, followed by its fills. Copies, and placements that belong to no open order, are left out."""
     orders_end: int
     """The next offset of `orders`."""
-    orphaned: frozenset[str]
+    orphaned: frozenset[str] = frozenset()
     """The orders that placements name, and that are not open."""
-    unreported: list[DifferenceFound]
+    unreported: Sequence[DifferenceFound] = ()
     """A difference for each of those placements, and one for lost orders, unless an executor has reported it."""
-    requests: Sequence[Request]
-    copied: frozenset[str]
+    requests: Sequence[Request] = ()
+    copied: frozenset[str] = frozenset()
     """What `orders` has, and the ids of the requests that have a copy."""
-    decided_at: int
+    decided_at: int = 0
     """Time of the desk's latest request. One from the future would make all others seem late, and does not count."""
 
     def copier(self, venue: str) -> Copier:
@@ -159,21 +159,10 @@ def _requests(messages: Iterable[Message], book: str) -> Iterator[Request]:
 class Orders:
     """Follows a book's orders and cancels."""
 
-    def __init__(
-        self,
-        kafka: Kafka,
-        book: str,
-        offset: int,
-        orphaned: Container[str] = (),
-        copier: Copier | None = None,
-        decided_at: int = 0,
-    ) -> None:
-        """Start at `offset`. `orphaned` are orders that were placed, and that the executor's history lacks.
-
-        `decided_at` is the time of the latest request in that history.
-        """
-        self._book, self._orphaned, self._copier, self._decided_at = book, orphaned, copier, decided_at
-        self._reader = Reader(kafka, {(ORDERS, partition_of(book)): offset})
+    def __init__(self, kafka: Kafka, book: str, past: History, copier: Copier | None = None) -> None:
+        """Start where `past` ends."""
+        self._book, self._orphaned, self._copier, self._decided_at = book, past.orphaned, copier, past.decided_at
+        self._reader = Reader(kafka, {(ORDERS, partition_of(book)): past.orders_end})
 
     def poll(self, wait_s: float) -> list[Request]:
         """Return the new requests as soon as there is one. Raises KafkaError if the cluster fails.
@@ -202,20 +191,19 @@ class FencedLog:
     def __init__(self, kafka: Kafka, book: str, venue: str) -> None:
         self._kafka, self._book, self._venue = kafka, book, venue
         self._producer = open_transactions(kafka, f"execute-orders-{book}@{venue}")
-        self._orders_end, self._orphaned, self._copier = 0, frozenset[str](), Copier(venue)
-        self._decided_at = 0
+        self._past, self._copier = History([], 0), Copier(venue)
 
     def read(self) -> list[Event]:
         found = history(self._kafka, self._book)
-        self._orders_end, self._orphaned, self._copier = found.orders_end, found.orphaned, found.copier(self._venue)
-        self._decided_at = found.decided_at
+        self._past = found._replace(events=[], requests=(), copied=frozenset())  # these grow with the book's age
+        self._copier = found.copier(self._venue)
         if found.unreported:
             self.append(found.unreported)  # halts the book
         return found.events
 
     def new_orders(self) -> Orders:
         """Follow the orders after those that `read` has returned."""
-        return Orders(self._kafka, self._book, self._orders_end, self._orphaned, self._copier, self._decided_at)
+        return Orders(self._kafka, self._book, self._past, self._copier)
 
     def append(self, events: Sequence[Event]) -> None:
         self._commit_with_copies(events, events[0].observed_at)

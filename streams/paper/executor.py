@@ -90,11 +90,9 @@ class PaperExecutor(Part):
         self._has_newcomer = False
         """Whether a book has moved here since the start, with an account that has to be restored."""
         self._next_offsets: dict[str, int] = {}
-        self._orders_read, self._is_behind = 0, False
-        self._complete_at = time.monotonic()
-        """Monotonic time at which no order was missing or a new one arrived."""
-        self._decided_at = time.monotonic()
-        """Monotonic time at which no answer to a settings change was missing."""
+        self._is_behind = False
+        self._awaited: dict[str, tuple[int, float]] = {}
+        """By topic: its next offset, and the monotonic time since which books have waited for a record there."""
         self._fills_end = 0
         """Offset after the last fill read at the start or written since."""
         self._snapshots = Snapshots(kafka)
@@ -233,8 +231,8 @@ class PaperExecutor(Part):
                 book.advance()
             except Exception as error:  # noqa: BLE001 - one book's failure must not stop the others
                 self._give_up(book, error)
-        self._recover_lost_orders()
-        self._recover_lost_decisions()
+        self._recover_lost(ORDERS, lambda book: book.is_missing_orders, self._restore_orders)
+        self._recover_lost(BOOKS, lambda book: book.is_missing_decision, self._restore_decisions)
         self._release()
         self._reread()
         if time.monotonic() >= self._next_snapshot:
@@ -293,42 +291,41 @@ class PaperExecutor(Part):
         log.critical("book is no longer executed", extra={"book": book.name, "error": repr(error)})
         self._write(PAPER_FILLS, [book.given_up(error, self._clock())])
 
-    def _recover_lost_orders(self) -> None:
-        """Derive the orders that their topic has lost, or give up their book if the journal produces none."""
-        incomplete = [book for book in self.books.values() if book.is_missing_orders]
-        if not incomplete or self._next_offsets[ORDERS] != self._orders_read:
-            self._orders_read, self._complete_at = self._next_offsets[ORDERS], time.monotonic()
-        if time.monotonic() - self._complete_at < LOST_AFTER_S:
-            return
-        is_delayed = any(True for _ in read_back(self._kafka, ORDERS, self._partition, self._orders_read))
-        for book in () if is_delayed else incomplete:
-            orders = book.missing_orders(self._derive_orders(book))
-            if not orders:
-                reason = (
-                    f"book {book.name}: the desk reported orders that are missing from topic {ORDERS} and cannot be "
-                    "rebuilt from the journal; check that desk and executor use the same journal and release"
-                )
-                self._give_up(book, KafkaError(reason))
-                continue
-            for order in orders:
-                book.add_order(self._orders_read, order, order.observed_at)
-            log.warning("derived lost orders from the journal", extra={"book": book.name, "orders": len(orders)})
-        self._complete_at = time.monotonic()
+    def _recover_lost(
+        self, topic: str, is_waiting: Callable[[PaperBook], bool], derive: Callable[[PaperBook, int], None]
+    ) -> None:
+        """Derive the records that books wait for, once their topic has been silent for `LOST_AFTER_S`."""
+        waiting, offset = list(filter(is_waiting, self.books.values())), self._next_offsets[topic]
+        awaited, since = self._awaited.get(topic, (None, 0.0))
+        if waiting and offset == awaited:
+            if time.monotonic() - since < LOST_AFTER_S:
+                return
+            is_delayed = any(True for _ in read_back(self._kafka, topic, self._partition, offset))
+            for book in () if is_delayed else waiting:
+                derive(book, offset)
+        self._awaited[topic] = offset, time.monotonic()
 
-    def _recover_lost_decisions(self) -> None:
-        """Do the same for the desk's answers to settings changes, which `books` has lost."""
-        waiting, read = [book for book in self.books.values() if book.is_missing_decision], self._next_offsets[BOOKS]
-        if waiting and time.monotonic() - self._decided_at < LOST_AFTER_S:
-            return
-        is_delayed = waiting and any(True for _ in read_back(self._kafka, BOOKS, self._partition, read))
-        for book in () if is_delayed else waiting:
-            for answer in (event for event in self._derive(book) if TOPIC_OF[type(event)] == BOOKS):
-                book.add_decision(read, answer)
-            if book.is_missing_decision:
-                self._give_up(book, KafkaError(f"topic {BOOKS} has lost records; run `quorum ops lake restore`"))
-            else:
-                log.warning("derived lost settings from the journal", extra={"book": book.name})
-        self._decided_at = time.monotonic()
+    def _restore_orders(self, book: PaperBook, offset: int) -> None:
+        """Derive a book's lost orders, or give it up if the journal produces none."""
+        if orders := book.missing_orders(self._derive_orders(book)):
+            for order in orders:
+                book.add_order(offset, order, order.observed_at)
+            log.warning("derived lost orders from the journal", extra={"book": book.name, "orders": len(orders)})
+        else:
+            reason = (
+                f"book {book.name}: the desk reported orders that are missing from topic {ORDERS} and cannot be "
+                "rebuilt from the journal; check that desk and executor use the same journal and release"
+            )
+            self._give_up(book, KafkaError(reason))
+
+    def _restore_decisions(self, book: PaperBook, offset: int) -> None:
+        """Do the same for the desk's answers to settings changes."""
+        for answer in (event for event in self._derive(book) if TOPIC_OF[type(event)] == BOOKS):
+            book.add_decision(offset, answer)
+        if book.is_missing_decision:
+            self._give_up(book, KafkaError(f"topic {BOOKS} has lost records; run `quorum ops lake restore`"))
+        else:
+            log.warning("derived lost settings from the journal", extra={"book": book.name})
 
     def _drop_unexpected_orders(self, book: PaperBook) -> None:
         """Drop orders that do not follow from the journal: someone else can write to their topic."""

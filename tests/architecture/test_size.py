@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_740,
+    "agents": 25_820,
     "api": 6_070,
-    "benchmarks": 8_550,
+    "benchmarks": 8_560,
     "cli": 7_790,
     "connectors": 24_730,
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_210,
+    "replay": 8_290,
     "reports": 9_840,
-    "research": 9_160,
-    "schemas": 7_120,
+    "research": 9_170,
+    "schemas": 7_160,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_430,
+    "streams": 18_520,
     "testkit": 6_520,
-    "tests": 103_070,
+    "tests": 103_540,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -27,6 +27,8 @@ def track(placements: dict[str, Placed], event: PlacementStarted | PlacementChan
         if placed := placements.get(event.cause):
             placements[event.cause] = placed._replace(left=subtract(placed.left, event.quantity))
     elif (placed := placements.pop(event.placement, None)) and event.status not in DONE:
+        if event.order and event.quantity:  # only a stop without fills is amended
+            placed = Placed(event.order, event.quantity)
         placements[event.placement] = placed._replace(is_open=event.status == "open")
 
 

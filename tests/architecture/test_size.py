@@ -16,14 +16,14 @@ BUDGETS = {
     "examples": 1_060,
     "quorum": 930,
     "replay": 8_290,
-    "reports": 9_840,
+    "reports": 9_850,
     "research": 9_170,
     "schemas": 7_160,
     "storage": 5_280,
     "strategies": 2_680,
     "streams": 18_520,
     "testkit": 6_520,
-    "tests": 103_540,
+    "tests": 103_560,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

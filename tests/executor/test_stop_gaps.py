@@ -10,7 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from quorum.agents.executor.core import unsafe_to_leave
-from quorum.schemas.events.execution import OrderRequested
+from quorum.reports.resting import Placed, resting, track
+from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderFilled, OrderRequested
 from quorum.schemas.events.placements import PlacementChanged, PlacementStarted
 from quorum.streams.executor.executing import wind_down
 from quorum.testkit.venue.faults import Fault
@@ -46,6 +48,22 @@ def test_a_stop_moves_in_place_or_else_is_replaced(fault: Fault | None, orders: 
     case.move(94)
     assert_logged(case)
     assert case.last("new") == "OrderFilled"
+
+
+@pytest.mark.parametrize("ability", ["amends_stops", "attaches_stops"])
+def test_the_log_shows_which_stop_rests(ability: str) -> None:
+    def shown() -> list[Decimal]:
+        placements: dict[str, Placed] = {}
+        for event in case.written(Event):
+            if isinstance(event, PlacementStarted | PlacementChanged | OrderFilled):
+                track(placements, event)
+        return [resting(placements, order) for order in ("stop", "new")]
+
+    case = Case().able(**{ability: True}).long()
+    assert shown() == [2, 0]
+    move_stop(case)
+    case.run(5)
+    assert shown() == [0, 2]
 
 
 @pytest.mark.parametrize("is_hit", [False, True])

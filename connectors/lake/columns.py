@@ -144,8 +144,9 @@ def _is_plain(event: Event) -> bool:
 
 
 def _numbered(events: Sequence[Event], marks: Iterable[str]) -> tuple[list[int], list[bool]]:
-    """Return each event's number, and whether its id can be derived from it. Otherwise the number is a digest of the
-    id.
+    """Return each event's number, and whether its id can be derived from it.
+
+    Otherwise a tick's number is a digest of its id. A bar's is its opening time, as calendars expect.
     """
     numbers, exact = [], []
     for event, mark, is_plain in zip(events, marks, map(_is_plain, events), strict=True):
@@ -158,7 +159,8 @@ def _numbered(events: Sequence[Event], marks: Iterable[str]) -> tuple[list[int],
             numbers.append(number)
             exact.append(is_plain)
         else:
-            numbers.append(int.from_bytes(blake2b(id_.encode(), digest_size=8).digest()) >> 1)
+            digest = int.from_bytes(blake2b(id_.encode(), digest_size=8).digest()) >> 1
+            numbers.append(event.occurred_at - event.interval_ns if type(event) is BarClosed else digest)
             exact.append(False)
     return numbers, exact
 

@@ -68,7 +68,7 @@ def remarks(gap: Gap) -> Iterator[str]:
     if found := gap.market_events:
         yield (
             f"The session missed {found.only_reference:,} of the archive's {found.shared + found.only_reference:,}"
-            f" market events, and saw {found.different:,} with other values."
+            f" market events, saw {found.different:,} with other values, and {found.only_live:,} that are not in it."
         )
     yield from gap.caveats
 

@@ -113,11 +113,8 @@ def ranked(frame: Frame) -> Market:
 
 def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
     """Return the session's rows at the reference's times and in its order. Rows that it lacks keep their times."""
-    keys = np.concatenate([_identities(reference), _identities(live)], axis=1)
-    order = np.lexsort(keys)  # stable, so a live row follows its twin in the reference
-    earlier, later, count = order[:-1], order[1:], len(reference)
-    is_pair = (keys[:, earlier] == keys[:, later]).all(axis=0) & (earlier < count) & (later >= count)
-    theirs, ours = earlier[is_pair], later[is_pair] - count
+    theirs, ours = _twins(live, reference)
+    count = len(reference)
     times, places = live.observed_at.copy(), np.full(len(live), count)
     times[ours], places[ours] = reference.observed_at[theirs], theirs
     moved = Frame(live.instruments, *live.columns._replace(observed_at=times), live.ids, depth=live.depth)
@@ -126,9 +123,34 @@ def on_time(live: Frame, reference: Frame) -> tuple[Market, Compared]:
     return market, Compared(len(ours), different, count - len(ours), len(live) - len(ours))
 
 
-def _identities(frame: Frame) -> Ints:
+def _twins(live: Frame, reference: Frame) -> tuple[Ints, Ints]:
+    """Return the rows of the reference and of the session that are the same events.
+
+    An id that a producer has chosen has no number, so the session's ticks with such ids are known by time and values.
+    """
+    is_named = np.isin(np.arange(len(live)), [row for row, id in enumerate(live.ids) if id]) & (live.kind != BAR)
+    named, numbered = np.flatnonzero(is_named), np.flatnonzero(~is_named)
+    theirs, ours = _pairs(_identities(reference, reference.number), _identities(live, live.number)[:, numbered])
+    rest = np.setdiff1d(np.arange(len(reference)), theirs)
+    sides = (reference, rest), (live, named)
+    more = _pairs(*(_identities(frame, *frame.values.view(np.int64).T)[:, rows] for frame, rows in sides))
+    return np.concatenate([theirs, rest[more[0]]]), np.concatenate([numbered[ours], named[more[1]]])
+
+
+def _identities(frame: Frame, *columns: Ints) -> Ints:
     interval_ns = np.where(frame.kind == BAR, frame.values[:, 5], 0).astype(np.int64)
-    return np.stack([frame.kind, frame.instrument, interval_ns, frame.number, frame.occurred_at])
+    return np.stack([frame.kind, frame.instrument, interval_ns, frame.occurred_at, *columns])
+
+
+def _pairs(first: Ints, second: Ints) -> tuple[Ints, Ints]:
+    """Return the indexes of the equal columns of two arrays. Repeated columns are paired in their order."""
+    keys, count = np.concatenate([first, second], axis=1), first.shape[1]
+    order = np.lexsort(keys)  # stable, so in a run of equal columns, those of `first` come first
+    runs = np.diff(keys[:, order], prepend=-1).any(axis=0).cumsum()
+    later = np.flatnonzero(order >= count)
+    earlier = later - np.bincount(runs[order < count], minlength=len(runs) + 1)[runs[later]]
+    is_pair = order[earlier] < count
+    return order[earlier[is_pair]], order[later[is_pair]] - count
 
 
 Timed = tuple[int, int, Event]

@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from quorum.agents.common.frame import Frame
 from quorum.connectors.lake import kafkarecord
 from quorum.connectors.lake import records as lake_records
 from quorum.connectors.lake.chains import read_partition
@@ -30,6 +31,7 @@ from quorum.schemas.topics import TOPIC_OF
 from quorum.schemas.wire import key_of
 from quorum.storage.archive.files import tables
 from quorum.storage.archive.locate import find_files
+from tests.agents import builders
 from tests.connectors.lake.lakes import fill, kafka_record, packed_headers, segments, tick
 from tests.connectors.lake.odd import START_NS, records
 from tests.connectors.lake.reference import content_sha256, records_of
@@ -188,3 +190,9 @@ def test_only_noncanonical_records_store_their_raw_value(tmp_path: Path) -> None
     table = pq.read_table(Path(store.where) / manifest.files[1].name)
     assert table["value"].null_count == 4_998
     assert list(records_of(store, manifest)) == found
+
+
+def test_a_bar_with_its_producers_id_has_the_same_number_as_in_a_live_frame() -> None:
+    named, form = replace(builders.bar(3, 100.0), id="candle-7"), form_of("bars")
+    assert form is not None
+    assert form.to_columns([named]).columns["number"] == Frame.of_events([named], (named.key,)).number.tolist()

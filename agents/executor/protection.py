@@ -107,7 +107,8 @@ def keep_stops(inst: InstrumentState) -> None:
 def obey_halts(state: State, inst: InstrumentState) -> None:
     """Withdraw the entries from before a pause or a kill. If no desk follows the kill up, trigger their stops too.
 
-    A position without a stop or a target stays open, since no approved order could close it.
+    A position without a stop or a target stays open, since no approved order could close it. Once all is
+    closed, the stops and targets end too: a desk whose journal was restored may not know them.
     """
     halted_at, reason = max((state.killed_at, "kill switch"), (state.paused_at, "paused"))
     for order in inst.orders.values():
@@ -119,6 +120,11 @@ def obey_halts(state: State, inst: InstrumentState) -> None:
         is_closing = any(other.is_triggered and other.lot == order.lot for other in inst.orders.values())
         if order.request.observed_at <= state.killed_at and not is_closing:
             inst.trigger(order)
+    if inst.opened_at and inst.is_steady and not (inst.position or inst.live or inst.forgotten):
+        for order in [each for each in inst.orders.values() if each.request.observed_at <= state.killed_at]:
+            may_fill = any(each.status == "lost" and each.order.lot == order.lot for each in inst.past.values())
+            if order.role in PROTECTIVE and order.lot not in inst.orders and not may_fill:
+                order.cancel_reason = order.cancel_reason or "kill switch"
 
 
 def settle(state: State, inst: InstrumentState) -> None:

@@ -45,6 +45,11 @@ KEEP_STOP = (
     " other cluster runs this book, and restore `orders` (docs/runbook/lost-topic.md). Or close the position while its"
     " market is open: run `quorum control kill`, only then cancel the stop at the venue, and close there what remains."
 )
+LOST_FILLS = (
+    "Topic `fills` has lost records, or another cluster runs this book. Leave a stop at the venue while its position is"
+    " open: the executor can neither protect nor close what its log lacks. Run `quorum control kill`, then cancel the"
+    " book's orders at the venue and at once close there what it has opened (docs/runbook/lost-topic.md)."
+)
 
 
 def reads(state: State) -> list[Command]:
@@ -141,10 +146,12 @@ def _position(state: State, inst: InstrumentState, locked: Decimal) -> Iterator[
         is_undeclared = abs(inst.held) - covered(inst.other, inst.held) >= inst.market.lot_size
         if _is_comparable(inst) and (is_undeclared or (inst.position and change)):
             advice = (
-                "Close it at the venue, or list it under `other_holdings` of the account."
+                "If the book has opened it, `fills` has lost records: see docs/runbook/lost-topic.md."
+                " Otherwise close it at the venue, or list it under `other_holdings` of the account."
                 " A book with paper fills needs a new name."
             )
-            text = f"the book holds {plain(inst.position)}, the venue {plain(inst.held - inst.other)}"
+            who, advice = ("the executor's log", LOST_FILLS) if inst.forgotten else ("the book", advice)
+            text = f"{who} holds {plain(inst.position)}, the venue {plain(inst.held - inst.other)}"
             yield Difference("position", key, text, advice)
         return
     may_be_ours = _has_lost_placement(inst)
@@ -224,8 +231,12 @@ def _forgotten(inst: InstrumentState) -> Iterator[Difference]:
             continue
         text = f"the open order {order.venue_order} ({order.side} {order.quantity}) is the book's, but not in its log"
         advice = "Cancel it at the venue, and check that no other cluster runs this book."
-        may_be_only_stop = inst.closable(order.side) - replaceable >= inst.market.lot_size
-        yield Difference("order", inst.market.instrument, text, KEEP_STOP if may_be_only_stop else advice)
+        held = inst.held if order.side == "sell" else -inst.held  # what a forgotten entry opened passes for the owner's
+        if inst.closable(order.side) - replaceable >= inst.market.lot_size:
+            advice = KEEP_STOP
+        elif held - replaceable >= inst.market.lot_size:
+            advice = LOST_FILLS
+        yield Difference("order", inst.market.instrument, text, advice)
 
 
 def _stuck(state: State, inst: InstrumentState) -> Iterator[Difference]:

@@ -248,7 +248,7 @@ def _book_foreign(state: State, inst: InstrumentState, name: str, seen: Sighting
     if sealed(state.book, client_id) == client_id:
         taken = min(trade.quantity, inst.closable(trade.side))
         text = f"trade {trade.id} ({trade.side} {plain(trade.quantity)}) is the book's, but its order is not in the log"
-        advice = "What it has opened is not the book's and has no stop: close that at the venue."
+        advice = "The executor does not protect what it opened: close that at the venue, and cancel any stop of it."
         if taken == trade.quantity:
             advice = "It has reduced the position. Check at the venue that whatever remains has a stop."
         report(state, Difference("trades", trade.instrument, text, advice))

@@ -272,6 +272,9 @@ def on_order_ended(orders: Orders, event: OrderRejected | OrderCanceled | OrderE
             orders.wake(schedule)
         else:
             answers += orders.cancel_entries(event, f"the venue {order.status} an order", index, order.side)
+    elif type(event) is OrderExpired and event.key in orders.view.strategy.manual and not (held or order.canceling):
+        text = f"the manual entry in {event.key} expired, and nothing is held; request it again if you still want it"
+        answers.append(orders.emit(AlertRaised, event, event.key, severity="warning", text=text))
     return answers
 
 

@@ -40,6 +40,7 @@ VENUE_S = 3.0
 """Longest wait for an executor's answer to a trade."""
 MAX_ANSWER_BLOCKS = 4
 """Number of blocks, about 8,800 records, searched for the answer to a command."""
+MAX_NAMED_ORDERS = 3
 ALERTS = TOPIC_OF[AlertRaised]
 FOLLOWED = {topic: NEWEST[topic] for topic in (BOOKS, PROGRESS, EXECUTORS, ORDERS, *FILL_TOPICS, ALERTS)}
 
@@ -134,7 +135,11 @@ def _remaining(event_log: EventLog, view: BookView) -> tuple[str, ...]:
     held, orders = _held(event_log, view), view.working_orders
     if not (held or orders) and view.reporting and any(view.venue_problems(time.time_ns(), bans=False)):
         return ("possibly orders or positions that only the venue knows",)
-    return (*held, f"{orders} working order{'s' if orders > 1 else ''}") if orders else held
+    known = (each.order for each in islice(view.projection.orders.values(), MAX_NAMED_ORDERS))
+    named = [f"the {each.role} to {each.side} {each.quantity:f} {each.instrument} (order {each.id})" for each in known]
+    if rest := orders - len(named):
+        named.append(f"{rest} {'more' if named else 'working'} order{'s' if rest > 1 else ''}")
+    return (*held, *named)
 
 
 def _held(event_log: EventLog, view: BookView, instrument: str = "") -> tuple[str, ...]:

@@ -60,7 +60,7 @@ def price_from_nowhere(scene: Scene) -> Event:
     ("break_invariant", "reason"),
     [
         (price_from_nowhere, "an order filled at 1000000 while the price was 100"),
-        (unknown_order, "an order filled that the book does not know, and whatever it opened has no stop"),
+        (unknown_order, "an order filled that the book does not know, and what it opened may have no stop"),
         (entry_beyond_its_quantity, "an entry of 10 led to a position of 11"),
         (exit_that_opens, "an order that may only reduce led to a position of -1"),
         (stop_that_opens, "an order that may only reduce led to a position of -10"),

@@ -3,9 +3,15 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from typing import Any
 
 import pytest
 
+from quorum.agents.executor.messages import Kill
+from quorum.agents.executor.reconcile import LOST_FILLS
+from quorum.schemas.codec import decode, encode
+from quorum.schemas.events.operations import AlertRaised
+from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.venue import Placement
 from tests.agents.builders import BTC
 from tests.executor.test_duties import Case
@@ -73,3 +79,44 @@ def test_a_manual_order_does_not_hold_up_a_stop(case: Case) -> None:
     case.restart()
     case.stop()
     assert (2, 90) in case.stops()
+
+
+@pytest.mark.parametrize("kind", ["spot", "perpetual"])
+@pytest.mark.parametrize("kept", [0, 1])
+def test_the_stop_of_a_forgotten_position_is_to_be_left_and_no_old_order_returns(kind: str, kept: int) -> None:
+    case = Case(kind)
+    case.engine.unique_ids = "none"
+    entry: dict[str, Any] = {"max_quantity": Decimal(2), "stop_price": 90.0}
+    for target, terms in (("long", entry), ("flat", {}), ("long", entry)):
+        case.want(target, **terms)
+        case.run(15)
+    placed, stops = len(case.engine.orders), case.stops()
+    forget(case, len(case.orders), kept)
+    found = [each for each in case.written(DifferenceFound) if each.halts and not each.text.startswith("trade")]
+    assert {each.advice for each in found} == {LOST_FILLS}
+    assert [decode(encode(each)) for each in found] == found
+    assert case.stops() == stops != []
+    case.engine.cancel(*case.engine.open_orders())
+    sale: dict[str, Any] = {"side": "sell", "order_type": "market", "quantity": case.held()}
+    case.venue.place([Placement(id="web_1", instrument=BTC, send_by=2**62, **sale)])
+    case.run(90)
+    assert (case.held(), len(case.engine.orders)) == (Decimal(0), placed + 1)
+
+
+def test_a_kill_ends_a_stop_that_the_desk_does_not_know(case: Case) -> None:
+    case.stop()
+    assert case.driver
+    case.driver.submit(Kill(case.engine.clock()))
+    case.exit()
+    case.stop("later", protects="next entry")
+    case.run(15)
+    assert not owned(case, BTC)
+    assert (case.last("stop"), case.last("later")) == ("OrderCanceled kill switch", "OrderAccepted")
+
+
+def test_a_manual_entry_that_expires_during_an_outage_raises_an_alert() -> None:
+    case = Case()
+    case.want("long", stop_price=90.0)
+    case.advance(60)
+    case.run(3)
+    assert [each.severity for each in case.written(AlertRaised) if "expired" in each.text] == ["warning"]

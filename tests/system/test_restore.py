@@ -43,6 +43,7 @@ from quorum.streams.kafka.settings import partition_of
 from quorum.streams.kafka.transactions import open_transactions
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import change_request, present_state
+from quorum.streams.ops.commands import command
 from quorum.streams.ops.export import export
 from quorum.streams.paper.executor import PaperExecutor
 from quorum.streams.supervision import Part, Turns, until_stopped
@@ -382,5 +383,19 @@ def test_a_writer_that_another_has_begun_to_fence_never_writes() -> None:
         with pytest.raises(KafkaException, match="fenced"):
             overtaken.write([])
         assert stage.end(JOURNAL) == 0
+
+    Stage().play(scene)
+
+
+def test_an_unfinished_kill_names_the_orders_that_it_waits_for() -> None:
+    def scene(stage: Stage) -> None:
+        with stage.deciding():
+            while not events(ORDERS):
+                stage.trade(1)
+            now = stage.kernel.now
+            kill = KillSwitchPulled(id="k", key=BOOK.name, occurred_at=now, observed_at=now, operator="t", reason="t")
+            left = command(KafkaLog(KAFKA), kill, 5, sign=False).left
+        stop = events(ORDERS)[0]
+        assert f"the stop to {stop.side} {stop.quantity:f} {BTC} (order {stop.id})" in left
 
     Stage().play(scene)

@@ -31,7 +31,7 @@ def broken_by(event: PositionChanged, view: View) -> str:
 
 def _broken_by_fill(order: Order | None, held: Decimal) -> str:
     if order is None:
-        return f"an order filled that the book does not know{', and whatever it opened has no stop' if held else ''}"
+        return f"an order filled that the book does not know{', and what it opened may have no stop' if held else ''}"
     is_on_its_side = held * SIGN[order.side] > ZERO  # otherwise the entry filled before the old position's exit
     if order.role == "entry" and is_on_its_side and magnitude(held) > (approved := order.part_of or order.quantity):
         return f"an entry of {approved} led to a position of {held}"

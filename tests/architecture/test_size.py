@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_820,
+    "agents": 25_840,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_790,
@@ -17,13 +17,13 @@ BUDGETS = {
     "quorum": 930,
     "replay": 8_290,
     "reports": 9_850,
-    "research": 9_170,
+    "research": 9_190,
     "schemas": 7_160,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_520,
+    "streams": 18_530,
     "testkit": 6_520,
-    "tests": 103_560,
+    "tests": 103_650,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

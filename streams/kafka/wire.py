@@ -19,7 +19,10 @@ from quorum.schemas.wire import Headers
 OFFSET = "journal_offset"
 """Header of a snapshot: the next offset of the journal partition."""
 MOVED = "moved"
-"""Header of a record copied from an embedded log: its position there. It is history, and no role acts on it."""
+"""Header of a record copied from an embedded log: its position there. It is history, and no role acts on it.
+
+It is empty on a fill that was copied back from the journal.
+"""
 BY_BOOK = frozenset(topic.name for topic in TOPICS if not topic.is_input and topic.partitions == PARTITIONS)
 """Topics in which all events of a book share one partition, whatever their key, and so keep their order."""
 PARTITIONS_OF = {topic.name: topic.partitions for topic in TOPICS}

@@ -47,7 +47,7 @@ The journal needs the lock after each of its many short requests. With Python's 
 """
 _REQUEST = re.compile(b"BookChangeRequested|BookRetirementRequested")
 _ANSWERS = {kind.__name__ for kind in (BookChanged, BookChangeRefused, BookRetired)}
-_CREATE_TIME = 1
+CREATE_TIME = 1
 """Type of a timestamp set by the producer, the only one that can be restored."""
 
 
@@ -210,7 +210,7 @@ def _count_existing(kafka: Kafka, store: Store, chain: Partition, bounds: tuple[
 
 def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition, int]]) -> str:
     """Return what to do about these partitions, each with its end. Nobody should delete a topic that has survived."""
-    if survived := {chain.topic for chain, high in occupied if _has_survived(kafka, store, chain, high)}:
+    if survived := {chain.topic for chain, high in occupied if has_survived(kafka, store, chain, high)}:
         return (
             f"nothing was restored, because Kafka still has {', '.join(sorted(survived))} up to the lake's end, and"
             " deleting them would lose anything newer; name only the lost topics with --topic"
@@ -223,7 +223,7 @@ def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition
     )
 
 
-def _has_survived(kafka: Kafka, store: Store, chain: Partition, high: int) -> bool:
+def has_survived(kafka: Kafka, store: Store, chain: Partition, high: int) -> bool:
     """Return whether Kafka has the lake's last segment, as far as retention and compaction have left it."""
     if not chain.links:
         return True
@@ -250,7 +250,7 @@ def is_same(record: KafkaRecord, other: KafkaRecord) -> bool:
 
 def _has_restorable_time(record: KafkaRecord) -> bool:
     """Return whether a producer can set the record's timestamp: it replaces 0 with the current time."""
-    return record.timestamp_type == _CREATE_TIME and record.timestamp_ms > 0
+    return record.timestamp_type == CREATE_TIME and record.timestamp_ms > 0
 
 
 def _write(

@@ -131,6 +131,8 @@ def _twins(live: Frame, reference: Frame) -> tuple[Ints, Ints]:
     is_named = np.isin(np.arange(len(live)), [row for row, id in enumerate(live.ids) if id]) & (live.kind != BAR)
     named, numbered = np.flatnonzero(is_named), np.flatnonzero(~is_named)
     theirs, ours = _pairs(_identities(reference, reference.number), _identities(live, live.number)[:, numbered])
+    if not len(named):
+        return theirs, ours
     rest = np.setdiff1d(np.arange(len(reference)), theirs)
     sides = (reference, rest), (live, named)
     more = _pairs(*(_identities(frame, *frame.values.view(np.int64).T)[:, rows] for frame, rows in sides))

@@ -11,14 +11,16 @@ from typing import TYPE_CHECKING, Annotated, Literal
 
 import typer
 
-from quorum.cli.cluster import cluster
+from quorum.cli.cluster import cluster, is_kafka_chosen
 from quorum.cli.options import pairs, refuse_options
-from quorum.cli.printing import fail, interruptible, print_table, say
-from quorum.schemas.errors import StoreError
+from quorum.cli.printing import fail, interruptible, print_table, say, tell
+from quorum.schemas.errors import QuorumError, StoreError
 from quorum.storage.span import parse_time
 
 if TYPE_CHECKING:
     from quorum.connectors.lake.chains import Partition
+    from quorum.connectors.store.protocol import Store
+    from quorum.streams.kafka.settings import Kafka
 
 NOT_SHOWN = (
     "This cannot detect that the newest segments were removed together with their head: save the heads elsewhere "
@@ -70,6 +72,9 @@ def verify(
 def status(lake: Lake, topics: Topics = None) -> None:
     """Show the size, offsets and time range of each topic.
 
+    If QUORUM_KAFKA_BOOTSTRAP or QUORUM_KAFKA_NAMESPACE is set, also shows since when records wait on Kafka, and exits 1
+    if no archiver can continue a partition.
+
     Example: quorum ops lake status s3://bucket/lake --topic journal
     """
     from quorum.connectors.lake.chains import partitions_of, read_partition
@@ -80,6 +85,24 @@ def status(lake: Lake, topics: Topics = None) -> None:
     chains = [(topic, read_partition(store, topic, partition)) for topic, partition in places]
     rows = (_row(topic, [chain for of, chain in chains if of == topic]) for topic in dict(places))
     print_table(("topic", "partitions", "segments", "records", "files", "bytes", "offsets", "from", "to"), rows)
+    if is_kafka_chosen():
+        _compare_with_kafka(store, [chain for _, chain in chains])
+    else:
+        tell("This does not show whether archiving goes on; set QUORUM_KAFKA_BOOTSTRAP to compare with Kafka.")
+
+
+def _compare_with_kafka(store: Store, chains: Sequence[Partition]) -> None:
+    from quorum.formats import moment
+    from quorum.streams.lake.backlog import backlogs
+
+    found = backlogs(cluster(), store, chains)
+    if not found:
+        say("Kafka has nothing newer in these topics.")
+    if waiting := [(each.since, each.name) for each in found if not each.obstacle]:
+        since, name = min(waiting)
+        say(f"Partitions with records to archive: {len(waiting):,}. The oldest, in {name}, is of {moment(since)} UTC.")
+    if stuck := [f"{each.name} cannot be archived here: {each.obstacle}" for each in found if each.obstacle]:
+        fail(*stuck, "keep this lake, and see docs/runbook/lost-topic.md")
 
 
 @commands.command("compact")
@@ -187,7 +210,9 @@ def build(
 
 @commands.command("restore")
 def restore(
-    lake: Lake,
+    lake: Annotated[
+        str | None, typer.Argument(help="Folder or s3://bucket/prefix; optional with --topic fills.", metavar="[LAKE]")
+    ] = None,
     topics: Topics = None,
     namespace: Annotated[
         str | None, typer.Option(help="Prefix of the restored topics: `restored.`. Default: QUORUM_KAFKA_NAMESPACE.")
@@ -199,9 +224,28 @@ def restore(
     topics must be empty, or left by an interrupted restore; their retention is set to unlimited.
 
     Example: quorum ops lake restore s3://bucket/lake --topic journal --namespace restored.
+
+    For books that Quorum executes at a real venue, `fills` is then completed from the journal. That needs no lake.
+
+    Example: quorum ops lake restore --topic fills
     """
     from msgspec import structs
 
+    from quorum.schemas.topics import FILLS
+
+    if lake is None and topics != [FILLS]:
+        raise QuorumError("name the lake; only `--topic fills` can be restored without one")
+    kafka = cluster()
+    if namespace is not None:
+        kafka = structs.replace(kafka, namespace=namespace)
+    if lake is not None:
+        _restore_topics(kafka, lake, topics or [])
+    if (not topics or FILLS in topics) and not _complete_fills(kafka) and lake is None:
+        raise QuorumError("nothing was restored: no running book uses only Quorum's venue executor; name a lake")
+    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook/lost-topic.md.")
+
+
+def _restore_topics(kafka: Kafka, lake: str, topics: Sequence[str]) -> None:
     from quorum.connectors.store.opening import open_store
     from quorum.console import counted_progress
     from quorum.formats import moment
@@ -209,11 +253,8 @@ def restore(
     from quorum.streams.kafka.reading import newest_position
     from quorum.streams.lake.restore import restore as write
 
-    kafka = cluster()
-    if namespace is not None:
-        kafka = structs.replace(kafka, namespace=namespace)
     with interruptible("repeat the command to resume"), counted_progress("restoring") as progress:
-        done = write(kafka, open_store(lake), topics or [], progress)
+        done = write(kafka, open_store(lake), topics, progress)
     for topic in dict.fromkeys(each.topic for each in done):
         parts = [each for each in done if each.topic == topic]
         records, there = sum(each.records for each in parts), sum(each.there for each in parts)
@@ -225,7 +266,21 @@ def restore(
     for each in (each for each in done if each.topic == JOURNAL):
         for book, seq in sorted(newest_position(kafka, each.partition).seqs.items()):
             say(f"book {book} is restored up to journal entry {seq:,}, at {moment(each.ends_at)} UTC")
-    say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook/lost-topic.md.")
+
+
+def _complete_fills(kafka: Kafka) -> bool:
+    """Complete `fills` from the journal, and return whether any book is concerned."""
+    from quorum.console import counted_progress
+    from quorum.streams.lake.fills import complete_fills
+
+    advice = "resume with `quorum ops lake restore --topic fills`, without the lake"
+    with interruptible(advice), counted_progress("completing fills") as progress:
+        done = complete_fills(kafka, progress)
+    for book, records, _ in (each for each in done if not each.refusal):
+        say(f"{book}: {records:,} records of `fills` taken from the journal; run `quorum venue check --reconcile`")
+    if refused := [f"{each.book}: `fills` was not completed, because {each.refusal}" for each in done if each.refusal]:
+        fail(*refused, 'leave the stops at the venue; see "A real book has lost records" in docs/runbook/lost-topic.md')
+    return bool(done)
 
 
 @commands.command("postgres")

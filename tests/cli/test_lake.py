@@ -63,6 +63,12 @@ def test_status_lists_every_topic(lake: FolderStore) -> None:
     }
 
 
+@pytest.mark.parametrize("topics", [[], ["--topic", "fills", "--topic", "orders"]])
+def test_only_fills_can_be_restored_without_a_lake(topics: list[str]) -> None:
+    ended = quorum("ops", "lake", "restore", *topics)
+    assert (ended.code, "name the lake" in ended.err) == (2, True)
+
+
 @pytest.mark.parametrize(
     ("arguments", "error"),
     [

@@ -11,12 +11,13 @@ from random import Random
 import pytest
 
 from quorum.connectors.store.opening import open_store
+from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.control import KillSwitchPulled
 from quorum.schemas.topics import BOOKS, CONTROL, JOURNAL
 from quorum.storage.book.files import load_book
 from quorum.streams.journal.registry import loaded_registry
-from quorum.streams.kafka.admin import create_topics, delete_topics
+from quorum.streams.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
@@ -129,3 +130,27 @@ def test_a_command_names_its_missing_topic(kafka: Kafka) -> None:
         publisher.send(KillSwitchPulled(id="1", key="alpha", occurred_at=1, observed_at=1, operator="ann"))
         with pytest.raises(KafkaError, match=f"no topic {kafka.name(CONTROL)}"):
             publisher.poll(PATIENCE_S)
+
+
+@pytest.mark.usefixtures("session")
+def test_the_status_of_a_lake_shows_what_waits_and_what_is_stuck(kafka: Kafka, tmp_path: Path) -> None:
+    def status(code: int) -> str:
+        ended = quorum("ops", "lake", "status", tmp_path / "lake")
+        assert ended.code == code
+        return ended.out + ended.err
+
+    store, publisher = FolderStore(tmp_path / "lake"), TextPublisher(kafka, Random(1))
+    publisher.ticks(10, partition=0)
+    with archiving(kafka, store):
+        wait_for(lambda: len(in_lake(store, "ticks", 0)) == 10)
+    assert "nothing newer" in status(0)
+    publisher.ticks(5, partition=1)
+    assert "in ticks/1," in status(0)
+    publisher.ticks(5, partition=0)
+    trim(kafka, "ticks", 0, 12)
+    assert "ticks/0 cannot be archived here: Kafka has deleted" in status(1)
+    delete_topics(kafka, ["ticks"])
+    create_topics(kafka)
+    assert "recreated" in status(1)
+    TextPublisher(kafka, Random(2)).ticks(20, partition=0)
+    assert "recreated" in status(1)

@@ -1,0 +1,144 @@
+"""Completes `fills` from the journal, so that Quorum's executor knows again what it has sent and traded.
+
+A lake ends before the loss of a topic, but the journal has every record that a sequencer read. The copies differ from
+the originals in `observed_at`, which the journal may have moved forward, and their offsets are only near the old ones.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import closing
+from itertools import accumulate
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
+from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.codec import encode
+from quorum.schemas.errors import DivergedError
+from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
+from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.journal.registry import loaded_registry
+from quorum.streams.kafka.admin import create_topics
+from quorum.streams.kafka.lag import bounds_of
+from quorum.streams.kafka.reading import await_commits, newest_position, read_back, read_events
+from quorum.streams.kafka.records import JournalRecord, position_of
+from quorum.streams.kafka.settings import Kafka, partition_of
+from quorum.streams.kafka.wire import MOVED, Position
+from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.lake.restore import CREATE_TIME
+from quorum.streams.lake.writer import Writer
+
+_TYPES = re.compile("|".join(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS).encode())
+_HAS_RUN = "an executor has run without the lost records"
+
+
+class Completed(NamedTuple):
+    """The result for one book."""
+
+    book: str
+    records: int
+    """Number of records taken from the journal."""
+    refusal: str = ""
+    """Why its partition was left as it is."""
+
+
+class _Lost(NamedTuple):
+    event: Event
+    read: int
+    """How far the journal had read `fills` with this event; 0 if it came from an embedded log."""
+
+
+def complete_fills(kafka: Kafka, progress: Callable[[int, int], None] = lambda _done, _total: None) -> list[Completed]:
+    """Append what only the journal has, for each running book whose accounts all use Quorum's executor.
+
+    No worker may run. An interrupted call can be repeated. `progress` receives the offsets done and the total, of one
+    partition after another. Raises KafkaError if the journal or `books` is missing, or another program writes.
+    """
+    partitions: dict[int, list[str]] = {}
+    for book in loaded_registry(KafkaLog(kafka)).books:
+        if book.accounts and all(account.kind != "own" for account in book.accounts.values()):
+            partitions.setdefault(partition_of(book.name), []).append(book.name)
+    done = []
+    for partition, books in sorted(partitions.items()):
+        try:
+            counts = _complete(kafka, partition, books, progress)
+            done += [Completed(book, counts[book]) for book in books]
+        except DivergedError as error:
+            done += [Completed(book, 0, str(error)) for book in books]
+    return done
+
+
+def _complete(kafka: Kafka, n: int, books: Collection[str], progress: Callable[[int, int], None]) -> Counter[str]:
+    """Complete a partition, and count the records by book. Raises DivergedError before it writes a wrong history."""
+    journal_low, journal_end = bounds_of(kafka, [(JOURNAL, n)])[JOURNAL, n]
+    create_topics(kafka)  # only now, because a missing journal must be restored first
+    for topic in (JOURNAL, FILLS):
+        await_commits(kafka, topic, n)
+    low, high = bounds_of(kafka, [(FILLS, n)])[FILLS, n]
+    if low:
+        raise DivergedError(f"`{FILLS}` has lost its first records, and nothing can be written before the others")
+    oldest = next(filter(None, map(position_of, read_back(kafka, JOURNAL, n, 0))), None)
+    if oldest is None or (journal_low and _read(oldest, n) > high):
+        raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
+    lost = _find_lost(kafka, n, books, lambda offset: progress(offset, journal_end))
+    if lost:
+        read = _read(newest_position(kafka, n), n)
+        records = list(_records(lost, high, read))
+        end = max(read, records[-1].offset + 1)
+        with closing(Writer(kafka, FILLS, n, high)) as writer:
+            for offset in writer.write(records, end):
+                progress(offset, end)
+    return Counter(each.event.book for each in lost)
+
+
+def _find_lost(kafka: Kafka, n: int, books: Collection[str], report: Callable[[int], None]) -> list[_Lost]:
+    """Return the books' events that the partition lacks. Raises DivergedError unless they follow all that it has."""
+    present = {(each.book, each.id) for each in read_events(kafka, FILLS, n, Event)}
+    seen, lost, lacking = set[tuple[str, str]](), list[_Lost](), set[str]()
+    read, has_restarted = 0, False
+    for message in read_back(kafka, JOURNAL, n, 0):
+        report(message.offset() or 0)
+        has_fills = _TYPES.search(message.value() or b"")
+        position = position_of(message) if has_fills or lost else None
+        if position:
+            has_restarted |= bool(lost) and _read(position, n) < read  # a sequencer has found the topic too short
+            read = _read(position, n)
+        entries = JournalRecord.of(message).entries() if has_fills else []
+        if entries is None:
+            raise DivergedError(f"this version cannot read offset {message.offset():,} of {JOURNAL}/{n}")
+        for entry in entries:
+            if TOPIC_OF[type(entry)] != FILLS or entry.book not in books or (name := (entry.book, entry.id)) in seen:
+                continue
+            seen.add(name)
+            if entry.book in lacking and (has_restarted or name in present):
+                raise DivergedError(_HAS_RUN)
+            if name not in present:
+                lost.append(_Lost(entry, read if position else 0))
+                lacking.add(entry.book)
+    if any(book in lacking for book, _ in present - seen):
+        raise DivergedError(_HAS_RUN)
+    return lost
+
+
+def _records(lost: Sequence[_Lost], start: int, read: int) -> Iterator[KafkaRecord]:
+    """Yield records from the offset `start` on, each as close before the journal's position at its time as it fits.
+
+    The web UI tells by offsets which fills lie before its window. The sequencer continues at `read`, so any record from
+    there on is marked as history, or it would be journaled twice.
+    """
+    room = (each.read - 1 - start - index for index, each in reversed(list(enumerate(lost))))
+    gaps = reversed(list(accumulate(room, min)))
+    for index, (each, gap) in enumerate(zip(lost, gaps, strict=True)):
+        event = replace(each.event, seq=0)
+        offset = start + index + (max(0, gap) if index else 0)  # a writer cannot begin with a gap
+        headers = [*headers_of(event), *([(MOVED, b"")] if offset >= read else [])]
+        at_ms = event.observed_at // NS_PER_MS
+        yield KafkaRecord(offset, at_ms, CREATE_TIME, key_of(event), packed(headers), encode(event))
+
+
+def _read(position: Position, n: int) -> int:
+    return position.offsets.get(FILLS, {}).get(str(n), 0)

@@ -241,7 +241,7 @@ def restore(
     if lake is not None:
         _restore_topics(kafka, lake, topics or [])
     if (not topics or FILLS in topics) and not _complete_fills(kafka) and lake is None:
-        raise QuorumError("nothing was restored: no running book uses only Quorum's venue executor; name a lake")
+        raise QuorumError("nothing was restored: no running book uses Quorum's venue executor; name a lake")
     say("Anything newer in these topics stays lost, and can make audits fail; see docs/runbook/lost-topic.md.")
 
 

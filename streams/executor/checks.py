@@ -20,6 +20,8 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.instrument import Instrument
 from quorum.schemas.currencies import DOLLARS
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, PositionAdjusted
+from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import PROGRESS
 from quorum.schemas.venue import Access, Market
 from quorum.streams.eventlog import EventLog
 from quorum.streams.executor.driver import compare
@@ -171,7 +173,25 @@ def reconciliation(book: Book, name: str, venue: Venue, event_log: EventLog) -> 
     remarks += (f"{each.kind}, {each.instrument}: {each.text}\n  what to do: {each.advice}" for each in differences)
     remarks += (f"{each.about}, {each.key}: {each.text}\n  what to do: {each.advice}" for each in orphans)
     remarks += (f"not booked: {text}\n  what to do: let the executor run; it books this" for text in unbooked)
+    held = sum((abs(inst.position) for inst in state.instruments.values()), Decimal(0))
+    if not unbooked and (remark := _desk_difference(book, name, held, event_log)):
+        return [*remarks, remark], False
     return remarks, not (any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked)
+
+
+def _desk_difference(book: Book, name: str, held: Decimal, event_log: EventLog) -> str:
+    """Describe how the desk's positions differ from the executor's, whose absolute quantities add up to `held`.
+
+    An executor's login can read only the desk's total, so with several accounts this finds only one that is too low.
+    """
+    progress = (each for block in event_log.newest(PROGRESS, book.name) for each in reversed(block))
+    booked = next((x.gross_quantity for x in progress if isinstance(x, JournalProcessed) and x.key == book.name), None)
+    if booked is None or booked == held or (booked > held and len(book.accounts) > 1):
+        return ""
+    return (
+        f"position: the desk's quantities add up to {_shown(booked)}, but the fills at {name} to {_shown(held)}\n"
+        "  what to do: let the desk catch up; if this lasts, do not resume, and see docs/runbook/lost-topic.md"
+    )
 
 
 def _unbooked(event: Event) -> str:

@@ -65,7 +65,8 @@ class History(NamedTuple):
 def history(kafka: Kafka, book: str) -> History:
     """Read a book's history. Raises KafkaError if the topics have lost the record of what was sent."""
     partition = partition_of(book)
-    journaled = newest_position(kafka, partition).offsets.get(FILLS, {}).get(str(partition), 0)  # before the ends
+    position = newest_position(kafka, partition)  # before the ends
+    journaled = position.lost_fills.get(book, position.fills_read(partition))
     for (topic, _), (low, high) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
         if low:
             raise KafkaError(

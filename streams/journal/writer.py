@@ -14,7 +14,7 @@ from confluent_kafka import Producer
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import JOURNAL
+from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.streams.journal.entries import Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS
 from quorum.streams.kafka.publisher import Publisher
@@ -52,6 +52,7 @@ class Journal(Entries):
         self._publisher = Publisher(kafka)
         self.offsets: dict[str, dict[str, int]] = {}
         """Next offset to read, by input topic and partition."""
+        self._note(Position())
 
     def open(self) -> list[str]:
         """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
@@ -74,6 +75,18 @@ class Journal(Entries):
 
     def _resume(self, newest: Position) -> None:
         self.seqs, self.offsets = dict(newest.seqs), newest.offsets
+        self._note(newest)
+
+    def _note(self, written: Position) -> None:
+        self._books, self._lost_fills = tuple(written.seqs), written.lost_fills
+        self._fills_read = written.fills_read(self._partition)
+
+    def _position(self) -> Position:
+        """Return the position to write. It keeps the old end of a shrunken `fills`, so executors await a restore."""
+        read, lost = self.offsets.get(FILLS, {}).get(str(self._partition), self._fills_read), self._lost_fills
+        if read < self._fills_read:
+            lost = dict.fromkeys(self._books, self._fills_read) | lost
+        return Position(self.seqs, self.offsets, {book: end for book, end in lost.items() if end > read})
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""
@@ -99,10 +112,11 @@ class Journal(Entries):
         """
         if events:
             self._publisher.publish(events)
-        topic, position = self._kafka.name(JOURNAL), Position(self.seqs, self.offsets)
+        topic, position = self._kafka.name(JOURNAL), self._position()
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(map(encode, entries)):
                 producer.produce(topic, pack(frame), None, self._partition, headers=frame_headers(position, len(frame)))
+        self._note(position)
         self._producers.rotate(1)
 
 

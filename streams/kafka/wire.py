@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 from quorum.schemas.fields import Count, Name
-from quorum.schemas.topics import PARTITIONS, TOPICS
+from quorum.schemas.topics import FILLS, PARTITIONS, TOPICS
 from quorum.schemas.wire import Headers
 
 OFFSET = "journal_offset"
@@ -41,6 +41,12 @@ class Position(msgspec.Struct, frozen=True):
     """Last position in each book's journal."""
     offsets: dict[str, dict[_Partition, Count]] = {}
     """Next offset to read, by input topic and partition."""
+    lost_fills: dict[Name, Count] = {}
+    """For each book that began before its partition of `fills` shrank: how far that had been read."""
+
+    def fills_read(self, partition: int) -> int:
+        """Return the next offset to read in a partition of `fills`."""
+        return self.offsets.get(FILLS, {}).get(str(partition), 0)
 
 
 def places_of(topics: Iterable[str]) -> list[Place]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import accumulate
 from typing import NamedTuple
@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.lake.kafkarecord import KafkaRecord, packed
 from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
@@ -33,6 +34,8 @@ from quorum.streams.lake.restore import CREATE_TIME
 from quorum.streams.lake.writer import Writer
 
 _TYPES = re.compile("|".join(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS).encode())
+_MIN_GAP = 2
+"""Offsets that a gap without a record before it takes: a filler, and the marker that aborts it."""
 _HAS_RUN = "an executor has run without the lost records"
 
 
@@ -53,15 +56,15 @@ class _Lost(NamedTuple):
 
 
 def complete_fills(kafka: Kafka, progress: Callable[[int, int], None] = lambda _done, _total: None) -> list[Completed]:
-    """Append what only the journal has, for each running book whose accounts all use Quorum's executor.
+    """Append what only the journal has, for each running book that uses Quorum's executor.
 
     No worker may run. An interrupted call can be repeated. `progress` receives the offsets done and the total, of one
     partition after another. Raises KafkaError if the journal or `books` is missing, or another program writes.
     """
-    partitions: dict[int, list[str]] = {}
+    partitions: dict[int, dict[str, Book]] = {}
     for book in loaded_registry(KafkaLog(kafka)).books:
-        if book.accounts and all(account.kind != "own" for account in book.accounts.values()):
-            partitions.setdefault(partition_of(book.name), []).append(book.name)
+        if any(account.kind != "own" for account in book.accounts.values()):
+            partitions.setdefault(partition_of(book.name), {})[book.name] = book
     done = []
     for partition, books in sorted(partitions.items()):
         try:
@@ -72,7 +75,7 @@ def complete_fills(kafka: Kafka, progress: Callable[[int, int], None] = lambda _
     return done
 
 
-def _complete(kafka: Kafka, n: int, books: Collection[str], progress: Callable[[int, int], None]) -> Counter[str]:
+def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callable[[int, int], None]) -> Counter[str]:
     """Complete a partition, and count the records by book. Raises DivergedError before it writes a wrong history."""
     journal_low, journal_end = bounds_of(kafka, [(JOURNAL, n)])[JOURNAL, n]
     create_topics(kafka)  # only now, because a missing journal must be restored first
@@ -82,22 +85,34 @@ def _complete(kafka: Kafka, n: int, books: Collection[str], progress: Callable[[
     if low:
         raise DivergedError(f"`{FILLS}` has lost its first records, and nothing can be written before the others")
     oldest = next(filter(None, map(position_of, read_back(kafka, JOURNAL, n, 0))), None)
-    if oldest is None or (journal_low and _read(oldest, n) > high):
+    if oldest is None or (journal_low and _fills_end(oldest, n) > high):
         raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
     lost = _find_lost(kafka, n, books, lambda offset: progress(offset, journal_end))
-    if lost:
-        read = _read(newest_position(kafka, n), n)
-        records = list(_records(lost, high, read))
-        end = max(read, records[-1].offset + 1)
+    newest = newest_position(kafka, n)
+    records = list(_records(lost, high, newest.fills_read(n)))
+    if records or high < _fills_end(newest, n):
+        end = max(_fills_end(newest, n), records[-1].offset + 1 if records else high + _MIN_GAP)
         with closing(Writer(kafka, FILLS, n, high)) as writer:
             for offset in writer.write(records, end):
                 progress(offset, end)
     return Counter(each.event.book for each in lost)
 
 
-def _find_lost(kafka: Kafka, n: int, books: Collection[str], report: Callable[[int], None]) -> list[_Lost]:
+def _fills_end(position: Position, n: int) -> int:
+    """Return the offset that a partition of `fills` once reached. Executors wait until it does again."""
+    return max([position.fills_read(n), *position.lost_fills.values()])
+
+
+def _is_from_executor(event: Event, books: Mapping[str, Book]) -> bool:
+    if TOPIC_OF[type(event)] != FILLS or event.book not in books:
+        return False
+    account = books[event.book].accounts.get(event.key.partition("@")[2])
+    return account is None or account.kind != "own"
+
+
+def _find_lost(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable[[int], None]) -> list[_Lost]:
     """Return the books' events that the partition lacks. Raises DivergedError unless they follow all that it has."""
-    present = {(each.book, each.id) for each in read_events(kafka, FILLS, n, Event)}
+    present = {(each.book, each.id) for each in read_events(kafka, FILLS, n, Event) if _is_from_executor(each, books)}
     seen, lost, lacking = set[tuple[str, str]](), list[_Lost](), set[str]()
     read, has_restarted = 0, False
     for message in read_back(kafka, JOURNAL, n, 0):
@@ -105,13 +120,13 @@ def _find_lost(kafka: Kafka, n: int, books: Collection[str], report: Callable[[i
         has_fills = _TYPES.search(message.value() or b"")
         position = position_of(message) if has_fills or lost else None
         if position:
-            has_restarted |= bool(lost) and _read(position, n) < read  # a sequencer has found the topic too short
-            read = _read(position, n)
+            has_restarted |= bool(lost) and position.fills_read(n) < read  # a sequencer has found the topic too short
+            read = position.fills_read(n)
         entries = JournalRecord.of(message).entries() if has_fills else []
         if entries is None:
             raise DivergedError(f"this version cannot read offset {message.offset():,} of {JOURNAL}/{n}")
         for entry in entries:
-            if TOPIC_OF[type(entry)] != FILLS or entry.book not in books or (name := (entry.book, entry.id)) in seen:
+            if not _is_from_executor(entry, books) or (name := (entry.book, entry.id)) in seen:
                 continue
             seen.add(name)
             if entry.book in lacking and (has_restarted or name in present):
@@ -138,7 +153,3 @@ def _records(lost: Sequence[_Lost], start: int, read: int) -> Iterator[KafkaReco
         headers = [*headers_of(event), *([(MOVED, b"")] if offset >= read else [])]
         at_ms = event.observed_at // NS_PER_MS
         yield KafkaRecord(offset, at_ms, CREATE_TIME, key_of(event), packed(headers), encode(event))
-
-
-def _read(position: Position, n: int) -> int:
-    return position.offsets.get(FILLS, {}).get(str(n), 0)

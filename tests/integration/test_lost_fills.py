@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import closing
+from decimal import Decimal
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -12,17 +15,25 @@ from msgspec.structs import replace
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
 from quorum.schemas.codec import encode
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
+from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import FILLS, JOURNAL
-from quorum.streams.executor.topics import FencedLog
+from quorum.streams.executor.checks import reconciliation
+from quorum.streams.executor.topics import FencedLog, history
+from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import delete_topics, trim
 from quorum.streams.kafka.reading import bounds, read_back, read_events, read_journal
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack
+from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.lake.fills import Completed, complete_fills
+from quorum.testkit.venue.direct import DirectVenue
+from quorum.testkit.venue.engine import Engine
+from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.lakes import archiving, in_lake
 from tests.integration.test_venue import BOOK, PROMPT
 from tests.integration.venues import as_desk, trading
@@ -56,6 +67,7 @@ def prepare(kafka: Kafka, left: str, frames: Frames) -> None:
         pytest.param("", [("ab", 2), ("cd", 5), ("", 9)], [0, 1, 3, 4], [], 9, id="no lake"),
         pytest.param("ab", [("ab", 2), ("c", 5), ("ad", 9)], [0, 1, 3, 8], [], 9, id="a lagging lake"),
         pytest.param("a", [("a", 1), ("bcd", 5), ("", 1)], [0, 2, 3, 4], [2, 3, 4], 5, id="a sequencer has run"),
+        pytest.param("abcd", [("abcd", 6)], [0, 1, 2, 3], [], 7, id="only an offset is lacking"),
         pytest.param("abcd", [("ab", 2)], [0, 1, 2, 3], [], 5, id="the journal lags"),
     ],
 )
@@ -88,6 +100,29 @@ def test_a_history_with_a_hole_or_a_second_beginning_is_not_written(
     (done,) = complete_fills(kafka)
     assert reason in done.refusal
     assert list(read_events(kafka, FILLS, N, Event)) == answers(left)
+
+
+def test_an_executor_awaits_the_restore_although_sequencers_have_read_the_empty_topic(kafka: Kafka) -> None:
+    prepare(kafka, "", [("ab", 4)])
+    later = next(name for name in map("b{}".format, count()) if partition_of(name) == N)
+    for _ in range(2):
+        with closing(Journal(kafka, N)) as journal:
+            journal.open()
+            journal.offsets[FILLS][str(N)] = 0
+            journal.write([journal.entry(journal.clock(later, 1), later)])
+        with pytest.raises(KafkaError, match="ends at offset 0, but the journal has read 4"):
+            history(kafka, BOOK.name)
+        assert history(kafka, later).events == []
+    complete_fills(kafka)
+    assert history(kafka, BOOK.name).events == answers("ab")
+
+
+def test_a_position_that_only_the_desk_knows_is_no_agreement(kafka: Kafka) -> None:
+    engine = Engine([SPOT], {"USDT": BOOK.cash})
+    engine.set_price(SPOT.instrument, PRICE)
+    for held, agrees in [(2, False), (0, True)]:
+        as_desk(kafka, BOOK, JournalProcessed, gross_quantity=Decimal(held))
+        assert reconciliation(BOOK, "test", DirectVenue(engine), KafkaLog(kafka))[1] is agrees
 
 
 @pytest.mark.nightly

@@ -36,7 +36,6 @@ from quorum.streams.lake.writer import Writer
 _TYPES = re.compile("|".join(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS).encode())
 _MIN_GAP = 2
 """Offsets that a gap without a record before it takes: a filler, and the marker that aborts it."""
-_HAS_RUN = "an executor has run without the lost records"
 
 
 class Completed(NamedTuple):
@@ -111,10 +110,14 @@ def _is_from_executor(event: Event, books: Mapping[str, Book]) -> bool:
 
 
 def _find_lost(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable[[int], None]) -> list[_Lost]:
-    """Return the books' events that the partition lacks. Raises DivergedError unless they follow all that it has."""
+    """Return the books' events that the partition lacks. Raises DivergedError unless they follow all that it has.
+
+    No executor starts while the journal lists its book in `lost_fills`. Events of that time are therefore from one
+    that has outlived the loss, and they continue the history.
+    """
     present = {(each.book, each.id) for each in read_events(kafka, FILLS, n, Event) if _is_from_executor(each, books)}
     seen, lost, lacking = set[tuple[str, str]](), list[_Lost](), set[str]()
-    read, has_restarted = 0, False
+    read, has_restarted, is_in_order = 0, False, True
     for message in read_back(kafka, JOURNAL, n, 0):
         report(message.offset() or 0)
         has_fills = _TYPES.search(message.value() or b"")
@@ -129,13 +132,19 @@ def _find_lost(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable
             if not _is_from_executor(entry, books) or (name := (entry.book, entry.id)) in seen:
                 continue
             seen.add(name)
-            if entry.book in lacking and (has_restarted or name in present):
-                raise DivergedError(_HAS_RUN)
-            if name not in present:
+            if entry.book in lacking and has_restarted and not (position and entry.book in position.lost_fills):
+                raise DivergedError("an executor may have run without the lost records")
+            if name in present:
+                is_in_order &= entry.book not in lacking
+            else:
                 lost.append(_Lost(entry, read if position else 0))
                 lacking.add(entry.book)
     if any(book in lacking for book, _ in present - seen):
-        raise DivergedError(_HAS_RUN)
+        raise DivergedError("it has newer records that the journal lacks; let a sequencer read them, and repeat this")
+    if not is_in_order:
+        raise DivergedError(
+            "it has newer records; once sequencers have read all of it, stop all workers, delete it, and repeat this"
+        )
     return lost
 
 

@@ -85,9 +85,9 @@ def test_lost_records_come_back_once_and_are_not_journaled_again(
 @pytest.mark.parametrize(
     ("left", "frames", "trimmed", "reason"),
     [
-        ("c", [("ab", 2)], 0, "an executor has run"),
-        ("c", [("ab", 2), ("c", 4)], 0, "an executor has run"),
-        ("", [("ab", 2), ("", 0), ("c", 4)], 0, "an executor has run"),
+        ("c", [("ab", 2)], 0, "the journal lacks"),
+        ("c", [("ab", 2), ("c", 4)], 0, "delete it"),
+        ("", [("ab", 2), ("", 0), ("c", 4)], 0, "may have run"),
         ("", [("ab", 2), ("c", 4)], 1, "does not reach back"),
         ("", [], 0, "does not reach back"),
     ],
@@ -113,8 +113,12 @@ def test_an_executor_awaits_the_restore_although_sequencers_have_read_the_empty_
         with pytest.raises(KafkaError, match="ends at offset 0, but the journal has read 4"):
             history(kafka, BOOK.name)
         assert history(kafka, later).events == []
+    with closing(Journal(kafka, N)) as journal:  # an executor has outlived the loss
+        journal.open()
+        journal.offsets[FILLS][str(N)] = 1
+        journal.write([journal.entry(each, BOOK.name) for each in answers("c")])
     complete_fills(kafka)
-    assert history(kafka, BOOK.name).events == answers("ab")
+    assert history(kafka, BOOK.name).events == answers("abc")
 
 
 def test_a_position_that_only_the_desk_knows_is_no_agreement(kafka: Kafka) -> None:

@@ -211,7 +211,7 @@ def build(
 @commands.command("restore")
 def restore(
     lake: Annotated[
-        str | None, typer.Argument(help="Folder or s3://bucket/prefix; optional with --topic fills.", metavar="[LAKE]")
+        str | None, typer.Argument(help="Folder or s3://bucket/prefix; optional for `fills` alone.", metavar="[LAKE]")
     ] = None,
     topics: Topics = None,
     namespace: Annotated[

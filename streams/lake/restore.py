@@ -26,7 +26,7 @@ from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
-from quorum.schemas.topics import BOOKS, JOURNAL
+from quorum.schemas.topics import BOOKS, JOURNAL, TOPICS
 from quorum.streams.journal.writer import PRODUCERS, transactional_id
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.cluster import Cluster
@@ -47,6 +47,7 @@ The journal needs the lock after each of its many short requests. With Python's 
 """
 _REQUEST = re.compile(b"BookChangeRequested|BookRetirementRequested")
 _ANSWERS = {kind.__name__ for kind in (BookChanged, BookChangeRefused, BookRetired)}
+_COMPACTED = {topic.name for topic in TOPICS if topic.compacted}
 CREATE_TIME = 1
 """Type of a timestamp set by the producer, the only one that can be restored."""
 
@@ -224,13 +225,26 @@ def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition
 
 
 def has_survived(kafka: Kafka, store: Store, chain: Partition, high: int) -> bool:
-    """Return whether Kafka has the lake's last segment, as far as retention and compaction have left it."""
+    """Return whether Kafka has the lake's last segment."""
     if not chain.links:
         return True
     last = chain.links[-1].manifest
-    archived = {each.offset: each for batch in records_in(store, chain, last.first) for each in batch}
-    found = map(record_of, read_back(kafka, chain.topic, chain.partition, last.first, last.next))
-    return high >= last.next and all(each.offset in archived and is_same(archived[each.offset], each) for each in found)
+    archived = [each for batch in records_in(store, chain, last.first) for each in batch]
+    return high >= last.next and has_records(kafka, chain.topic, chain.partition, archived)
+
+
+def has_records(kafka: Kafka, topic: str, partition: int, records: Sequence[KafkaRecord]) -> bool:
+    """Return whether Kafka has these consecutive records, as far as retention and compaction have left them.
+
+    Offsets cannot tell a recreated topic from the original, and a topic's id also changes with a restore.
+    """
+    if not (archived := {each.offset: each for each in records}):
+        return True
+    found = [*map(record_of, read_back(kafka, topic, partition, min(archived), max(archived) + 1))]
+    if not all(each.offset in archived and is_same(archived[each.offset], each) for each in found):
+        return False
+    missing = set() if topic in _COMPACTED else archived.keys() - {each.offset for each in found}
+    return not missing or max(missing) < bounds_of(kafka, [(topic, partition)])[topic, partition][0]
 
 
 def record_of(message: Message) -> KafkaRecord:

@@ -19,11 +19,8 @@ from quorum.connectors.lake.links import Manifest
 from quorum.connectors.lake.manifests import Chain
 from quorum.connectors.store.protocol import Store
 from quorum.schemas.errors import StoreError
-from quorum.schemas.topics import TOPICS
-from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import read_back
 from quorum.streams.kafka.settings import Kafka
-from quorum.streams.lake.restore import is_same, record_of
+from quorum.streams.lake.restore import has_records
 
 SEGMENT_ROWS = 131_072
 SEGMENT_BYTES = 32 << 20
@@ -34,7 +31,6 @@ LOOSE_ROWS = 8_192
 """Number of new records that become one table. A table's memory is freed when all its records are archived."""
 COMPARED_ROWS = 64
 """Maximum number of archived records that are compared with Kafka's before a chain is continued."""
-_COMPACTED = {topic.name for topic in TOPICS if topic.compacted}
 
 
 class Position(NamedTuple):
@@ -169,19 +165,10 @@ def locate(store: Store, topic: str, partition: int, bounds: Mapping[tuple[str, 
 
 
 def check_history(kafka: Kafka, chain: Chain, topic: str, partition: int) -> None:
-    """Raise StoreError unless Kafka has the lake's last records, as far as retention and compaction have left them.
-
-    Offsets cannot tell a recreated topic from the original, and a topic's id also changes with a restore.
-    """
-    archived = {each.offset: each for each in chain.newest_records(COMPARED_ROWS)}
-    if not archived:
-        return
-    found = [*map(record_of, read_back(kafka, topic, partition, min(archived), max(archived) + 1))]
-    differs = not all(each.offset in archived and is_same(archived[each.offset], each) for each in found)
-    missing = set() if topic in _COMPACTED else archived.keys() - {each.offset for each in found}
-    if differs or (missing and max(missing) >= bounds_of(kafka, [(topic, partition)])[topic, partition][0]):
+    """Raise StoreError unless Kafka has the lake's last records."""
+    if not has_records(kafka, topic, partition, last := chain.newest_records(COMPARED_ROWS)):
         raise StoreError(
-            f"{topic}/{partition}: Kafka has other records than the lake up to offset {max(archived):,}: the topic was "
+            f"{topic}/{partition}: Kafka has other records than the lake up to offset {last[-1].offset:,}: it was "
             "recreated or truncated, and has grown since; keep this lake, and see docs/runbook/lost-topic.md"
         )
 

@@ -10,6 +10,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
+from quorum.connectors.lake.chains import read_partition
 from quorum.connectors.lake.compact import compact
 from quorum.connectors.lake.kafkarecord import KafkaRecord
 from quorum.connectors.lake.manifests import Chain
@@ -27,6 +28,7 @@ from quorum.streams.kafka.admin import create_topics, delete_topics, trim
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
+from quorum.streams.lake.backlog import backlogs
 from quorum.streams.lake.restore import restore
 from quorum.streams.lake.segments import check_history
 from quorum.streams.lake.writer import Writer
@@ -184,6 +186,9 @@ def test_only_a_compacted_topic_may_lack_archived_records(kafka: Kafka, tmp_path
     chain.commit(0, 3, records[:3])
     with nullcontext() if topic == PROGRESS else pytest.raises(StoreError, match="recreated"):
         check_history(kafka, chain, topic, 0)
+    store = FolderStore(tmp_path)
+    (backlog,) = backlogs(kafka, store, [read_partition(store, topic, 0)])
+    assert bool(backlog.obstacle) is (topic != PROGRESS)
 
 
 def test_a_restore_asks_to_delete_all_recreated_topics_but_none_that_survived(kafka: Kafka, tmp_path: Path) -> None:

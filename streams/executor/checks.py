@@ -10,6 +10,7 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import sharing_refusal
+from quorum.agents.common.money import total
 from quorum.agents.executor.core import restore
 from quorum.agents.executor.reconcile import unprotected
 from quorum.agents.executor.state import covered, sealed
@@ -173,7 +174,7 @@ def reconciliation(book: Book, name: str, venue: Venue, event_log: EventLog) -> 
     remarks += (f"{each.kind}, {each.instrument}: {each.text}\n  what to do: {each.advice}" for each in differences)
     remarks += (f"{each.about}, {each.key}: {each.text}\n  what to do: {each.advice}" for each in orphans)
     remarks += (f"not booked: {text}\n  what to do: let the executor run; it books this" for text in unbooked)
-    held = sum((abs(inst.position) for inst in state.instruments.values()), Decimal(0))
+    held = total(inst.position.copy_abs() for inst in state.instruments.values())
     if not unbooked and (remark := _desk_difference(book, name, held, event_log)):
         return [*remarks, remark], False
     return remarks, not (any(each.halts or each.kind == "market" for each in differences) or orphans or unbooked)

@@ -30,6 +30,7 @@ from quorum.schemas.topics import (
     CALLS,
     CONTROL,
     FILL_TOPICS,
+    FILLS,
     JOURNAL,
     ORDERS,
     PAPER_FILLS,
@@ -41,6 +42,7 @@ from quorum.storage.log import DERIVED_TOPICS
 from quorum.streams.embedded.host import Host, Trading
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.embedded.store import AlreadyRunningError, Row
+from quorum.streams.journal.landmarks import is_from_executor
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.journal.writer import frames_of
 from quorum.streams.kafka.lag import bounds_of
@@ -147,6 +149,11 @@ class Move(Part):
     def _last_entry(self) -> EntryHead:
         return read_head(next(self._store.newest(JOURNAL))[-1].value)
 
+    def _last_execution(self) -> str:
+        book = loaded_registry(self.source).book(self._name)
+        events = (each for block in self.source.newest(FILLS, self._name) for each in reversed(block))
+        return next((each.id for each in events if is_from_executor(each, book)), "")
+
     def _seal(self, deployment: str) -> None:
         """Seal the file once its journal has all inputs. If no process runs the book, journal them here."""
         while not self._store.seal(deployment, time.time_ns()):
@@ -207,6 +214,7 @@ class Move(Part):
     def _announce(self) -> None:
         last, now = self._last_entry(), time.time_ns()
         fields = {"operator": self._operator, "entries": last.seq, "last_at": last.observed_at}
+        fields["last_execution"] = self._last_execution()
         moved = BookMoved(id=f"{self._name}/moved/{now}", key=self._name, occurred_at=now, observed_at=now, **fields)  # type: ignore[arg-type]
         outcome = self._target.submit(signed(moved, self._target), time.monotonic() + WAIT_S)
         if outcome.refused and not self._has_journal():

@@ -174,6 +174,8 @@ class BookMoved(Command, frozen=True, kw_only=True):
     """Number of entries that were copied."""
     last_at: Time
     """Time of the last one."""
+    last_execution: Label = ""
+    """Id of the last copied record of Quorum's venue executor, which does not start if `fills` loses it."""
 
 
 class PastBar(Record, frozen=True, kw_only=True):

@@ -66,7 +66,7 @@ def history(kafka: Kafka, book: str) -> History:
     """Read a book's history. Raises KafkaError if the topics have lost the record of what was sent."""
     partition = partition_of(book)
     position = newest_position(kafka, partition)  # before the ends
-    journaled = position.lost_fills.get(book, position.fills_read(partition))
+    journaled = position.fills_read(partition)
     for (topic, _), (low, high) in bounds_of(kafka, [(ORDERS, partition), (FILLS, partition)]).items():
         if low:
             raise KafkaError(
@@ -77,6 +77,8 @@ def history(kafka: Kafka, book: str) -> History:
     await_commits(kafka, FILLS, partition)
     # Fills first, so that none answers an order that is not read.
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
+    if lost := set(position.landmarks.get(book, ())).difference(each.id for each in fills):
+        raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
     orders = list(read_back(kafka, ORDERS, partition, 0))
     end = cast("int", orders[-1].offset()) + 1 if orders else 0
     return history_of(list(_requests(orders, book)), fills, end, time.time_ns())

@@ -23,10 +23,11 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.control import BookMoved
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import CONTROL, FILL_TOPICS, JOURNAL, TOPICS
+from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
+from quorum.streams.journal.landmarks import is_from_executor
 from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
@@ -116,6 +117,7 @@ class Sequencer(Part):
         self._journal = Journal(kafka, partition)
         self._intake = Intake(())
         self._known_books: tuple[Book, ...] | None = None
+        self._books: dict[str, Book] = {}
         self._start_times: dict[str, int] = {}
         """This partition's books, each with the time in ns from which it receives market data and texts."""
         self._instruments: set[str] = set()
@@ -162,9 +164,8 @@ class Sequencer(Part):
         for name in self._registry.retired & self._journal.seqs.keys():
             del self._journal.seqs[name]  # desk and executor restore every book named here
         assigned = [book for book in books if partition_of(book.name) == self._partition]
-        self._start_times = {
-            book.name: self._start_times.get(book.name, self._start_time(book.name)) for book in assigned
-        }
+        self._books = {book.name: book for book in assigned}
+        self._start_times = {name: self._start_times.get(name, self._start_time(name)) for name in self._books}
         self._instruments = {instrument.id for book in assigned for instrument in book.instruments}
         self._refuses_for_all = bool(first_book) and partition_of(first_book) == self._partition
         self._intake.running = books
@@ -310,7 +311,14 @@ class Sequencer(Part):
                     self._journal.append(event, book, now, entries)
         elif partition_of(books[0]) == self._partition:
             self._journal.append(event, books[0], now, entries)
-            self._has_newcomer |= type(event) is BookMoved
+            if type(event) is BookMoved:
+                self._has_newcomer = True
+                if event.last_execution:
+                    self._journal.note_execution(books[0], event.last_execution)
+            elif (record.topic, record.partition) == (FILLS, self._partition) and is_from_executor(
+                event, self._books.get(event.book)
+            ):
+                self._journal.note_execution(event.book, event.id, record.offset)
 
     def _write(self, entries: list[Event]) -> None:
         self._journal.write(entries, [*self._letters, *self._alerts])

@@ -17,6 +17,7 @@ from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.streams.journal.entries import Entries
 from quorum.streams.journal.intake import REMEMBERED_IDS
+from quorum.streams.journal.landmarks import Landmarks, advanced, pinned
 from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.reading import await_commits, backwards, newest_position
 from quorum.streams.kafka.records import JournalRecord
@@ -52,7 +53,8 @@ class Journal(Entries):
         self._publisher = Publisher(kafka)
         self.offsets: dict[str, dict[str, int]] = {}
         """Next offset to read, by input topic and partition."""
-        self._note(Position())
+        self._landmarks: dict[str, Landmarks] = {}
+        self._fills_read = 0
 
     def open(self) -> list[str]:
         """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
@@ -75,18 +77,23 @@ class Journal(Entries):
 
     def _resume(self, newest: Position) -> None:
         self.seqs, self.offsets = dict(newest.seqs), newest.offsets
-        self._note(newest)
+        self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
 
-    def _note(self, written: Position) -> None:
-        self._books, self._lost_fills = tuple(written.seqs), written.lost_fills
-        self._fills_read = written.fills_read(self._partition)
+    def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
+        """Note a book's newest record in this partition of `fills`. That of a book that has moved has no `offset`."""
+        self._note_fills_read(offset)
+        self._landmarks[book] = advanced(self._landmarks.get(book, ()), event_id)
+
+    def _note_fills_read(self, offset: int | None) -> None:
+        if offset is not None:
+            if offset < self._fills_read:
+                self._landmarks = {book: pinned(ids) for book, ids in self._landmarks.items()}
+            self._fills_read = offset
 
     def _position(self) -> Position:
-        """Return the position to write. It keeps the old end of a shrunken `fills`, so executors await a restore."""
-        read, lost = self.offsets.get(FILLS, {}).get(str(self._partition), self._fills_read), self._lost_fills
-        if read < self._fills_read:
-            lost = dict.fromkeys(self._books, self._fills_read) | lost
-        return Position(self.seqs, self.offsets, {book: end for book, end in lost.items() if end > read})
+        self._note_fills_read(self.offsets.get(FILLS, {}).get(str(self._partition)))
+        running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
+        return Position(self.seqs, self.offsets, running)
 
     def _recover(self) -> list[str]:
         """Resume from the newest journal records and return the identities of their entries."""
@@ -116,7 +123,6 @@ class Journal(Entries):
         with transaction(self._producers[0]) as producer:
             for frame in frames_of(map(encode, entries)):
                 producer.produce(topic, pack(frame), None, self._partition, headers=frame_headers(position, len(frame)))
-        self._note(position)
         self._producers.rotate(1)
 
 

@@ -41,8 +41,8 @@ class Position(msgspec.Struct, frozen=True):
     """Last position in each book's journal."""
     offsets: dict[str, dict[_Partition, Count]] = {}
     """Next offset to read, by input topic and partition."""
-    lost_fills: dict[Name, Count] = {}
-    """For each book that began before its partition of `fills` shrank: how far that had been read."""
+    landmarks: dict[Name, tuple[str, ...]] = {}
+    """By book, the ids of some records that `fills` must have: see `streams.journal.landmarks`."""
 
     def fills_read(self, partition: int) -> int:
         """Return the next offset to read in a partition of `fills`."""

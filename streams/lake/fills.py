@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from itertools import accumulate
 from typing import NamedTuple
@@ -22,11 +22,12 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
 from quorum.schemas.wire import headers_of, key_of
+from quorum.streams.journal.landmarks import is_from_executor, uses_executor
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import await_commits, newest_position, read_back, read_events
-from quorum.streams.kafka.records import JournalRecord, position_of
+from quorum.streams.kafka.reading import await_commits, newest_position, read_back
+from quorum.streams.kafka.records import JournalRecord, position_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import MOVED, Position
 from quorum.streams.kafkalog import KafkaLog
@@ -34,6 +35,8 @@ from quorum.streams.lake.restore import CREATE_TIME
 from quorum.streams.lake.writer import Writer
 
 _TYPES = re.compile("|".join(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS).encode())
+_Offsets = Mapping[tuple[str, str], int]
+"""Offsets on `fills`, by book and id."""
 _MIN_GAP = 2
 """Offsets that a gap without a record before it takes: a filler, and the marker that aborts it."""
 
@@ -48,7 +51,7 @@ class Completed(NamedTuple):
     """Why its partition was left as it is."""
 
 
-class _Lost(NamedTuple):
+class _Journaled(NamedTuple):
     event: Event
     read: int
     """How far the journal had read `fills` with this event; 0 if it came from an embedded log."""
@@ -62,7 +65,7 @@ def complete_fills(kafka: Kafka, progress: Callable[[int, int], None] = lambda _
     """
     partitions: dict[int, dict[str, Book]] = {}
     for book in loaded_registry(KafkaLog(kafka)).books:
-        if any(account.kind != "own" for account in book.accounts.values()):
+        if uses_executor(book):
             partitions.setdefault(partition_of(book.name), {})[book.name] = book
     done = []
     for partition, books in sorted(partitions.items()):
@@ -83,63 +86,61 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
     low, high = bounds_of(kafka, [(FILLS, n)])[FILLS, n]
     if low:
         raise DivergedError(f"`{FILLS}` has lost its first records, and nothing can be written before the others")
+    present, read = _present(kafka, n, books), newest_position(kafka, n).fills_read(n)
     oldest = next(filter(None, map(position_of, read_back(kafka, JOURNAL, n, 0))), None)
-    if oldest is None or (journal_low and _fills_end(oldest, n) > high):
+    if oldest is None or (journal_low and (oldest.fills_read(n) > high or _lacks_landmark(oldest, books, present))):
         raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
-    lost = _find_lost(kafka, n, books, lambda offset: progress(offset, journal_end))
-    newest = newest_position(kafka, n)
-    records = list(_records(lost, high, newest.fills_read(n)))
-    if records or high < _fills_end(newest, n):
-        end = max(_fills_end(newest, n), records[-1].offset + 1 if records else high + _MIN_GAP)
+    journaled = _journaled(kafka, n, books, lambda offset: progress(offset, journal_end))
+    lost = _find_lost(journaled, present, read if read <= high else 0)
+    records = list(_records(lost, high, read))
+    if records or high < read:
+        end = max(read, records[-1].offset + 1 if records else high + _MIN_GAP)
         with closing(Writer(kafka, FILLS, n, high)) as writer:
             for offset in writer.write(records, end):
                 progress(offset, end)
     return Counter(each.event.book for each in lost)
 
 
-def _fills_end(position: Position, n: int) -> int:
-    """Return the offset that a partition of `fills` once reached. Executors wait until it does again."""
-    return max([position.fills_read(n), *position.lost_fills.values()])
+def _present(kafka: Kafka, n: int, books: Mapping[str, Book]) -> _Offsets:
+    records = ((read_own(each, Event), each.offset() or 0) for each in read_back(kafka, FILLS, n, 0))
+    return {(x.book, x.id): offset for x, offset in records if x and is_from_executor(x, books.get(x.book))}
 
 
-def _is_from_executor(event: Event, books: Mapping[str, Book]) -> bool:
-    if TOPIC_OF[type(event)] != FILLS or event.book not in books:
-        return False
-    account = books[event.book].accounts.get(event.key.partition("@")[2])
-    return account is None or account.kind != "own"
+def _lacks_landmark(position: Position, books: Iterable[str], present: _Offsets) -> bool:
+    return any((book, id) not in present for book in books for id in position.landmarks.get(book, ()))
 
 
-def _find_lost(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable[[int], None]) -> list[_Lost]:
-    """Return the books' events that the partition lacks. Raises DivergedError unless they follow all that it has.
-
-    No executor starts while the journal lists its book in `lost_fills`. Events of that time are therefore from one
-    that has outlived the loss, and they continue the history.
-    """
-    present = {(each.book, each.id) for each in read_events(kafka, FILLS, n, Event) if _is_from_executor(each, books)}
-    seen, lost, lacking = set[tuple[str, str]](), list[_Lost](), set[str]()
-    read, has_restarted, is_in_order = 0, False, True
+def _journaled(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable[[int], None]) -> Iterator[_Journaled]:
+    """Yield what the journal has from the books' executors. Raises DivergedError if it cannot be read."""
     for message in read_back(kafka, JOURNAL, n, 0):
         report(message.offset() or 0)
-        has_fills = _TYPES.search(message.value() or b"")
-        position = position_of(message) if has_fills or lost else None
-        if position:
-            has_restarted |= bool(lost) and position.fills_read(n) < read  # a sequencer has found the topic too short
-            read = position.fills_read(n)
-        entries = JournalRecord.of(message).entries() if has_fills else []
-        if entries is None:
+        if not _TYPES.search(message.value() or b""):
+            continue
+        if (entries := JournalRecord.of(message).entries()) is None:
             raise DivergedError(f"this version cannot read offset {message.offset():,} of {JOURNAL}/{n}")
-        for entry in entries:
-            if not _is_from_executor(entry, books) or (name := (entry.book, entry.id)) in seen:
-                continue
-            seen.add(name)
-            if entry.book in lacking and has_restarted and not (position and entry.book in position.lost_fills):
-                raise DivergedError("an executor may have run without the lost records")
-            if name in present:
-                is_in_order &= entry.book not in lacking
-            else:
-                lost.append(_Lost(entry, read if position else 0))
-                lacking.add(entry.book)
-    if any(book in lacking for book, _ in present - seen):
+        read = (position_of(message) or Position()).fills_read(n)
+        yield from (_Journaled(each, read) for each in entries if is_from_executor(each, books.get(each.book)))
+
+
+def _find_lost(journaled: Iterable[_Journaled], present: _Offsets, resumes_at: int) -> list[_Journaled]:
+    """Return the events that the partition lacks. Raises DivergedError unless they follow all that it has.
+
+    No executor starts while a landmark is missing. Events after a loss are therefore from one that has outlived it,
+    and they continue the history. `resumes_at` is the offset at which the next sequencer would begin.
+    """
+    seen, lost, lacking, is_in_order = set[tuple[str, str]](), list[_Journaled](), set[str](), True
+    for each in journaled:
+        if (name := (each.event.book, each.event.id)) in seen:
+            continue
+        seen.add(name)
+        if name in present:
+            is_in_order &= each.event.book not in lacking
+        else:
+            lost.append(each)
+            lacking.add(each.event.book)
+    if unread := [offset for (book, id), offset in present.items() if book in lacking and (book, id) not in seen]:
+        if min(unread) < resumes_at:
+            raise DivergedError("it has newer records that the journal has missed, so the desk may lack fills")
         raise DivergedError("it has newer records that the journal lacks; let a sequencer read them, and repeat this")
     if not is_in_order:
         raise DivergedError(
@@ -148,7 +149,7 @@ def _find_lost(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable
     return lost
 
 
-def _records(lost: Sequence[_Lost], start: int, read: int) -> Iterator[KafkaRecord]:
+def _records(lost: Sequence[_Journaled], start: int, read: int) -> Iterator[KafkaRecord]:
     """Yield records from the offset `start` on, each as close before the journal's position at its time as it fits.
 
     The web UI tells by offsets which fills lie before its window. The sequencer continues at `read`, so any record from

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Sequence
-from contextlib import closing
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.execution import OrderAccepted, OrderFilled
@@ -23,9 +24,9 @@ from quorum.schemas.events.placements import DifferenceFound
 from quorum.schemas.topics import FILLS, JOURNAL
 from quorum.streams.executor.checks import reconciliation
 from quorum.streams.executor.topics import FencedLog, history
-from quorum.streams.journal.writer import Journal
-from quorum.streams.kafka.admin import delete_topics, trim
-from quorum.streams.kafka.reading import bounds, read_back, read_events, read_journal
+from quorum.streams.journal.registry import Registry
+from quorum.streams.kafka.admin import create_topics, delete_topics, trim
+from quorum.streams.kafka.reading import bounds, newest_position, read_back, read_events, read_journal
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack
@@ -35,12 +36,14 @@ from quorum.testkit.venue.direct import DirectVenue
 from quorum.testkit.venue.engine import Engine
 from tests.connectors.venues.rig import PRICE, SPOT
 from tests.integration.lakes import archiving, in_lake
+from tests.integration.test_sequencer import entries, is_ticking, sequencing
 from tests.integration.test_venue import BOOK, PROMPT
 from tests.integration.venues import as_desk, trading
-from tests.patience import PATIENCE_S
+from tests.patience import PATIENCE_S, wait_for
 from tests.schemas.samples import sparse
 
 N = partition_of(BOOK.name)
+NEIGHBOR = replace(BOOK, name=next(name for name in map("b{}".format, count()) if partition_of(name) == N))
 Frames = Sequence[tuple[str, int]]
 """For each record of the journal, a letter per answer, and how far `fills` was read."""
 
@@ -56,7 +59,8 @@ def prepare(kafka: Kafka, left: str, frames: Frames) -> None:
     producer, seq = Producer(kafka.producer()), 0
     for ids, read in frames:
         lines = [encode(replace(each, seq=(seq := seq + 1))) for each in answers(ids)]
-        headers = frame_headers(Position({BOOK.name: seq}, {FILLS: {str(N): read}}), len(lines))
+        position = Position({BOOK.name: seq}, {FILLS: {str(N): read}}, {BOOK.name: ("a",)})
+        headers = frame_headers(position, len(lines))
         producer.produce(kafka.name(JOURNAL), pack(lines), partition=N, headers=headers)
     assert producer.flush(PATIENCE_S) == 0
 
@@ -85,14 +89,15 @@ def test_lost_records_come_back_once_and_are_not_journaled_again(
 @pytest.mark.parametrize(
     ("left", "frames", "trimmed", "reason"),
     [
-        ("c", [("ab", 2)], 0, "the journal lacks"),
+        ("c", [("ab", 3)], 0, "let a sequencer read"),
+        ("c", [("ab", 2)], 0, "has missed"),
         ("c", [("ab", 2), ("c", 4)], 0, "delete it"),
-        ("", [("ab", 2), ("", 0), ("c", 4)], 0, "may have run"),
+        ("", [("ab", 2), ("", 0)], 1, "does not reach back"),
         ("", [("ab", 2), ("c", 4)], 1, "does not reach back"),
         ("", [], 0, "does not reach back"),
     ],
 )
-def test_a_history_with_a_hole_or_a_second_beginning_is_not_written(
+def test_a_history_with_a_hole_is_not_written(
     kafka: Kafka, left: str, frames: Frames, trimmed: int, reason: str
 ) -> None:
     prepare(kafka, left, frames)
@@ -102,23 +107,67 @@ def test_a_history_with_a_hole_or_a_second_beginning_is_not_written(
     assert list(read_events(kafka, FILLS, N, Event)) == answers(left)
 
 
-def test_an_executor_awaits_the_restore_although_sequencers_have_read_the_empty_topic(kafka: Kafka) -> None:
-    prepare(kafka, "", [("ab", 4)])
-    later = next(name for name in map("b{}".format, count()) if partition_of(name) == N)
-    for _ in range(2):
-        with closing(Journal(kafka, N)) as journal:
-            journal.open()
-            journal.offsets[FILLS][str(N)] = 0
-            journal.write([journal.entry(journal.clock(later, 1), later)])
-        with pytest.raises(KafkaError, match="ends at offset 0, but the journal has read 4"):
-            history(kafka, BOOK.name)
-        assert history(kafka, later).events == []
-    with closing(Journal(kafka, N)) as journal:  # an executor has outlived the loss
-        journal.open()
-        journal.offsets[FILLS][str(N)] = 1
-        journal.write([journal.entry(each, BOOK.name) for each in answers("c")])
+def sequence(kafka: Kafka, ids: str, book: Book = BOOK) -> None:
+    """Start a sequencer, then write answers, and stop it when it has journaled them."""
+    with sequencing(kafka, Registry(KafkaLog(kafka), [BOOK, NEIGHBOR]), BOOK.name):
+        wait_for(is_ticking(kafka, BOOK.name, time.time_ns()))
+        FencedLog(kafka, book.name, "test").append([replace(each, book=book.name) for each in answers(ids)])
+        wait_for(lambda: ids[-1] in {each.id for each in entries(kafka, book.name)})
+
+
+def lose_fills(kafka: Kafka) -> None:
+    delete_topics(kafka, [FILLS])
+    create_topics(kafka)
+
+
+def remembered(kafka: Kafka, book: Book = BOOK) -> str:
+    return "".join(each.id for each in history(kafka, book.name).events)
+
+
+def test_a_loss_is_seen_although_another_book_has_made_the_topic_longer_than_before(kafka: Kafka) -> None:
+    for book in (BOOK, NEIGHBOR):
+        as_desk(kafka, book, BookChanged)
+    sequence(kafka, "ab")
+    lose_fills(kafka)
+    sequence(kafka, "vwxyz", NEIGHBOR)
+    with pytest.raises(KafkaError, match="lacks records"):
+        remembered(kafka)
+    assert remembered(kafka, NEIGHBOR) == "vwxyz"
     complete_fills(kafka)
-    assert history(kafka, BOOK.name).events == answers("abc")
+    sequence(kafka, "c")
+    assert remembered(kafka) == "abc"
+
+    lose_fills(kafka)
+    complete_fills(kafka)
+    assert (remembered(kafka), remembered(kafka, NEIGHBOR)) == ("abc", "vwxyz")
+    assert [each.id for each in entries(kafka, BOOK.name) if isinstance(each, OrderAccepted)] == [*"abc"]
+
+
+@pytest.mark.parametrize(("left", "missed"), [("", "a"), ("a", "d")], ids=["deleted", "truncated"])
+def test_an_executor_that_outlives_a_loss_does_not_hide_it_from_the_next(kafka: Kafka, left: str, missed: str) -> None:
+    as_desk(kafka, BOOK, BookChanged)
+    for ids in ("ab", "cd"):
+        sequence(kafka, ids)
+    assert newest_position(kafka, N).landmarks == {BOOK.name: ("a", "d")}
+    lose_fills(kafka)
+    prepare(kafka, left, [])
+    sequence(kafka, "efghijk")
+    with pytest.raises(KafkaError, match=f"such as {missed};"):
+        remembered(kafka)
+    assert "delete it" in complete_fills(kafka)[0].refusal
+    lose_fills(kafka)
+    complete_fills(kafka)
+    assert remembered(kafka) == "abcdefghijk"
+
+
+def test_an_answer_in_another_partition_keeps_no_executor_from_starting(kafka: Kafka) -> None:
+    sequence(kafka, "a")
+    producer = Producer(kafka.producer())
+    producer.produce(kafka.name(FILLS), encode(*answers("b")), partition=N ^ 1)
+    assert producer.flush(PATIENCE_S) == 0
+    sequence(kafka, "z", NEIGHBOR)
+    assert "b" in {each.id for each in entries(kafka, BOOK.name)}
+    assert remembered(kafka) == "a"
 
 
 def test_a_position_that_only_the_desk_knows_is_no_agreement(kafka: Kafka) -> None:

@@ -33,7 +33,7 @@ from quorum.schemas.topics import DEAD_LETTERS, FILLS, JOURNAL, ORDERS, PAPER_FI
 from quorum.streams.embedded.log import EmbeddedLog
 from quorum.streams.eventlog import EventLog
 from quorum.streams.journal.registry import loaded_registry
-from quorum.streams.kafka.reading import read_events
+from quorum.streams.kafka.reading import newest_position, read_events
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.changes import request_changes
@@ -278,6 +278,8 @@ def test_a_real_account_keeps_its_stop_and_no_order_is_placed_again(cluster: Kaf
         assert paper.wait(PATIENCE_S) == ReplacedError.exit_code
         session.wait_for("the next executor agrees with the venue", lambda: "ready: " in session.log_of(executor))
         assert (len(engine.orders), len(engine.resting)) == (2, 1)
+        first, _ = newest_position(cluster.kafka, partition_of(name)).landmarks[name]
+        assert first == [*source.events(FILLS, name)][-1].id
         engine.set_price(key, Decimal(int(price * 0.8)))
         session.wait_for("the stop is booked", lambda: len(fills(cluster, name)) == 2)
         session.wait_until_processed(session.book)

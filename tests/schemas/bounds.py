@@ -250,7 +250,7 @@ MAY_BE_EMPTY = """
     TextRejected.signature KillSwitchPulled.deployment KillSwitchPulled.signature RulesChanged.deployment
     RulesChanged.reason RulesChanged.signature BookChangeRequested.deployment BookChangeRequested.signature
     BookRetirementRequested.deployment BookRetirementRequested.signature HistoryGiven.deployment
-    BookMoved.deployment BookMoved.signature
+    BookMoved.deployment BookMoved.signature BookMoved.last_execution
     HistoryGiven.signature Clamp.reason BreakerTripped.reason PositionWanted.reason RuleFailed.error
     ConfirmationRequested.breaker TradeProposed.reason TradeProposed.consensus TradeRejected.reason
     TradeRejected.limit TradeRejected.limit_value TradeRejected.value AlertRaised.text ProcessingFailed.error

@@ -1,0 +1,37 @@
+"""Landmarks are records that `fills` must have before Quorum's executor may use it as a book's history.
+
+The length of a topic does not show a loss, because a recreated one grows again. So the journal's position has the ids
+of a book's first record and of its newest one, and of the newest one before each time that the topic shrank.
+"""
+
+from __future__ import annotations
+
+from quorum.schemas.base import Event
+from quorum.schemas.book.book import Book
+from quorum.schemas.topics import FILLS, TOPIC_OF
+
+Landmarks = tuple[str, ...]
+"""A book's landmarks, oldest first. Only the last is ever replaced."""
+
+
+def uses_executor(book: Book) -> bool:
+    """Return whether Quorum's venue executor trades one of a book's accounts."""
+    return any(account.kind != "own" for account in book.accounts.values())
+
+
+def is_from_executor(event: Event, book: Book | None) -> bool:
+    """Return whether an event is part of what Quorum's venue executor remembers of a book."""
+    if TOPIC_OF[type(event)] != FILLS or book is None or not uses_executor(book):
+        return False
+    account = book.accounts.get(event.key.partition("@")[2])
+    return account is None or account.kind != "own"
+
+
+def advanced(landmarks: Landmarks, newest: str) -> Landmarks:
+    """Return the landmarks after the record with the id `newest`."""
+    return (*landmarks[:-1], newest) if landmarks else (newest, newest)
+
+
+def pinned(landmarks: Landmarks) -> Landmarks:
+    """Return landmarks that keep the newest record when later ones arrive."""
+    return (*dict.fromkeys(landmarks), *landmarks[-1:])

@@ -311,14 +311,16 @@ class Sequencer(Part):
                     self._journal.append(event, book, now, entries)
         elif partition_of(books[0]) == self._partition:
             self._journal.append(event, books[0], now, entries)
-            if type(event) is BookMoved:
-                self._has_newcomer = True
-                if event.last_execution:
-                    self._journal.note_execution(books[0], event.last_execution)
-            elif (record.topic, record.partition) == (FILLS, self._partition) and is_from_executor(
-                event, self._books.get(event.book)
-            ):
-                self._journal.note_execution(event.book, event.id, record.offset)
+            self._has_newcomer |= type(event) is BookMoved
+            self._note_landmark(record, event, books[0])
+
+    def _note_landmark(self, record: Record, event: Event, book: str) -> None:
+        """Note the newest record of an executor's history. Executors read only their book's partition."""
+        is_own_partition = record.topic == FILLS and record.partition == self._partition
+        if is_own_partition and is_from_executor(event, self._books.get(event.book)):
+            self._journal.note_execution(book, event.id, record.offset)
+        elif type(event) is BookMoved and event.last_execution:
+            self._journal.note_execution(book, event.last_execution)
 
     def _write(self, entries: list[Event]) -> None:
         self._journal.write(entries, [*self._letters, *self._alerts])

@@ -85,6 +85,7 @@ class Journal(Entries):
         self._landmarks[book] = advanced(self._landmarks.get(book, ()), event_id)
 
     def _note_fills_read(self, offset: int | None) -> None:
+        """Pin the landmarks if reading has gone back, because the topic has shrunk then."""
         if offset is not None:
             if offset < self._fills_read:
                 self._landmarks = {book: pinned(ids) for book, ids in self._landmarks.items()}

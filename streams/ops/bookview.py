@@ -67,6 +67,8 @@ class BookView(msgspec.Struct, kw_only=True):
     """Ids of refused commands, which have no effect."""
     unjournaled: set[str] = set()
     """Ids of commands that the sequencer has refused, so that no desk sees them unless they are sent again."""
+    missing_topics: set[str] = set()
+    """Topics of its log that do not exist."""
     has_settings: bool = False
     is_moving: bool = False
     """Whether its embedded log is sealed, and it does not run on Kafka yet."""

@@ -83,6 +83,8 @@ class Overview:
         self.books: dict[str, BookView] = {}
         self.partial: set[int] = set()
         """Partitions of which only the newest records were read."""
+        self.missing_topics: set[str] = set()
+        """Topics that do not exist. Shared by all views."""
         self._unjournaled: set[str] = set()
         """Shared by all views, because a dead letter names no book."""
         self._seqs: dict[tuple[str, str], int] = {}
@@ -142,7 +144,7 @@ class Overview:
 
     def _view(self, book: str) -> BookView:
         if book not in self.books:
-            self.books[book] = BookView(book=book, unjournaled=self._unjournaled)
+            self.books[book] = BookView(book=book, unjournaled=self._unjournaled, missing_topics=self.missing_topics)
             if self.partial_of(book):
                 self.books[book].projection.profit_before_today = None
         return self.books[book]

@@ -66,6 +66,8 @@ def reason_of(view: BookView, now: int) -> str:
     match view.state(now):
         case "stopped":
             return f"stopped, {view.stopped}{asked}"
+        case "no worker" | "behind" | "no venue" if view.missing_topics:
+            return f"restore {', '.join(sorted(view.missing_topics))} before you start any worker{asked}"
         case "no worker":
             return f"{_why_no_worker(view, now)}{asked}"
         case "behind" if view.lag is None:

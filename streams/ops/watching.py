@@ -68,6 +68,9 @@ class KafkaWatcher(Watcher):
         left = {topic: count for topic, count in self._newest.items() if self._kafka.name(topic) not in absent}
         if not (absent and left):
             return ""
+        self.overview.missing_topics.update(self._newest.keys() - left.keys())
+        if not self.overview.missing_topics.isdisjoint(FILL_TOPICS):
+            left.pop(ORDERS, None)  # without their answers, all of them would seem to be working, old stops too
         self._newest = left
         if self._kafka.name(JOURNAL) in absent:
             self._journal_read.clear()

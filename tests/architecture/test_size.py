@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_160,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_840,
+    "streams": 18_860,
     "testkit": 6_520,
-    "tests": 103_890,
+    "tests": 103_910,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -14,7 +15,9 @@ from quorum.connectors.store.opening import open_store
 from quorum.connectors.store.protocol import FolderStore
 from quorum.schemas.errors import KafkaError, UnconfirmedError
 from quorum.schemas.events.control import KillSwitchPulled
-from quorum.schemas.topics import BOOKS, CONTROL, JOURNAL
+from quorum.schemas.events.execution import OrderRequested
+from quorum.schemas.events.operations import JournalProcessed
+from quorum.schemas.topics import BOOKS, CONTROL, FILLS, JOURNAL
 from quorum.storage.book.files import load_book
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
@@ -22,12 +25,15 @@ from quorum.streams.kafka.publisher import Publisher
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.ops.overview import NEWEST
+from quorum.streams.ops.status import reason_of
 from quorum.streams.paper.executor import PaperExecutor
 from tests.cli.commands import quorum
 from tests.integration.lakes import TextPublisher, archiving, in_lake
 from tests.integration.session import Session, settings_of, write_live_book
 from tests.integration.test_executor import running
 from tests.integration.test_status import decide, patiently, sequencing
+from tests.integration.test_venue import BOOK
+from tests.integration.venues import as_desk
 from tests.patience import PATIENCE_S, wait_for
 
 TIGHTER = "risk.order_pct=2"
@@ -109,6 +115,18 @@ def test_status_shows_what_the_other_topics_know(kafka: Kafka, topic: str) -> No
     ended = quorum("status", "--json")
     assert (ended.code, [each["book"] for each in json.loads(ended.out)["books"]]) == (3, ["btc"])
     assert f"no topic {kafka.name(topic)};" in ended.err
+
+
+def test_without_fills_the_status_counts_the_desks_orders_and_advises_a_restore(kafka: Kafka) -> None:
+    as_desk(kafka, BOOK, OrderRequested)
+    as_desk(kafka, BOOK, JournalProcessed, working_orders=2)
+    delete_topics(kafka, [FILLS])
+    watcher = KafkaLog(kafka).watcher()
+    watcher.skip_missing_topics()
+    with watcher:
+        view = watcher.overview.books[BOOK.name]
+    assert (len(view.projection.orders), view.working_orders) == (0, 2)
+    assert reason_of(view, time.time_ns()).startswith("restore fills")
 
 
 @pytest.mark.nightly

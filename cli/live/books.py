@@ -13,13 +13,14 @@ import typer
 
 from quorum.cli.cluster import command_of, is_kafka_chosen, log_of, money, running_book, running_desk, send
 from quorum.cli.options import BookName, Operator, Overrides, Reason, Wait, Yes, book_name, refuse_options
-from quorum.cli.printing import confirm, say
+from quorum.cli.printing import confirm, say, tell
 from quorum.output import data_output
 from quorum.schemas.errors import BookError, QuorumError
 
 if TYPE_CHECKING:
     from quorum.schemas.book.book import Book
     from quorum.schemas.book.code import Code
+    from quorum.schemas.events.control import Command
     from quorum.streams.eventlog import EventLog
     from quorum.streams.journal.registry import Registry
     from quorum.streams.ops.changes import Start
@@ -53,6 +54,7 @@ def apply(
     from quorum.storage.book.files import load_book, trust_books
     from quorum.streams.hosting.recovery import lost_books, starts_of
     from quorum.streams.journal.registry import LOST_SETTINGS, loaded_registry
+    from quorum.streams.ops.changes import change_request
     from quorum.streams.ops.effects import changed_limits
 
     if dry_run:
@@ -72,10 +74,26 @@ def apply(
         raise QuorumError(f"{limit} would change; say why with --reason")
     confirm_changes(changed, yes=yes)
     trust_books(books)
-    for event in [event for start in starts for event in start.requests(operator, reason)]:
-        send(event, wait_s)
-    for book in () if edits else changed:
-        request(book, operator, reason, wait_s)
+    if edits:
+        _send_all([event for start in starts for event in start.requests(operator, reason)], wait_s)
+    else:
+        _send_all([change_request(book, operator, reason) for book in changed], wait_s)
+
+
+def _send_all(requests: Sequence[Command], wait_s: float) -> None:
+    """Send requests in turn. One that is slow only sets the exit code; after any other failure, name those left."""
+    code, left = 0, list(requests)
+    try:
+        while left:
+            try:
+                send(left.pop(0), wait_s)
+            except typer.Exit as slow:
+                code = max(code, slow.exit_code)
+    finally:
+        if left:
+            tell(f"nothing was sent for {', '.join(each.key for each in left)}; apply them again")
+    if code:
+        raise typer.Exit(code)
 
 
 @commands.command("show")
@@ -187,6 +205,7 @@ def rename(
     from quorum.schemas.book.parse import parse_book
     from quorum.streams.embedded.log import EmbeddedLog
     from quorum.streams.journal.registry import loaded_registry
+    from quorum.streams.ops.changes import change_request
 
     event_log = log_of(book)
     if isinstance(event_log, EmbeddedLog):
@@ -204,7 +223,7 @@ def rename(
     except BookError as error:
         raise QuorumError(f"{name}: {error}") from None
     retire(book, f"renamed to {name}", operator, wait_s)
-    request(renamed, operator, f"renamed from {book}", wait_s)
+    send(change_request(renamed, operator, f"renamed from {book}"), wait_s)
 
 
 def changes_of(event_log: EventLog, registry: Registry, books: Sequence[Book], lost: Container[str] = ()) -> list[Book]:
@@ -252,10 +271,3 @@ def edits_of(event_log: EventLog, registry: Registry, starts: Sequence[Start]) -
 def confirm_changes(books: Sequence[Book], *, yes: bool) -> None:
     """Ask whether to apply the changes shown, if there are any; exit if not."""
     confirm("Apply?", "applying these changes", yes=yes or not books)
-
-
-def request(book: Book, operator: str, reason: str, wait_s: float) -> None:
-    """Send a book's settings to its journal and report the result."""
-    from quorum.streams.ops.changes import change_request
-
-    send(change_request(book, operator, reason), wait_s)

@@ -10,7 +10,7 @@ BUDGETS = {
     "agents": 25_840,
     "api": 6_070,
     "benchmarks": 8_560,
-    "cli": 7_850,
+    "cli": 7_860,
     "connectors": 24_730,
     "deploy": 1_030,
     "examples": 1_060,
@@ -21,9 +21,9 @@ BUDGETS = {
     "schemas": 7_160,
     "storage": 5_280,
     "strategies": 2_680,
-    "streams": 18_860,
+    "streams": 18_890,
     "testkit": 6_520,
-    "tests": 103_910,
+    "tests": 103_950,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -7,9 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from quorum.cli.cluster import NOT_YET
 from quorum.schemas.errors import BookError
 from quorum.storage.book.files import load_book
 from quorum.storage.rundir import RunDir
+from quorum.streams.ops.outcome import Outcome
 from tests.cli.commands import SESSION, quorum, refusal
 
 BOOK = SESSION / "book.yaml"
@@ -102,10 +104,29 @@ def test_applying_another_limit_needs_a_reason(
     for name, result in (("cli.live.books.log_of", Mock()), ("streams.journal.registry.loaded_registry", registry)):
         monkeypatch.setattr(f"quorum.{name}", Mock(return_value=result))
     monkeypatch.setattr("quorum.streams.ops.effects.effects", Mock(return_value=["a change"]))
-    monkeypatch.setattr("quorum.cli.live.books.request", request)
+    monkeypatch.setattr("quorum.cli.live.books.send", request)
     monkeypatch.setenv(f"QUORUM_{variable}", "7")
     ended = quorum("books", "apply", BOOK, "--yes", "--reason", reason)
     assert (request.called, "say why" not in ended.err, ended.code == 0) == (is_sent,) * 3
+
+
+@pytest.mark.parametrize(
+    ("first", "sent", "code"), [(Outcome(), "abc", NOT_YET), (Outcome(refused="no"), "a", 2)], ids=["slow", "refused"]
+)
+def test_each_applied_book_is_sent_or_named(
+    first: Outcome, sent: str, code: int, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    command = Mock(side_effect=[first, *[Outcome(seq=1, taken_seq=1)] * 2])
+    monkeypatch.setattr("quorum.streams.ops.commands.command", command)
+    monkeypatch.setattr("quorum.cli.live.books.changes_of", lambda _log, _registry, books: books)
+    monkeypatch.setattr("quorum.streams.hosting.recovery.lost_books", Mock(return_value=[]))
+    for name in ("cli.live.books.log_of", "cli.cluster.log_of", "streams.journal.registry.loaded_registry"):
+        monkeypatch.setattr(f"quorum.{name}", Mock(return_value=Mock(books=[], retired=set())))
+    for name in "abc":
+        (tmp_path / f"{name}.yaml").write_text(f"name: {name}\ninstruments: [{{id: A/USD@x}}]", encoding="utf-8")
+    ended = quorum("books", "apply", *sorted(tmp_path.glob("*.yaml")), "--yes")
+    assert ("".join(call.args[1].key for call in command.call_args_list), ended.code) == (sent, code)
+    assert ("b, c" in ended.err) == (sent == "a")
 
 
 def test_set_outranks_a_variable_and_is_recorded_for_the_audit(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

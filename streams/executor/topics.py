@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import takewhile
 from logging import getLogger
 from typing import NamedTuple, cast
 
@@ -22,12 +23,13 @@ from quorum.schemas.events.execution import OrderAnswer, OrderRequested, ends_or
 from quorum.schemas.events.operations import ExecutorReported
 from quorum.schemas.events.placements import DifferenceFound, PlacementStarted, RequestCopied
 from quorum.schemas.fields import as_name
-from quorum.schemas.topics import EXECUTORS, FILLS, ORDERS, TOPIC_OF
+from quorum.schemas.topics import EXECUTORS, FILLS, JOURNAL, ORDERS, TOPIC_OF
 from quorum.streams.executor.copies import Copier, recover
+from quorum.streams.journal.landmarks import Landmarks
 from quorum.streams.kafka.lag import bounds_of
 from quorum.streams.kafka.publisher import produce
 from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, read_back, read_events
-from quorum.streams.kafka.records import read_own
+from quorum.streams.kafka.records import heads_of, read_own
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.monitoring import metrics
@@ -77,11 +79,21 @@ def history(kafka: Kafka, book: str) -> History:
     await_commits(kafka, FILLS, partition)
     # Fills first, so that none answers an order that is not read.
     fills = [event for event in read_events(kafka, FILLS, partition, Event) if _belongs(event, FILLS, book)]
-    if lost := set(position.landmarks.get(book, ())).difference(each.id for each in fills):
-        raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
     orders = list(read_back(kafka, ORDERS, partition, 0))
+    requests, landmarks = list(_requests(orders, book)), position.landmarks.get(book, ())
+    if requests and not fills and not landmarks:  # a book's first executor, or a journal that has no landmarks
+        landmarks = _newest_placement(kafka, book, requests[0].seq, position.seqs.get(book, 0))
+    if lost := set(landmarks).difference(each.id for each in fills):
+        raise KafkaError(f"topic {FILLS} lacks records of {book} that the journal has, such as {min(lost)}; {REMEDY}")
     end = cast("int", orders[-1].offset()) + 1 if orders else 0
-    return history_of(list(_requests(orders, book)), fills, end, time.time_ns())
+    return history_of(requests, fills, end, time.time_ns())
+
+
+def _newest_placement(kafka: Kafka, book: str, after: int, last: int) -> Landmarks:
+    """Return the id of the newest placement, if any, among a book's journal entries in (`after`, `last`]."""
+    heads = (head for each in backwards(kafka, JOURNAL, partition_of(book)) for head in reversed(heads_of(each)))
+    own = takewhile(lambda head: head.seq > after, (head for head in heads if head.book == book and head.seq <= last))
+    return next(((head.id,) for head in own if head.type == PlacementStarted.__name__), ())
 
 
 def history_of(requests: Sequence[Request], fills: Sequence[Event], orders_end: int, now: int) -> History:

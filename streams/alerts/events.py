@@ -18,7 +18,7 @@ MAX_ANSWERS = 2_048
 _KIND_BY_TEXT: tuple[tuple[str, re.Pattern[str], NoticeKind | None], ...] = (
     ("", re.compile(r"^the budget of "), "budget"),
     ("", re.compile(r"^calls to \S+ are paused: "), "model"),
-    ("", re.compile(r"^a fill was not booked: "), "invariant"),
+    ("", re.compile(r"^(a fill was not booked: |topic fills has lost records)"), "invariant"),
     ("risk", re.compile(r"^(paused|resumed|kill switch pulled|limits changed) by "), "other"),
     ("risk", re.compile(r": the \w+ breaker tripped at \S+( \S+)? [(]limit [^)]+[)] and [a-z ,]+\Z"), None),
     ("risk", re.compile(r"and resume the book(, or kill it|; exits still work)\Z"), "rule"),

@@ -7,8 +7,9 @@ A hole in the middle goes unnoticed only if the topic has regained its length be
 
 from __future__ import annotations
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import Event, derived_event
 from quorum.schemas.book.book import Book
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.topics import FILLS, TOPIC_OF
 
 Landmarks = tuple[str, ...]
@@ -36,3 +37,12 @@ def advanced(landmarks: Landmarks, newest: str) -> Landmarks:
 def pinned(landmarks: Landmarks) -> Landmarks:
     """Return landmarks that keep the newest record when later ones arrive."""
     return (*dict.fromkeys(landmarks), *landmarks[-1:])
+
+
+def loss_alert(book: str, now: int) -> AlertRaised:
+    """Return the alert for a book whose partition of `fills` has shrunk. A running executor does not notice that."""
+    text = (
+        f"topic {FILLS} has lost records, so the executor may refuse its next start; leave the stops at the venue, and"
+        " restore the topic now (docs/runbook/lost-topic.md)"
+    )
+    return derived_event(AlertRaised, book, "lost-fills", now, book=book, at=now, severity="critical", text=text)

@@ -27,7 +27,7 @@ from quorum.schemas.topics import CONTROL, FILL_TOPICS, FILLS, JOURNAL, TOPICS
 from quorum.streams.journal.clock import JournalClock
 from quorum.streams.journal.entries import BEHIND_NS, TICK_NS
 from quorum.streams.journal.intake import PUBLIC, Head, Intake, alert_about, head_of, is_in_the_future
-from quorum.streams.journal.landmarks import is_from_executor
+from quorum.streams.journal.landmarks import is_from_executor, loss_alert
 from quorum.streams.journal.registry import LOST_SETTINGS, Registry
 from quorum.streams.journal.sharing import Readers, Subscription
 from quorum.streams.journal.writer import Journal
@@ -323,6 +323,7 @@ class Sequencer(Part):
             self._journal.note_execution(book, event.last_execution)
 
     def _write(self, entries: list[Event]) -> None:
+        self._alerts += [loss_alert(book, self._clock()) for book in self._journal.check_fills()]
         self._journal.write(entries, [*self._letters, *self._alerts])
         self._written_s = time.monotonic()
         self.entries += len(entries)

@@ -55,6 +55,7 @@ class Journal(Entries):
         """Next offset to read, by input topic and partition."""
         self._landmarks: dict[str, Landmarks] = {}
         self._fills_read = 0
+        self._losses: list[str] = []
 
     def open(self) -> list[str]:
         """Fence off all other writers and resume after the last one. Return the identities of the newest entries."""
@@ -89,10 +90,16 @@ class Journal(Entries):
         if offset is not None:
             if offset < self._fills_read:
                 self._landmarks = {book: pinned(ids) for book, ids in self._landmarks.items()}
+                self._losses = [book for book in self._landmarks if book in self.seqs]
             self._fills_read = offset
 
-    def _position(self) -> Position:
+    def check_fills(self) -> list[str]:
+        """Return the books with landmarks if `fills` has shrunk since the last call. Call it before each `write`."""
         self._note_fills_read(self.offsets.get(FILLS, {}).get(str(self._partition)))
+        losses, self._losses = self._losses, []
+        return losses
+
+    def _position(self) -> Position:
         running = {book: ids for book, ids in self._landmarks.items() if book in self.seqs}
         return Position(self.seqs, self.offsets, running)
 

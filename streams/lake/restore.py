@@ -26,7 +26,7 @@ from quorum.connectors.store.protocol import Store
 from quorum.schemas.codec import UNREADABLE
 from quorum.schemas.errors import KafkaError, StoreError
 from quorum.schemas.events.lifecycle import BookChanged, BookChangeRefused, BookRetired
-from quorum.schemas.topics import BOOKS, JOURNAL, TOPICS
+from quorum.schemas.topics import BOOKS, FILLS, JOURNAL, TOPICS
 from quorum.streams.journal.writer import PRODUCERS, transactional_id
 from quorum.streams.kafka.admin import create_topics, disable_retention, trim
 from quorum.streams.kafka.cluster import Cluster
@@ -217,10 +217,11 @@ def _why_occupied(kafka: Kafka, store: Store, occupied: Sequence[tuple[Partition
             " deleting them would lose anything newer; name only the lost topics with --topic"
         )
     names = ", ".join(sorted({kafka.name(chain.topic) for chain, _ in occupied}))
+    first = f"let sequencers read all of {FILLS}, then " if any(chain.topic == FILLS for chain, _ in occupied) else ""
     return (
         f"nothing was restored, because the records in {names} differ from the lake's, as if a worker ran after the"
-        " loss; stop all workers, delete these topics and repeat the command (docs/runbook/lost-topic.md), or restore"
-        " into another --namespace"
+        f" loss; {first}stop all workers, delete these topics and repeat the command"
+        " (docs/runbook/lost-topic.md), or restore into another --namespace"
     )
 
 

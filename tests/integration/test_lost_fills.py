@@ -17,19 +17,21 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
-from quorum.schemas.events.execution import OrderAccepted, OrderFilled
+from quorum.schemas.events.execution import OrderAccepted, OrderFilled, OrderRequested
 from quorum.schemas.events.lifecycle import BookChanged
-from quorum.schemas.events.operations import JournalProcessed
-from quorum.schemas.events.placements import DifferenceFound
-from quorum.schemas.topics import FILLS, JOURNAL
+from quorum.schemas.events.operations import AlertRaised, JournalProcessed
+from quorum.schemas.events.placements import DifferenceFound, PlacementStarted
+from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
+from quorum.streams.alerts.events import kind_of
 from quorum.streams.executor.checks import reconciliation
 from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.journal.registry import Registry
+from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.kafka.reading import bounds, newest_position, read_back, read_events, read_journal
+from quorum.streams.kafka.reading import await_commits, bounds, newest_position, read_back, read_events, read_journal
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
-from quorum.streams.kafka.wire import Position, frame_headers, pack
+from quorum.streams.kafka.wire import Position, frame_headers, pack, places_of
 from quorum.streams.kafkalog import KafkaLog
 from quorum.streams.lake.fills import Completed, complete_fills
 from quorum.testkit.venue.direct import DirectVenue
@@ -158,6 +160,24 @@ def test_an_executor_that_outlives_a_loss_does_not_hide_it_from_the_next(kafka: 
     lose_fills(kafka)
     complete_fills(kafka)
     assert remembered(kafka) == "abcdefghijk"
+    sequence(kafka, "l")
+    alerts = [x for place in places_of([TOPIC_OF[AlertRaised]]) for x in read_events(kafka, *place, AlertRaised)]
+    assert [(each.book, each.severity, kind_of(each)) for each in alerts] == [(BOOK.name, "critical", "invariant")]
+
+
+def test_a_journal_without_landmarks_shows_a_loss_by_its_placements(kafka: Kafka) -> None:
+    as_desk(kafka, BOOK, OrderRequested)
+    journal = Journal(kafka, N)
+    journal.open()
+    journal.write([journal.entry(each, BOOK.name) for each in answers("ab")])
+    journal.write([journal.entry(sparse(PlacementStarted), NEIGHBOR.name) for _ in range(2)])
+    await_commits(kafka, JOURNAL, N)
+    assert [type(each) for each in history(kafka, BOOK.name).events] == [OrderRequested]
+
+    journal.write([journal.entry(each, BOOK.name) for each in (sparse(PlacementStarted), *answers("c"))])
+    await_commits(kafka, JOURNAL, N)
+    with pytest.raises(KafkaError, match="lacks records"):
+        history(kafka, BOOK.name)
 
 
 def test_an_answer_in_another_partition_keeps_no_executor_from_starting(kafka: Kafka) -> None:

@@ -2,7 +2,8 @@
 
 The length of a topic does not show a loss, because a recreated one grows again. So the journal's position has the ids
 of a book's first record and of its newest one, and of the newest one before each time that the topic shrank.
-A hole in the middle goes unnoticed only if the topic has regained its length before any sequencer looked.
+A hole in the middle goes unnoticed only if the topic regains its length before any sequencer looks, and with no record
+that is newer than the journal.
 """
 
 from __future__ import annotations

@@ -193,8 +193,7 @@ class Sequencer(Part):
 
     def _sequence(self) -> Turns:
         """Write the journal as long as there are books; without books, only until the pending commands are written."""
-        self._intake.remember(self._journal.open())
-        self._meter.resume(self._journal.seqs)
+        self._open_journal()
         self._known_books, self._has_newcomer = None, False
         needed, offsets = self._is_needed(), self._journal.offsets
         self._check_journal()
@@ -216,6 +215,13 @@ class Sequencer(Part):
             inputs.close()
             self._journal.close()
             self._meter.forget()
+
+    def _open_journal(self) -> None:
+        """Take the journal over, and find out where its inputs continue."""
+        recalled = self._journal.open()
+        self._intake.remember(recalled)
+        self._meter.resume(self._journal.seqs)
+        self._journal.rewind_replaced_fills(self._books, recalled, self._steady())
 
     def _mark_fills(self) -> None:
         """Save where the fills end before a book's first entry, because the book reads them from there.

@@ -8,19 +8,24 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from logging import getLogger
+from math import inf
 
 from confluent_kafka import Producer
 
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_MS, Event
+from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import encode
+from quorum.schemas.errors import KafkaError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
-from quorum.schemas.topics import FILLS, JOURNAL
+from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.journal.entries import Entries
-from quorum.streams.journal.intake import REMEMBERED_IDS
+from quorum.streams.journal.intake import REMEMBERED_IDS, identity_of
 from quorum.streams.journal.landmarks import Landmarks, advanced, pinned
 from quorum.streams.kafka.publisher import Publisher
-from quorum.streams.kafka.reading import await_commits, backwards, newest_position
-from quorum.streams.kafka.records import JournalRecord
+from quorum.streams.kafka.reading import Reader, await_commits, backwards, newest_position, read_back
+from quorum.streams.kafka.records import JournalRecord, read_own
 from quorum.streams.kafka.settings import Kafka
 from quorum.streams.kafka.transactions import open_transactions, transaction
 from quorum.streams.kafka.wire import Position, frame_headers, pack
@@ -35,6 +40,7 @@ cannot begin another transaction.
 Writers that start together may each keep some of the ids. So the first transaction uses the id that is taken first:
 only the writer that started last can commit it, and that one has fenced every writer that ever committed.
 """
+log = getLogger("quorum.sequencer")
 
 
 def transactional_id(partition: int, number: int) -> str:
@@ -79,6 +85,36 @@ class Journal(Entries):
     def _resume(self, newest: Position) -> None:
         self.seqs, self.offsets = dict(newest.seqs), newest.offsets
         self._landmarks, self._fills_read = newest.landmarks, newest.fills_read(self._partition)
+
+    def rewind_replaced_fills(self, books: Iterable[str], recalled: Iterable[str], now: int) -> None:
+        """Go back to the start of each partition of `fills` that has lost records and grown past our offset again.
+
+        It shows by a record before that offset that is newer than its book's journal. A misdated record may look so
+        too, unless it still lies after `now`, or is among the identities that `open` has `recalled`. Even then nothing
+        is booked twice, because desks recognize repeated fills. Raises KafkaException if the cluster does not answer.
+        """
+        offsets, known = self.offsets.get(FILLS, {}), set(recalled)
+        last = {book: self.last[book] for book in books if book in self.last}
+        if not (last and any(offsets.values())):
+            return
+
+        def is_missed(event: Event | None) -> bool:
+            return (
+                event is not None
+                and TOPIC_OF[type(event)] == FILLS
+                and last.get(event.book, inf) < event.observed_at <= now + MAX_CLOCK_SKEW_NS
+                and identity_of(FILLS, event.book, event.id) not in known
+            )
+
+        since_ms = min(last.values()) // NS_PER_MS
+        with Reader(self._kafka) as reader:
+            starts = reader.offsets_at({(FILLS, int(n)): since_ms for n, at in offsets.items() if at})
+        for (_, n), start in starts.items():
+            with suppress(KafkaError):  # a blocked partition must not stop the others; `Inputs` reports it
+                records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
+                if any(is_missed(read_own(each, Event)) for each in records):
+                    log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})
+                    offsets[str(n)] = 0
 
     def note_execution(self, book: str, event_id: str, offset: int | None = None) -> None:
         """Note a book's newest record in this partition of `fills`. That of a book that has moved has no `offset`."""

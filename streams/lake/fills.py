@@ -26,8 +26,8 @@ from quorum.streams.journal.landmarks import is_from_executor, uses_executor
 from quorum.streams.journal.registry import loaded_registry
 from quorum.streams.kafka.admin import create_topics
 from quorum.streams.kafka.lag import bounds_of
-from quorum.streams.kafka.reading import await_commits, newest_position, read_back
-from quorum.streams.kafka.records import JournalRecord, position_of, read_own
+from quorum.streams.kafka.reading import await_commits, newest_position, read_back, read_events
+from quorum.streams.kafka.records import JournalRecord, position_of
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import MOVED, Position
 from quorum.streams.kafkalog import KafkaLog
@@ -35,8 +35,8 @@ from quorum.streams.lake.restore import CREATE_TIME
 from quorum.streams.lake.writer import Writer
 
 _TYPES = re.compile("|".join(kind.__name__ for kind, topic in TOPIC_OF.items() if topic == FILLS).encode())
-_Offsets = Mapping[tuple[str, str], int]
-"""Offsets on `fills`, by book and id."""
+_Ids = set[tuple[str, str]]
+"""Records of `fills`, each as its book and id."""
 _MIN_GAP = 2
 """Offsets that a gap without a record before it takes: a filler, and the marker that aborts it."""
 
@@ -91,7 +91,7 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
     if oldest is None or (journal_low and (oldest.fills_read(n) > high or _lacks_landmark(oldest, books, present))):
         raise DivergedError(f"the journal does not reach back to the end of `{FILLS}`")
     journaled = _journaled(kafka, n, books, lambda offset: progress(offset, journal_end))
-    lost = _find_lost(journaled, present, read if read <= high else 0)
+    lost = _find_lost(journaled, present)
     records = list(_records(lost, high, read))
     if records or high < read:
         end = max(read, records[-1].offset + 1 if records else high + _MIN_GAP)
@@ -101,12 +101,11 @@ def _complete(kafka: Kafka, n: int, books: Mapping[str, Book], progress: Callabl
     return Counter(each.event.book for each in lost)
 
 
-def _present(kafka: Kafka, n: int, books: Mapping[str, Book]) -> _Offsets:
-    records = ((read_own(each, Event), each.offset() or 0) for each in read_back(kafka, FILLS, n, 0))
-    return {(x.book, x.id): offset for x, offset in records if x and is_from_executor(x, books.get(x.book))}
+def _present(kafka: Kafka, n: int, books: Mapping[str, Book]) -> _Ids:
+    return {(x.book, x.id) for x in read_events(kafka, FILLS, n, Event) if is_from_executor(x, books.get(x.book))}
 
 
-def _lacks_landmark(position: Position, books: Iterable[str], present: _Offsets) -> bool:
+def _lacks_landmark(position: Position, books: Iterable[str], present: _Ids) -> bool:
     return any((book, id) not in present for book in books for id in position.landmarks.get(book, ()))
 
 
@@ -122,11 +121,11 @@ def _journaled(kafka: Kafka, n: int, books: Mapping[str, Book], report: Callable
         yield from (_Journaled(each, read) for each in entries if is_from_executor(each, books.get(each.book)))
 
 
-def _find_lost(journaled: Iterable[_Journaled], present: _Offsets, resumes_at: int) -> list[_Journaled]:
+def _find_lost(journaled: Iterable[_Journaled], present: _Ids) -> list[_Journaled]:
     """Return the events that the partition lacks. Raises DivergedError unless they follow all that it has.
 
     No executor starts while a landmark is missing. Events after a loss are therefore from one that has outlived it,
-    and they continue the history. `resumes_at` is the offset at which the next sequencer would begin.
+    and they continue the history.
     """
     seen, lost, lacking, is_in_order = set[tuple[str, str]](), list[_Journaled](), set[str](), True
     for each in journaled:
@@ -138,10 +137,11 @@ def _find_lost(journaled: Iterable[_Journaled], present: _Offsets, resumes_at: i
         else:
             lost.append(each)
             lacking.add(each.event.book)
-    if unread := [offset for (book, id), offset in present.items() if book in lacking and (book, id) not in seen]:
-        if min(unread) < resumes_at:
-            raise DivergedError("it has newer records that the journal has missed, so the desk may lack fills")
-        raise DivergedError("it has newer records that the journal lacks; let a sequencer read them, and repeat this")
+    if any(book in lacking for book, _ in present - seen):
+        raise DivergedError(
+            "it has records that the journal lacks, so the desk may lack fills; let a sequencer read them, and repeat"
+            " this"
+        )
     if not is_in_order:
         raise DivergedError(
             "it has newer records; once sequencers have read all of it, stop all workers, delete it, and repeat this"

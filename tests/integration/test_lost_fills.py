@@ -13,7 +13,7 @@ from confluent_kafka import Producer
 from msgspec.structs import replace
 
 from quorum.connectors.store.protocol import FolderStore
-from quorum.schemas.base import Event
+from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import KafkaError
@@ -92,7 +92,7 @@ def test_lost_records_come_back_once_and_are_not_journaled_again(
     ("left", "frames", "trimmed", "reason"),
     [
         ("c", [("ab", 3)], 0, "let a sequencer read"),
-        ("c", [("ab", 2)], 0, "has missed"),
+        ("c", [("ab", 2)], 0, "desk may lack fills"),
         ("c", [("ab", 2), ("c", 4)], 0, "delete it"),
         ("", [("ab", 2), ("", 0)], 1, "does not reach back"),
         ("", [("ab", 2), ("c", 4)], 1, "does not reach back"),
@@ -142,7 +142,7 @@ def test_a_loss_is_seen_although_another_book_has_made_the_topic_longer_than_bef
     lose_fills(kafka)
     complete_fills(kafka)
     assert (remembered(kafka), remembered(kafka, NEIGHBOR)) == ("abc", "vwxyz")
-    assert [each.id for each in entries(kafka, BOOK.name) if isinstance(each, OrderAccepted)] == [*"abc"]
+    assert journaled(kafka) == "abc"
 
 
 @pytest.mark.parametrize(("left", "missed"), [("", "a"), ("a", "d")], ids=["deleted", "truncated"])
@@ -161,8 +161,52 @@ def test_an_executor_that_outlives_a_loss_does_not_hide_it_from_the_next(kafka: 
     complete_fills(kafka)
     assert remembered(kafka) == "abcdefghijk"
     sequence(kafka, "l")
-    alerts = [x for place in places_of([TOPIC_OF[AlertRaised]]) for x in read_events(kafka, *place, AlertRaised)]
-    assert [(each.book, each.severity, kind_of(each)) for each in alerts] == [(BOOK.name, "critical", "invariant")]
+    assert alerts(kafka) == [(BOOK.name, "critical", "invariant")]
+
+
+def dated(ids: str, ahead_s: int = 0) -> list[Event]:
+    return [replace(each, observed_at=time.time_ns() + ahead_s * NS_PER_S) for each in answers(ids)]
+
+
+def journaled(kafka: Kafka) -> str:
+    return "".join(each.id for each in entries(kafka, BOOK.name) if isinstance(each, OrderAccepted))
+
+
+def alerts(kafka: Kafka) -> list[tuple[str, str, str]]:
+    found = (x for place in places_of([TOPIC_OF[AlertRaised]]) for x in read_events(kafka, *place, AlertRaised))
+    return [(each.book, each.severity, kind_of(each)) for each in found]
+
+
+@pytest.mark.parametrize(("left", "missed"), [("", "a"), ("a", "d")], ids=["deleted", "truncated"])
+def test_no_record_is_skipped_if_the_topic_regains_its_length_while_no_sequencer_runs(
+    kafka: Kafka, left: str, missed: str
+) -> None:
+    sequence(kafka, "abcd")
+    lose_fills(kafka)
+    prepare(kafka, left, [])
+    FencedLog(kafka, BOOK.name, "test").append([*answers("e"), *dated("fghij")])
+    sequence(kafka, "k")
+    assert journaled(kafka) == "abcdefghijk"
+    with pytest.raises(KafkaError, match=f"such as {missed};"):
+        remembered(kafka)
+    sequence(kafka, "l")
+    assert alerts(kafka) == [(BOOK.name, "critical", "invariant")]
+
+
+def test_only_a_record_that_the_journal_cannot_have_shows_a_replaced_partition(kafka: Kafka) -> None:
+    journal = Journal(kafka, N)
+    journal.open()
+    journal.write([journal.entry(*dated("a", -60), BOOK.name)])
+    harmless = [*dated("a"), *dated("b", -120), *dated("c", 3600), replace(*dated("d"), book="another")]
+    producer = Producer(kafka.producer())
+    for value in [*map(encode, harmless), b"junk", encode(*dated("e"))]:
+        producer.produce(kafka.name(FILLS), value, partition=N ^ 1)  # as by a user's own executor
+    assert producer.flush(PATIENCE_S) == 0
+    recalled = journal.open()
+    for read, resumes_at in [(5, 5), (6, 0)]:
+        journal.offsets = {FILLS: {str(N ^ 1): read}}
+        journal.rewind_replaced_fills([BOOK.name], recalled, time.time_ns())
+        assert journal.offsets == {FILLS: {str(N ^ 1): resumes_at}}
 
 
 def test_a_journal_without_landmarks_shows_a_loss_by_its_placements(kafka: Kafka) -> None:

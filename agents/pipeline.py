@@ -10,7 +10,7 @@ A row may name just a module or class: in the row `OrderFilled`, `gap` means `ga
 A handler sees what earlier ones have written. So breakers come before whatever proposes, and `exits` after the orders.
 `breakers_first` adds the `HANDLERS` of the breakers' modules. `state.optional` says what a book leaves out.
 
-Ticks and bars have no row, because most need no answer. For one that does, `Desk.apply_row` takes these steps:
+Ticks and bars bypass the table, as most cause no event. For one that does, `Desk.apply_row` takes these steps:
 1. It updates prices, indicators and rolling windows.
 2. It calls the strategy: `rule.answer`, `gap.on_bar`, `weights.on_bar`.
 3. It calls the breakers, `losses.on_row` and `rolling.on_row`, and only then dispatches the answers of both.

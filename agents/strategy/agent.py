@@ -1,4 +1,4 @@
-"""Turns signals into targets: the vote sets the bias, a rule picks the moment.
+"""Turns signals into targets: the vote sets the direction, a rule picks the moment.
 
 In mode `consensus`, the book enters when both agree and exits when the vote turns. Mode `override` also acts at once on
 a very confident vote. Mode `advisory` follows the rule, and the vote can veto an entry.

@@ -7,7 +7,7 @@ An exit is a function of the position and of its setting's value. It yields move
 the position. The setting's `ExitRow` in `schemas.book.exits` names it. While that setting is on, it is called
 several times at every price of an open position, unless the row says that it `plans_ahead`.
 
-A move is made as soon as the price is `at_or_above` its level, so a level below the price means now. To act on a loss,
+A move is made when the price is `at_or_above` its level: at once, if the price is there already. To act on a loss,
 move the stop there, or compare `price` and then yield a move at ANY_PRICE.
 """
 

@@ -18,7 +18,7 @@ from quorum.schemas.events.rollout import ModelStageChanged
 
 
 def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterable[Event]:
-    """Take the vote as the bias, and close the gap. Except in mode `advisory`, a vote is a new signal."""
+    """Store the vote, and propose a trade if the target needs one. Except in mode `advisory`, it is a new signal."""
     if event.weights is not None:
         return ()
     k, votes = strategy.index_of[event.instrument], strategy.state.votes

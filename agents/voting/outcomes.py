@@ -29,7 +29,7 @@ MAX_HORIZON_NS = 7 * NS_PER_DAY
 
 
 def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterable[Event]:
-    """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a bias."""
+    """Record a prediction, even a late one. Unless it has its own horizon, that is the lifetime of a vote."""
     if event.action == "HOLD" or event.question.startswith(ANALYSIS):
         return ()
     state, market, index = voting.state.outcomes, voting.view.market, voting.index_of.get(event.instrument)

@@ -18,8 +18,8 @@ class ExitRow(NamedTuple):
     needs_stop: bool = False
     """Whether a book that uses it must set `strategy.stop_atr`, unless its own rule can set a stop."""
     plans_ahead: bool = False
-    """Whether it yields each move in advance, with the price or time at which it is due, whatever the price and time
-    are now. It is then not called at the prices in between, which makes a replay far faster."""
+    """Whether it states the price or time of every move in advance. A replay then skips the prices that reach none,
+    which is far faster."""
 
 
 class TakeProfit(Section, frozen=True, kw_only=True):

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 from functools import cache
+from zlib import crc32
 
 import numpy as np
 import pytest
+from msgspec.structs import replace
 
 from benchmarks.hostile import check_seed
 from quorum.agents.common.frame import QUOTE, TRADE
+from quorum.schemas.book.breakers import BREAKERS
 from quorum.schemas.events.control import BacklogFound, BookPaused, KillSwitchPulled, RulesChanged, TradeConfirmed
-from quorum.schemas.events.decisions import BreakerTripped, TradeRejected
+from quorum.schemas.events.decisions import Breaker, BreakerTripped, TradeRejected
 from quorum.schemas.events.execution import OrderCanceled, OrderExpired, OrderFilled, OrderRequested
 from quorum.schemas.events.market import BarClosed, QuoteTicked, TradeTicked
+from tests.agents.scenarios.test_breaker_table import CASES
 from tests.simulation.breakers import ignored_actions, with_breakers
 from tests.simulation.checker import violations
 from tests.simulation.hostile import Run, run, scenario_of, styled_scenario_of
@@ -38,6 +42,15 @@ def test_no_hostile_market_breaks_a_risk_invariant(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(15))
 def test_breakers_do_what_their_actions_say_in_hostile_markets(seed: int) -> None:
     finished = run(with_breakers(styled_scenario_of(seed)))
+    assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("breaker", BREAKERS)
+def test_no_breaker_is_left_out_of_hostile_markets(breaker: Breaker) -> None:
+    scenario = styled_scenario_of(crc32(breaker.encode()) % 100)
+    settings = replace(scenario.book.breakers, **{BREAKERS[breaker].setting: CASES[breaker].limit})
+    finished = run(with_breakers(scenario._replace(book=replace(scenario.book, breakers=settings))))
     assert [*violations(finished.scenario.book, finished.events), *ignored_actions(finished)] == []
 
 

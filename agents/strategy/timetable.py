@@ -11,7 +11,7 @@ from numpy.typing import NDArray
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import Ints
-from quorum.agents.common.periods import BY_TIME, MONTH_S, START, WEEK_S, current_start, periods_of
+from quorum.agents.common.periods import BY_TIME, MONTH_S, START, WEEK_S, close_of, current_start, periods_of
 from quorum.agents.common.records import FORMING, SEEN_OCCURRED_AT
 from quorum.agents.series.bars import DONE_UNTIL
 from quorum.agents.state.view import View
@@ -49,20 +49,37 @@ class Timetable:
         done_until = int(self._view.market.rows[:, FORMING + DONE_UNTIL].max()) * NS_PER_S
         return min(done_until, int(self.priced_at.max())) - 1
 
-    def first_end(self, priced_at: int) -> int:
-        """Return when all markets have closed the bar that the first has closed with a price of this time."""
-        return priced_at if len(self._all) == 1 else self._end(self._counted, priced_at - 1, self.bar_s)
+    def first_end(self, k: int) -> int:
+        """Return when all markets have closed the bar that the `k`-th instrument has closed; 0 if it does not count."""
+        at = int(self.priced_at[k])
+        return self._end(self._counted, at - 1, self.bar_s) if at and len(self._all) > 1 else at
 
     def next_end(self, length_s: int, *, is_first: bool = False) -> int:
-        """Return the end of the first period of this length that is not over at the last price.
+        """Return the end of the first period of this length that is not over at the last price; 0 without a price.
 
         A market without recent prices counts only before the first call.
         """
         at = int(self.priced_at.max())
-        return self._end(self._counted if is_first else self.is_alive(at), at, length_s)
+        return at and self._end(self._counted if is_first else self.is_alive(at), at, length_s)
+
+    def revised_end(self, planned: int) -> int:
+        """Return the end of the period that was to end at this time. Markets may have joined or left since then."""
+        if not planned or len(self._all) == 1 or (self.period_s % DAY_S and self.period_s % MONTH_S):
+            return planned
+        spans = (self._span(place, planned - 1, self.period_s) for place in range(len(self._all)))
+        starts, periods = {start for start, end in spans if end == planned}, periods_of(self._all, self.period_s)
+        markets = self._markets(self.is_alive(int(self.priced_at.max())))
+        sessions = (periods.sessions[slice(*periods.rows[place])] for place in markets)
+        ends = (close_of.plain(each, start, self.period_s) for each in sessions for start in starts)
+        return max(ends, default=0) * NS_PER_S or planned
+
+    def _markets(self, among: NDArray[np.bool_]) -> list[int]:
+        """Return the calendars of these instruments. Delisted ones count only if there are no others."""
+        found = {place: np.flatnonzero(among & (self._places == place)) for place in set(self._places[among].tolist())}
+        return [place for place, own in found.items() if any(map(self._view.is_member, own))] or list(found)
 
     def _end(self, among: NDArray[np.bool_], at: int, length_s: int) -> int:
-        spans = [self._span(place, at, length_s) for place in set(self._places[among].tolist()) or (0,)]
+        spans = [self._span(place, at, length_s) for place in self._markets(among) or (0,)]
         return max(end for start, end in spans if start == min(spans)[0])
 
     def _span(self, place: int, at: int, length_s: int) -> tuple[int, int]:

@@ -72,7 +72,7 @@ def _parts(strategy: Strategy) -> tuple[Allocation | None, Timetable]:
 def on_bar(strategy: Strategy, k: int, event: Event) -> None:
     """Look at the bars again once all of this moment have been read."""
     state = strategy.state.weights
-    state.bars_at = state.bars_at or _parts(strategy)[1].first_end(strategy.view.priced_at(k))
+    state.bars_at = state.bars_at or _parts(strategy)[1].first_end(k)
     _tick_soon(strategy, event)
 
 
@@ -93,6 +93,9 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     state, now, (_, timetable) = strategy.state.weights, event.observed_at, _parts(strategy)
     if now < state.due:
         return ()
+    if (end := timetable.revised_end(state.period_ends_at)) != state.period_ends_at:
+        state.period_ends_at, state.arrived = end, 0
+        state.bars_at = min(state.bars_at, end)
     answers: list[Event] = []
     if now >= state.bars_at:
         has_bars = _have_bars_arrived(strategy, now)

@@ -40,6 +40,7 @@ from quorum.schemas.events.execution import (
     AT_LIMIT,
     PASSED,
     PAYMENTS,
+    FundingPaid,
     OrderCanceled,
     OrderExpired,
     OrderFilled,
@@ -186,7 +187,7 @@ class TradingWatch:
         """Corporate actions by instrument."""
         self._filling: dict[str, str] = {}
         """The order that filled last, by instrument."""
-        self._traded_at: dict[str, int] = {}
+        self._occurred_at: dict[str, int] = {}
         """Times of the fills whose position has not come yet. A book learns of a fill only when its bar closes."""
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
@@ -205,12 +206,16 @@ class TradingWatch:
         self._projection.apply(event)
 
     def on_order_filled(self, event: OrderFilled) -> None:
-        self._traded_at[event.id] = event.occurred_at
+        self._occurred_at[event.id] = event.occurred_at
+
+    def on_funding_paid(self, event: FundingPaid) -> None:
+        if not event.reason:
+            self._occurred_at[event.id] = event.occurred_at
 
     def on_position_changed(self, event: PositionChanged) -> None:
         if event.reason == "funding":
             self._funding = subtract(self._funding, event.realised_pnl)
-            self.holdings[event.instrument].funded_at.append(event.observed_at)
+            self.holdings[event.instrument].funded_at.append(self._occurred_at.pop(event.cause, event.observed_at))
         elif event.reason == "dividend":
             self._dividends += event.realised_pnl
         elif event.reason and event.reason in PAYMENTS:
@@ -219,7 +224,7 @@ class TradingWatch:
             if not event.quantity and forced_by(event.order):
                 self._forced.append(event)
             at = event.observed_at
-            self.holdings[event.instrument].book(event, self._traded_at.pop(event.cause, at))
+            self.holdings[event.instrument].book(event, self._occurred_at.pop(event.cause, at))
             if not self._projection.positions and self._last_fill:
                 self._longest_pause = max(self._longest_pause, at - self._last_fill)
             self._last_fill, self._filling[event.instrument] = at, event.order

@@ -98,6 +98,11 @@ def test_missing_rates_count_from_the_fill_and_not_from_the_close_of_its_bar(tmp
     succeed("replay", tmp_path / "book.yaml", "--out", tmp_path / "run")
     assert "held, first at 2024-01-05 08:00" in (tmp_path / "run/summary.json").read_text()
 
+    (tmp_path / "rates.csv").write_text("ts,rate\n" + "".join(f"{START + n * 8 * HOUR},0.0001\n" for n in range(16)))
+    succeed("import", "funding", tmp_path / "rates.csv", "--instrument", PERP, "--into", tmp_path / "archive")
+    assert "no funding rate" not in succeed("replay", tmp_path / "book.yaml", "--out", tmp_path / "funded")
+    assert "no funding rate" not in succeed("replay", tmp_path / "book.yaml", "--log", "none", "--out", tmp_path / "n")
+
 
 @pytest.mark.slow
 def test_a_sweep_and_a_run_without_a_log_warn_too_and_an_audit_agrees(folder: Path) -> None:

@@ -7,20 +7,43 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
-from typing import get_args
+from typing import NamedTuple, get_args
 
-from quorum.agents.common.money import ZERO, add, divide, exact, magnitude, percent_of, plain, to_step
+from quorum.agents.common.margin import Holding
+from quorum.agents.common.money import (
+    ZERO,
+    add,
+    divide,
+    exact,
+    magnitude,
+    multiply,
+    percent_of,
+    plain,
+    subtract,
+    to_step,
+    total,
+)
 from quorum.agents.common.snapshot import NEVER
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.currencies import money_of
-from quorum.schemas.events.execution import FundingPaid, Overnight
+from quorum.schemas.events.execution import FundingPaid, OrderFilled, Overnight
 
 
 def is_night_after(event: Event, end: int) -> bool:
     """Return whether an event pays for a night after `end`, in ns. A replay's clock runs on, but its period is over."""
-    return type(event) is FundingPaid and event.reason in get_args(Overnight) and event.observed_at > end
+    is_nightly = type(event) is FundingPaid and event.reason in get_args(Overnight) and not event.cause
+    return is_nightly and event.observed_at > end
+
+
+class _Cost(NamedTuple):
+    """What the `k`-th instrument's position, or a balance, costs in a year."""
+
+    reason: Overnight
+    k: int
+    currency: str
+    yearly: Decimal
 
 
 class Carry:
@@ -30,6 +53,10 @@ class Carry:
         """Continue from the state of `clearing`."""
         self._clearing, self._state, self._book = clearing, clearing.state, clearing.book
         self._fees = [each.fees for each in clearing.costs]
+        self._is_bought_with_cash = [
+            each.kind == "spot" and not fees.has_swaps
+            for each, fees in zip(self._book.instruments, self._fees, strict=True)
+        ]
         self._interest = {money_of(name): rates for name, rates in self._book.venue.interest.items()}
         self.is_on = bool(self._interest) or any(each.borrow_pct or each.has_swaps for each in self._fees)
         if not self.is_on:
@@ -43,37 +70,83 @@ class Carry:
 
     def charge(self) -> list[Event]:
         """Book the night that is due, and return its payments."""
-        at, book, owed, payments = self._state.carry_at, self._book, list(self._owed()), list[Event]()
-        for number, (reason, k, currency, value, yearly_pct) in enumerate(owed):
-            if amount := plain(to_step(divide(percent_of(value, exact(yearly_pct)), 365), FEE_STEP)):
-                self._clearing.pay(currency, amount)
-                key, is_interest = book.instruments[k].id, reason == "interest"
-                paid = FundingPaid(
-                    id=derived_id(f"{reason}/{currency if is_interest else key}", f"{book.name}/exchange", at),
-                    key=key,
-                    occurred_at=at - len(owed) + number,  # a book tells old payments from new ones by their time
-                    observed_at=at,
-                    book=book.name,
-                    amount=amount,
-                    reason=reason,
-                    currency=currency if is_interest else "",
-                )
-                payments.append(paid)
+        at, holding = self._state.carry_at, self._clearing.holding
+        owed = [
+            x for k, own in enumerate(self._state.held) if own.quantity for x in self._position_costs(k, holding(k))
+        ]
+        owed += [x for currency, balance in self._balances().items() for x in self._interest_on(currency, balance)]
         self.begin_day(at)
-        return payments
+        return [x for number, each in enumerate(owed) for x in self._pay(each, at - len(owed) + number, at)]
 
-    def _owed(self) -> Iterator[tuple[Overnight, int, str, Decimal, float]]:
-        """Yield the reason, the instrument, the currency, the amount and the yearly percentage of each payment."""
-        clearing, rates = self._clearing, self._clearing.rates
-        cash = {currency: clearing.balance(currency) for currency in (rates.home, *rates.legs)}
-        for k in (k for k, own in enumerate(self._state.held) if own.quantity):
-            held, fees, currency = clearing.holding(k), self._fees[k], rates.currency(k)
-            is_short, is_spot, value = held.quantity < ZERO, held.instrument.kind == "spot", magnitude(held.value)
-            yield "swap", k, currency, value, -(fees.swap_short_pct if is_short else fees.swap_long_pct)
-            if is_short and is_spot:
-                yield "borrowing", k, currency, value, fees.borrow_pct
-            if is_short or fees.has_swaps or not is_spot:  # no cash has moved, or it is the lender's collateral
-                cash[currency] = add(cash[currency], held.cost)
-        for currency, balance in cash.items():
-            if interest := self._interest.get(money_of(currency)):
-                yield "interest", 0, currency, balance, -(interest.credit_pct if balance > ZERO else interest.debit_pct)
+    def with_corrections(self, k: int, held: Holding, answers: list[Event]) -> list[Event]:
+        """Return a row's answers, with what its fills owe or get back for past nights. `held` is from before the row.
+
+        A bar shows its fills only when it closes, after the nights inside it were charged on the old position. Each
+        payment is booked while its position is open.
+        """
+        state, events, paid_until = self._state, list[Event](), self._state.carry_at - NS_PER_DAY
+        for answer in answers:
+            if type(answer) is not OrderFilled:
+                events.append(answer)
+                continue
+            change = answer.quantity if answer.side == "buy" else answer.quantity.copy_negate()
+            before, held, paid = held, held._replace(quantity=add(held.quantity, change)), list[Event]()
+            nights = paid_until // NS_PER_DAY - answer.occurred_at // NS_PER_DAY
+            for cost in self._differences(k, before, held) if nights > 0 else ():
+                state.corrected_at = max(state.corrected_at + 1, paid_until)
+                owed = cost._replace(yearly=multiply(cost.yearly, nights))
+                paid += self._pay(owed, min(state.corrected_at, answer.observed_at), answer.observed_at, answer.id)
+            events += [*paid, answer] if multiply(before.quantity, change) < ZERO else [answer, *paid]
+        return events
+
+    def _differences(self, k: int, before: Holding, after: Holding) -> Iterator[_Cost]:
+        """Yield what a night costs more after a fill. For interest, a purchase takes its last value in cash."""
+        old, new = self._position_costs(k, before), self._position_costs(k, after)
+        if self._interest and self._is_bought_with_cash[k]:
+            currency, present = self._clearing.rates.currency(k), after._replace(quantity=self._state.held[k].quantity)
+            if_flat = add(self._balances()[currency], max(present.value, ZERO))
+            old += self._interest_on(currency, subtract(if_flat, max(before.value, ZERO)))
+            new += self._interest_on(currency, subtract(if_flat, max(after.value, ZERO)))
+        for reason, cost in {each.reason: each for each in (*old, *new)}.items():
+            then, now = (total(each.yearly for each in costs if each.reason == reason) for costs in (old, new))
+            yield cost._replace(yearly=subtract(now, then))
+
+    def _position_costs(self, k: int, held: Holding) -> list[_Cost]:
+        fees, currency, is_short = self._fees[k], self._clearing.rates.currency(k), held.quantity < ZERO
+        rates: dict[Overnight, float] = {"swap": -(fees.swap_short_pct if is_short else fees.swap_long_pct)}
+        if is_short and held.instrument.kind == "spot":
+            rates["borrowing"] = fees.borrow_pct
+        return [_Cost(why, k, currency, percent_of(magnitude(held.value), exact(pct))) for why, pct in rates.items()]
+
+    def _interest_on(self, currency: str, balance: Decimal) -> list[_Cost]:
+        if not (interest := self._interest.get(money_of(currency))):
+            return []
+        pct = interest.credit_pct if balance > ZERO else interest.debit_pct
+        return [_Cost("interest", 0, currency, percent_of(balance, exact(-pct)))]
+
+    def _balances(self) -> dict[str, Decimal]:
+        """Return the cash that bears interest, by currency. The proceeds of a short are the lender's collateral."""
+        rates = self._clearing.rates
+        cash = {currency: self._clearing.balance(currency) for currency in (rates.home, *rates.legs)}
+        for k, own in enumerate(self._state.held):
+            if own.quantity < ZERO or (own.quantity and not self._is_bought_with_cash[k]):
+                cash[rates.currency(k)] = add(cash[rates.currency(k)], own.cost)
+        return cash
+
+    def _pay(self, cost: _Cost, at: int, known_at: int, fill: str = "") -> Iterator[FundingPaid]:
+        """Pay a night of a cost, unless that is nothing. `at` must rise: a book tells old payments from new by it."""
+        if amount := plain(to_step(divide(cost.yearly, 365), FEE_STEP)):
+            self._clearing.pay(cost.currency, amount)
+            book, currency = self._book, cost.currency if cost.reason == "interest" else ""
+            key = book.instruments[cost.k].id
+            yield FundingPaid(
+                id=derived_id(f"{cost.reason}/{currency or key}{fill}", f"{book.name}/exchange", known_at),
+                key=key,
+                occurred_at=at,
+                observed_at=known_at,
+                book=book.name,
+                cause=fill,
+                amount=amount,
+                reason=cost.reason,
+                currency=currency,
+            )

@@ -231,6 +231,7 @@ class SimulatedExchange:
             return []
         listing = self._listings[index]
         moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
+        carried = self._clearing.holding(index) if self._carry.is_on else None
         self._tape.add(frame, row, row + 1)
         if moment is None:
             return []
@@ -238,6 +239,8 @@ class SimulatedExchange:
             release(listing.held, moment)
         before = listing.held.quantity
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
+        if carried:
+            events = self._carry.with_corrections(index, carried, events)
         if self._clearing.contracts:
             events = self._clearing.with_funding(index, before, events)
             self._review()

@@ -167,6 +167,8 @@ class ExchangeState(msgspec.Struct):
     """Cash in the other currencies. It is replaced, never changed."""
     carry_at: int = NEVER
     """When the next night is booked."""
+    corrected_at: int = 0
+    """Time of the last payment that corrects past nights."""
 
     def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from csv import DictReader
 from pathlib import Path
 from typing import Any
 
@@ -109,6 +110,33 @@ def test_a_night_with_twice_the_equity(
     assert {each.reason: each.amount for each in paid[: len(first_night)]} == first_night
     assert len(paid) == 9 * len(first_night)
     assert "do not add up" not in quorum("explain", tmp_path / "run").out
+
+
+@pytest.mark.parametrize(
+    ("side", "venue", "reason", "per_night"),
+    [
+        ("LONG", SWAPS, "swap", 20),
+        ("SHORT", SWAPS, "swap", -10),
+        ("SHORT", {"borrow_pct": 3.65}, "borrowing", 10),
+        ("LONG", {"interest": {"USD": {"debit_pct": 0.00365}}}, "interest", 0.005),
+    ],
+)
+@pytest.mark.parametrize("closes", [False, True])
+@pytest.mark.parametrize(("calendar", "days"), [("", 7), ("FOREX", 1)], ids=["weekly bars", "from 22:00"])
+def test_nights_inside_a_bar_count_from_the_fill(
+    *, tmp_path: Path, side: str, venue: object, reason: str, per_night: float, closes: bool, calendar: str, days: int
+) -> None:
+    """The position opens with the second bar of four, and may close with the last."""
+    wants = f"FLAT if {closes} and bar.time > {1704672000 + 1.5 * days * 86_400} else {side}"
+    risk = dict.fromkeys(("order_pct", "max_position_pct", "max_exposure_pct"), 200)
+    settings = {"cash": 50_000, "venue": venue, "risk": risk, "features": {"bar_s": days * 86_400}}
+    summary = at_five(tmp_path, wants, STOCK | {"calendar": calendar}, dates("2024-01-08", 4, days), **settings)
+    nights = 2 * days if closes else 3 * days - (not calendar)  # the last midnight ends the run
+    assert summary["overnight"] == {reason: pytest.approx(nights * per_night, rel=1e-4)}
+    assert summary["end_equity"] == pytest.approx(50_000 - nights * per_night, abs=0.006)
+    if closes:
+        *_, last = DictReader((tmp_path / "run/trades.csv").read_text().splitlines())
+        assert float(last["equity"]) == pytest.approx(summary["end_equity"], abs=0.006)
 
 
 @pytest.mark.parametrize("minutes", [60, 1440, 10_080, 43_200])

@@ -76,7 +76,7 @@ class Timetable:
     def _markets(self, among: NDArray[np.bool_]) -> list[int]:
         """Return the calendars of these instruments. Delisted ones count only if there are no others."""
         found = {place: np.flatnonzero(among & (self._places == place)) for place in set(self._places[among].tolist())}
-        return [place for place, own in found.items() if any(map(self._view.is_member, own))] or list(found)
+        return [place for place, own in found.items() if any(map(self._view.is_member, own.tolist()))] or list(found)
 
     def _end(self, among: NDArray[np.bool_], at: int, length_s: int) -> int:
         spans = [self._span(place, at, length_s) for place in self._markets(among) or (0,)]

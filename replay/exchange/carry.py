@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from decimal import Decimal
+from itertools import pairwise
 from typing import NamedTuple, get_args
 
 from quorum.agents.common.margin import Holding
@@ -23,6 +24,8 @@ from quorum.agents.common.money import (
     to_step,
     total,
 )
+from quorum.agents.common.order import SIGN
+from quorum.agents.common.position import Position, change_position, sign
 from quorum.agents.common.snapshot import NEVER
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import FEE_STEP
@@ -53,10 +56,6 @@ class Carry:
         """Continue from the state of `clearing`."""
         self._clearing, self._state, self._book = clearing, clearing.state, clearing.book
         self._fees = [each.fees for each in clearing.costs]
-        self._is_bought_with_cash = [
-            each.kind == "spot" and not fees.has_swaps
-            for each, fees in zip(self._book.instruments, self._fees, strict=True)
-        ]
         self._interest = {money_of(name): rates for name, rates in self._book.venue.interest.items()}
         self.is_on = bool(self._interest) or any(each.borrow_pct or each.has_swaps for each in self._fees)
         if not self.is_on:
@@ -84,32 +83,38 @@ class Carry:
         A bar shows its fills only when it closes, after the nights inside it were charged on the old position. Each
         payment is booked while its position is open.
         """
-        state, events, paid_until = self._state, list[Event](), self._state.carry_at - NS_PER_DAY
-        for answer in answers:
-            if type(answer) is not OrderFilled:
-                events.append(answer)
-                continue
-            change = answer.quantity if answer.side == "buy" else answer.quantity.copy_negate()
-            before, held, paid = held, held._replace(quantity=add(held.quantity, change)), list[Event]()
-            nights = paid_until // NS_PER_DAY - answer.occurred_at // NS_PER_DAY
-            for cost in self._differences(k, before, held) if nights > 0 else ():
+        state, paid_until = self._state, self._state.carry_at - NS_PER_DAY
+        fills, today = [each for each in answers if type(each) is OrderFilled], paid_until // NS_PER_DAY
+        if all(fill.occurred_at // NS_PER_DAY >= today for fill in fills):
+            return answers
+        events = list(answers)
+        for fill, ((quantity, old), (_, new)) in zip(fills, pairwise(self._stages(k, held, fills)), strict=True):
+            nights, paid = max(today - fill.occurred_at // NS_PER_DAY, 0), list[Event]()
+            for reason, cost in {each.reason: each for each in (*old, *new)}.items():
+                then, now = (total(each.yearly for each in costs if each.reason == reason) for costs in (old, new))
+                owed = cost._replace(yearly=multiply(subtract(now, then), nights))
                 state.corrected_at = max(state.corrected_at + 1, paid_until)
-                owed = cost._replace(yearly=multiply(cost.yearly, nights))
-                paid += self._pay(owed, min(state.corrected_at, answer.observed_at), answer.observed_at, answer.id)
-            events += [*paid, answer] if multiply(before.quantity, change) < ZERO else [answer, *paid]
+                paid += self._pay(owed, min(state.corrected_at, fill.observed_at), fill.observed_at, fill.id)
+            place = events.index(fill) + (sign(quantity) != -SIGN[fill.side])
+            events[place:place] = paid
         return events
 
-    def _differences(self, k: int, before: Holding, after: Holding) -> Iterator[_Cost]:
-        """Yield what a night costs more after a fill. For interest, a purchase takes its last value in cash."""
-        old, new = self._position_costs(k, before), self._position_costs(k, after)
-        if self._interest and self._is_bought_with_cash[k]:
-            currency, present = self._clearing.rates.currency(k), after._replace(quantity=self._state.held[k].quantity)
-            if_flat = add(self._balances()[currency], max(present.value, ZERO))
-            old += self._interest_on(currency, subtract(if_flat, max(before.value, ZERO)))
-            new += self._interest_on(currency, subtract(if_flat, max(after.value, ZERO)))
-        for reason, cost in {each.reason: each for each in (*old, *new)}.items():
-            then, now = (total(each.yearly for each in costs if each.reason == reason) for costs in (old, new))
-            yield cost._replace(yearly=subtract(now, then))
+    def _stages(self, k: int, held: Holding, fills: list[OrderFilled]) -> list[tuple[Decimal, list[_Cost]]]:
+        """Return the quantity and the costs of a night before these newest fills, and after each of them."""
+        position, spent = Position(quantity=held.quantity, cost=held.cost), ZERO
+        stages = [(held, self._unmoved(k, position))]
+        for fill in fills:
+            change = multiply(fill.quantity, SIGN[fill.side])
+            notional = held._replace(quantity=change, price=fill.price).value
+            change_position(position, change, notional)
+            spent = total((spent, notional, fill.fee))
+            stages.append((held._replace(quantity=position.quantity), subtract(self._unmoved(k, position), spent)))
+        currency = self._clearing.rates.currency(k)
+        other = subtract(self._balances()[currency], stages[-1][1]) if self._interest else ZERO
+        return [
+            (each.quantity, self._position_costs(k, each) + self._interest_on(currency, add(other, cash)))
+            for each, cash in stages
+        ]
 
     def _position_costs(self, k: int, held: Holding) -> list[_Cost]:
         fees, currency, is_short = self._fees[k], self._clearing.rates.currency(k), held.quantity < ZERO
@@ -125,13 +130,18 @@ class Carry:
         return [_Cost("interest", 0, currency, percent_of(balance, exact(-pct)))]
 
     def _balances(self) -> dict[str, Decimal]:
-        """Return the cash that bears interest, by currency. The proceeds of a short are the lender's collateral."""
+        """Return the cash that bears interest, by currency."""
         rates = self._clearing.rates
         cash = {currency: self._clearing.balance(currency) for currency in (rates.home, *rates.legs)}
         for k, own in enumerate(self._state.held):
-            if own.quantity < ZERO or (own.quantity and not self._is_bought_with_cash[k]):
-                cash[rates.currency(k)] = add(cash[rates.currency(k)], own.cost)
+            if own.quantity and (cost := self._unmoved(k, own)):
+                cash[rates.currency(k)] = add(cash[rates.currency(k)], cost)
         return cash
+
+    def _unmoved(self, k: int, position: Position) -> Decimal:
+        """Return a position's cost if no cash has moved for it, or if that cash is the lender's collateral; else 0."""
+        is_spot = self._book.instruments[k].kind == "spot"
+        return ZERO if position.quantity >= ZERO and is_spot and not self._fees[k].has_swaps else position.cost
 
     def _pay(self, cost: _Cost, at: int, known_at: int, fill: str = "") -> Iterator[FundingPaid]:
         """Pay a night of a cost, unless that is nothing. `at` must rise: a book tells old payments from new by it."""

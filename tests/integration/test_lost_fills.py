@@ -172,7 +172,7 @@ def journaled(kafka: Kafka) -> str:
     return "".join(each.id for each in entries(kafka, BOOK.name) if isinstance(each, OrderAccepted))
 
 
-def alerts(kafka: Kafka) -> list[tuple[str, str, str]]:
+def alerts(kafka: Kafka) -> list[tuple[str, str, str | None]]:
     found = (x for place in places_of([TOPIC_OF[AlertRaised]]) for x in read_events(kafka, *place, AlertRaised))
     return [(each.book, each.severity, kind_of(each)) for each in found]
 
@@ -196,7 +196,7 @@ def test_no_record_is_skipped_if_the_topic_regains_its_length_while_no_sequencer
 def test_only_a_record_that_the_journal_cannot_have_shows_a_replaced_partition(kafka: Kafka) -> None:
     journal = Journal(kafka, N)
     journal.open()
-    journal.write([journal.entry(*dated("a", -60), BOOK.name)])
+    journal.write([journal.entry(dated("a", -60)[0], BOOK.name)])
     harmless = [*dated("a"), *dated("b", -120), *dated("c", 3600), replace(*dated("d"), book="another")]
     producer = Producer(kafka.producer())
     for value in [*map(encode, harmless), b"junk", encode(*dated("e"))]:

@@ -6,7 +6,7 @@ very next row, so its indicators are set directly, and a rule keeps the bars tha
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 from itertools import compress
 
@@ -17,7 +17,7 @@ from quorum.agents.common.frame import Floats, Frame
 from quorum.agents.common.indicators import REGIME_BARS, learn
 from quorum.agents.common.records import BARS, PRICE
 from quorum.agents.desk import Desk
-from quorum.agents.series.bars import CLOSE, DUE, HIGH
+from quorum.agents.series.bars import CLOSE, DONE_UNTIL, DUE, HIGH, TIME
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule
 from quorum.agents.state.market import bars_needed
@@ -27,7 +27,9 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
+from quorum.storage.archive.actions import SILENCE_NS, is_assumed
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.storage.history import bar_tables
@@ -96,13 +98,25 @@ class Past:
                 raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
             if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past
                 evaluate(graph.overdue_bars(self._end, {}, forming), values)
-            runner.restart(values, forming)
             is_enough &= is_warm(graph, values, self._members)
+            if ended := self._ended(actions, desk.view.index_of, forming[0, :, TIME]):  # as if never listed
+                values[ended], forming[0, ended], forming[1, ended, :DONE_UNTIL] = graph.initial()[0], 0.0, 0.0
+            runner.restart(values, forming)
         if isinstance(predictor, BatchPredictor):
             for frame in self.frames(predictor.features.graph):
                 predictor.features.advance(frame)
             is_enough &= is_warm(predictor.features.graph, predictor.features.values, self._members)
         return is_enough
+
+    def _ended(self, actions: Iterable[ActionTaken], index_of: Mapping[str, int], last_bars_s: Floats) -> list[int]:
+        """Return the instruments that were delisted after their last bar. A short silence may be a holiday."""
+        return [
+            index_of[each.key]
+            for each in actions
+            if each.action in ("delisting", "bankruptcy")
+            and each.occurred_at >= last_bars_s[index_of[each.key]] * NS_PER_S
+            and not (is_assumed(each) and self._end - each.occurred_at < SILENCE_NS)
+        ]
 
     def vet_texts(self, desk: Desk) -> list[Event]:
         """Let a warm desk vet the earlier texts, and return each with the decisions on it. None causes a question.

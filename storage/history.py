@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum import jit
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import Floats, Frame
-from quorum.agents.common.periods import periods_of
+from quorum.agents.common.periods import period_of_bars, periods_of
 from quorum.agents.desk import Desk
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import SETTLED, bars_until_warm, learned
@@ -120,7 +120,9 @@ def bar_tables(frames: Iterable[Frame], book: Book, bar_s: int) -> list[Floats]:
         closed = b.from_events(frame.columns, 0, len(frame), forming, bar_s, periods)
         parts.append(closed[:, (b.INSTRUMENT, b.TIME, *range(b.TIME + 1))])
     bars = np.concatenate(parts)
-    bars[:, 1] //= bar_s
+    if period_of_bars(bar_s) == bar_s:  # two months can begin within 31 days
+        bars[:, 1] -= bars[:, 1] % bar_s
     bars = bars[np.lexsort((bars[:, 1], bars[:, 0]))]
-    bars = bars[np.diff(bars[:, :2], axis=0, append=-1).any(axis=1)]  # the last of each number
+    bars = bars[np.diff(bars[:, :2], axis=0, append=-1).any(axis=1)]  # the last of each period
+    bars[:, 1] //= bar_s
     return np.split(bars[:, 1:], bars[:, 0].searchsorted(np.arange(1, count)))

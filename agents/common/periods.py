@@ -52,6 +52,11 @@ def bar_periods(book: Book) -> Periods:
     return periods_of(calendars(book), book.features.bar_s)
 
 
+def period_of_bars(bar_s: int) -> int:
+    """Return the length of the periods that bars fall into. A file's months state 31 days, and its quarters 92."""
+    return bar_s - bar_s % MONTH_S if bar_s > MONTH_S and bar_s % MONTH_S < 2 * DAY_S else bar_s
+
+
 def always_open() -> Calendar:
     """Return the calendar of a market that never closes. Its days end at midnight UTC."""
     return calendar_of(TradingHours(sessions=("00:00-24:00",), days=WEEKDAYS))
@@ -119,6 +124,12 @@ def date_of(sessions: Ints, at: int, length_s: int) -> int:
     if len(sessions) == 0 or at % DAY_S == 0 or length_s > WEEK_S:
         return at
     return int(sessions[_first_after(sessions, BY_TIME + 2, at + length_s) - 1, START])
+
+
+@inlined
+def latest_start(sessions: Ints, at: int) -> int:
+    """Return the start of the last period that has begun at this time."""
+    return int(sessions[max(_first_after(sessions, START, at) - 1, 0), START])
 
 
 @inlined

@@ -159,6 +159,10 @@ class Graph:
         return [periods_of(self.calendars or (None,) * self.instruments, each) for each in self.timeframes]
 
     @cached_property
+    def _grid(self) -> tuple[Periods, int]:
+        return steps.grid_of(self.calendars or (None,) * self.instruments, self.timeframes[0])
+
+    @cached_property
     def dates(self) -> Dates:
         """Computes the fields of bars that depend on the calendar."""
         return Dates(self.calendars or (None,) * self.instruments, self.timeframes)
@@ -254,7 +258,7 @@ class Graph:
         bar_s, waits = self.timeframes[0], _NO_WAITS
         closed = bars.from_events(frame.columns, lo, hi, forming[0], bar_s, self.periods[0])
         if self.in_step and len(closed):
-            closed, waits = steps.aligned(closed, frame.columns, forming[1], self.members, self.periods[0], bar_s)
+            closed, waits = steps.aligned(closed, frame.columns, forming[1], self.members, *self._grid)
         elif len(self.members):
             k, at = closed[:, (bars.INSTRUMENT, bars.TIME)].T.astype(np.int64)
             closed[:, bars.ABSENT] = is_outside.plain(self.members, k, at)
@@ -276,7 +280,7 @@ class Graph:
 
     def overdue_bars(self, now: int, series: Mapping[str, Published], forming: Floats) -> Floats:
         """Return the bars of all timeframes that close when a step stops waiting, and update `forming`."""
-        closed = self._with_longer(steps.overdue(forming[0], forming[1], self.members, self.timeframes[0]), forming)
+        closed = self._with_longer(steps.overdue(forming[0], forming[1], self.members, self._grid[1]), forming)
         return self.with_series(closed, np.full(len(closed), now), series, forming)
 
     def _with_longer(self, closed: Floats, forming: Floats) -> Floats:

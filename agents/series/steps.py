@@ -10,16 +10,48 @@ from __future__ import annotations
 import numpy as np
 
 from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, Columns, Floats, Ints
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.common.members import is_outside
-from quorum.agents.common.periods import Periods, close_of, rows_of, start_of
+from quorum.agents.common.periods import (
+    MONTH_S,
+    Periods,
+    close_of,
+    latest_start,
+    period_of,
+    period_of_bars,
+    periods_of,
+    rows_of,
+    start_of,
+)
 from quorum.agents.series import bars as b
 from quorum.agents.series.bars import DUE, GRACE, HAS_ENDED, LAG, MISSED, WAS_MEMBER, extend, finish, prices_of
 from quorum.schemas.base import NS_PER_S
+from quorum.schemas.zones import DAY_S
 
 MAX_MISSED = 3
 """Steps that a live feed may miss in a row. After that, nobody waits for it until it sends a bar again."""
+SHORTEST_MONTH_S = 28 * DAY_S
+
+
+def grid_of(calendars: tuple[Calendar | None, ...], bar_s: int) -> tuple[Periods, int]:
+    """Return the periods that steps follow, and the least length of a step. Shorter bars follow the days' sessions."""
+    length_s = period_of_bars(bar_s)
+    least_s = length_s if length_s % MONTH_S else length_s // MONTH_S * SHORTEST_MONTH_S
+    return periods_of(calendars, max(length_s, DAY_S)), least_s
+
+
+@inlined
+def _start(sessions: Ints, at: float, bar_s: int) -> float:
+    """Return the start of the step of a bar that opened at this time."""
+    is_uneven = len(sessions) > 0 and bar_s >= SHORTEST_MONTH_S
+    return float(latest_start(sessions, int(at)) if is_uneven else start_of(at, bar_s))
+
+
+@inlined
+def _close(sessions: Ints, start: float, bar_s: int) -> int:
+    return close_of(sessions, int(start), bar_s) if bar_s >= DAY_S else int(start) + bar_s
 
 
 @inlined
@@ -32,7 +64,7 @@ def _begin(forming: Floats, members: Ints, periods: Periods, start: float, bar_s
     """Begin a step. Return the number of bars that it awaits, and when they are overdue: at `due` or later.
 
     A bar is expected as long after its close as the instrument's last one came. Only the very first step waits for an
-    instrument's first bar.
+    instrument's first bar, and a closed market prolongs no wait.
     """
     awaited = 0
     for k in range(len(forming)):
@@ -40,7 +72,8 @@ def _begin(forming: Floats, members: Ints, periods: Periods, start: float, bar_s
         is_silent = forming[k, GRACE] != 0.0 and forming[k, MISSED] >= MAX_MISSED
         takes_part = _is_member(forming, members, k, start) or forming[k, WAS_MEMBER] > forming[k, HAS_ENDED]
         if is_known and takes_part and not is_silent:
-            close = close_of(periods.sessions[rows_of(periods, k)], int(start), bar_s)
+            sessions = periods.sessions[rows_of(periods, k)]
+            close = _close(sessions, start, bar_s) if period_of(sessions, int(start), bar_s, bar_s)[1] else 0
             due, forming[k, DUE], awaited = max(due, close + forming[k, LAG] + forming[k, GRACE]), 1.0, awaited + 1
     for k in range(len(forming)):
         forming[k, DUE] *= due
@@ -80,7 +113,8 @@ def aligned(
 ) -> tuple[Floats, Ints]:
     """Return the bars in steps, and the waits: each row at which one begins or ends, with its due time or 0.
 
-    An instrument's first bar gets a step of its own if it comes just after the others.
+    An instrument's first bar gets a step of its own if it comes just after the others. `grid_of` returns the last two
+    arguments.
     """
     newest, done, due, awaited = 0.0, 0.0, 0.0, 0
     for k in range(len(forming)):
@@ -89,9 +123,10 @@ def aligned(
     table, n = np.empty((_most_rows(bars, len(forming)), b.WIDTH)), 0
     waits, w = np.empty((len(bars), 2), np.int64), 0
     for i in range(len(bars)):
-        k, row, start = int(bars[i, b.INSTRUMENT]), bars[i, b.ROW], start_of(bars[i, b.TIME], bar_s)
+        k, row = int(bars[i, b.INSTRUMENT]), bars[i, b.ROW]
         observed_at, sessions = frame.observed_at[int(row)], periods.sessions[rows_of(periods, k)]
-        now, close = float(-(-observed_at // NS_PER_S)), close_of(sessions, int(start), bar_s)
+        start = _start(sessions, bars[i, b.TIME], bar_s)
+        now, close = float(-(-observed_at // NS_PER_S)), _close(sessions, start, bar_s)
         is_punctual = frame.kind[int(row)] == BAR and observed_at == frame.occurred_at[int(row)]
         forming[k, GRACE] = 0.0 if is_punctual else float(LATE_BAR_S)
         if forming[k, WAS_MEMBER] == 0.0 and not _is_member(forming, members, k, start):
@@ -114,7 +149,7 @@ def aligned(
                 forming[k, DUE], awaited = 0.0, awaited - 1
             if start >= done and start == newest and awaited == 0:
                 n, done = _take(forming, members, table, n, row, start, bar_s), start + bar_s
-        forming[k, LAG] = max(now, close_of(sessions, int(bars[i, b.TIME]), bar_s)) - close if close else 0.0
+        forming[k, LAG] = max(now, _close(sessions, bars[i, b.TIME], bar_s)) - close if close else 0.0
         waits[w, 0], waits[w, 1] = row, due if awaited else 0.0
         w += int(w == 0 or waits[w, 1] != waits[w - 1, 1])
     return table[:n], waits[:w]

@@ -11,7 +11,16 @@ from numpy.typing import NDArray
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import Ints
-from quorum.agents.common.periods import BY_TIME, MONTH_S, START, WEEK_S, close_of, current_start, periods_of
+from quorum.agents.common.periods import (
+    BY_TIME,
+    MONTH_S,
+    START,
+    WEEK_S,
+    close_of,
+    current_start,
+    period_of_bars,
+    periods_of,
+)
 from quorum.agents.common.records import FORMING, SEEN_OCCURRED_AT
 from quorum.agents.series.bars import DONE_UNTIL
 from quorum.agents.state.view import View
@@ -24,7 +33,7 @@ class Timetable:
 
     def __init__(self, view: View, unit: str, count: int) -> None:
         """Weeks and months follow the calendar: three months are quarters. Bars and sessions are counted."""
-        self._view, self.bar_s = view, view.book.features.bar_s
+        self._view, self.bar_s = view, period_of_bars(view.book.features.bar_s)
         self.period_s = {"bar": self.bar_s, "session": DAY_S, "week": count * WEEK_S, "month": count * MONTH_S}[unit]
         self.skipped = count - 1 if unit in ("bar", "session") else 0
         """Number of periods between two calls."""
@@ -73,6 +82,12 @@ class Timetable:
         ends = (close_of.plain(each, start, self.period_s) for each in sessions for start in starts)
         return max(ends, default=0) * NS_PER_S or planned
 
+    def is_partly_closed(self, at: int) -> bool:
+        """Return whether this time lies inside a bar of several days that only some markets have closed since."""
+        if not at or len(self._all) == 1 or self.bar_s <= DAY_S:
+            return False
+        return at < int(self.priced_at.max()) < self._end(self.is_alive(at), at - 1, self.bar_s)
+
     def _markets(self, among: NDArray[np.bool_]) -> list[int]:
         """Return the calendars of these instruments. Delisted ones count only if there are no others."""
         found = {place: np.flatnonzero(among & (self._places == place)) for place in set(self._places[among].tolist())}
@@ -102,9 +117,14 @@ class Timetable:
         ends, done_until = self._last_open(at), self._view.market.rows[:, FORMING + DONE_UNTIL]
         return (self.priced_at >= ends) & (done_until > ends // NS_PER_S - self.bar_s / 2)
 
-    def is_alive(self, at: int) -> NDArray[np.bool_]:
-        """Return, by instrument, whether it has had a price within two weeks, or two bars if that is longer."""
-        return self.priced_at >= self._last_open(at) - 2 * max(WEEK_S, self.bar_s) * NS_PER_S
+    def is_alive(self, at: int, warm_until: Ints | int = 0) -> NDArray[np.bool_]:
+        """Return, by instrument, whether it has had a price within two weeks, or two bars if that is longer.
+
+        Until an instrument's first price, the end of the bars that it has warmed up on counts, if it is given.
+        """
+        priced_at = self.priced_at
+        priced_at = np.where(priced_at, priced_at, self._counted * warm_until)
+        return priced_at >= self._last_open(at) - 2 * max(WEEK_S, self.bar_s) * NS_PER_S
 
 
 def _last_open(calendar: Calendar | None, at: int) -> int:

@@ -33,6 +33,7 @@ from quorum.agents.common.money import (
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import EXIT_BARS, When, proposed_again
 from quorum.agents.common.snapshot import NEVER
+from quorum.agents.series.bars import DONE_UNTIL
 from quorum.agents.series.evaluate import described
 from quorum.agents.series.loading import printable
 from quorum.agents.series.portfolio import Allocation, Day
@@ -97,7 +98,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
         state.period_ends_at, state.arrived = end, 0
         state.bars_at = min(state.bars_at, end)
     answers: list[Event] = []
-    if now >= state.bars_at:
+    if now >= state.bars_at and not timetable.is_partly_closed(state.bars_at):
         has_bars = _have_bars_arrived(strategy, now)
         _listen(strategy, is_on=not has_bars)
         if not has_bars:
@@ -152,7 +153,8 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
     if not allocation or state.skips or state.has_failed or strategy.state.rule.has_failed:
         state.skips, state.period_ends_at = max(state.skips - 1, 0), timetable.next_end(timetable.period_s)
         return []
-    values, is_alive = cast("RuleRunner", strategy.runner).rewind()[0], timetable.is_alive(state.bars_at)
+    values, forming = cast("RuleRunner", strategy.runner).rewind()
+    is_alive = timetable.is_alive(state.bars_at, forming[0, :, DONE_UNTIL].astype(np.int64) * NS_PER_S)
     members = [k for k in allocation.with_values(values, is_alive) if _is_member(view, k)]
     if not members:
         return []

@@ -352,6 +352,11 @@ class Actions:
                 yield event
 
 
+def is_assumed(event: ActionTaken) -> bool:
+    """Return whether a delisting is only inferred from the end of an instrument's prices."""
+    return _source_of(event) == "assumed"
+
+
 def _source_of(event: ActionTaken) -> str:
     return event.id.rpartition("/")[2]
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from itertools import groupby
+from pathlib import Path
 from random import Random
 from typing import Any
 
@@ -11,10 +13,16 @@ import pytest
 
 from quorum.agents.common.frame import Frame
 from quorum.replay.backtest import Backtest, Data
-from quorum.schemas.base import NS_PER_MIN
+from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
 from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.decisions import TradeProposed
+from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.weights import WeightsWanted
 from tests.agents.builders import T0, at, bar
+from tests.cli.commands import quorum
+from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.replay.memorylog import MemoryLog
+from tests.replay.test_currencies import logged
 from tests.replay.test_universe import DAILY, DAYS, PLAIN, member
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
@@ -78,3 +86,82 @@ def test_each_period_has_one_call_after_its_last_close(every: str, ending: str, 
         known = [name for name in listed if any(each < day for each in WEEKDAYS if each in priced[name])]
         assert hour >= max(map(CLOSES.__getitem__, known))
         assert set(known) <= set(names) <= set(listed)
+
+
+# Imported files, in London and New York
+
+LISTED = [{"id": MID, "calendar": "XLON"}, {"id": WEST, "calendar": "XNYS"}]
+MONTHS = [f"{year}-{month:02}-01" for year in range(2015, 2021) for month in range(1, 13)]
+
+
+def when(event: Event) -> str:
+    return f"{datetime.fromtimestamp(event.observed_at // NS_PER_S, UTC):%Y-%m-%d %H:%M}"
+
+
+def rising(folder: Path, times: list[str], *names: str) -> None:
+    for name in names or (MID, WEST):
+        import_bars(folder, name, times, range(100, 100 + len(times)))
+
+
+def monthly(folder: Path, days: int, *options: str, reads: str = "close") -> list[WeightsWanted]:
+    """Return the calls of a monthly portfolio whose weights show what it has read."""
+    book = write_book(folder, [], instruments=LISTED, features={"bar_s": days * 86_400})
+    (folder / "rule.py").write_text(
+        "from quorum import portfolio\nfrom quorum.indicators import across, close, sma\n"
+        f"@portfolio(every='month')\ndef weights(day, seen=across({reads})):\n"
+        "    return {each: seen[each] / 1000 for each in seen}\n"
+    )
+    summary_of(book, *options)
+    return logged(folder, "proposals", WeightsWanted)
+
+
+def test_monthly_bars_skip_no_month(tmp_path: Path) -> None:
+    rising(tmp_path, MONTHS)
+    found = [(when(each)[:7], each.weights) for each in monthly(tmp_path, 31)]
+    assert found == [(day[:7], dict.fromkeys((MID, WEST), (100 + n) / 1000)) for n, day in enumerate(MONTHS)]
+
+    settings: dict[str, Any] = {"features": {"bar_s": 31 * 86_400}, "risk": {"order_pct": 10}}
+    summary_of(write_book(tmp_path, [], "bar.month % 2", "peers=across(close)", instruments=LISTED, **settings))
+    turns = [(when(each)[:7], each.target) for each in logged(tmp_path, "proposals", TradeProposed) if each.key == MID]
+    assert turns == [(day[:7], ("long", "flat")[n % 2]) for n, day in enumerate(MONTHS)]
+
+
+def test_a_month_that_ends_inside_a_weekly_bar_waits_for_every_market(tmp_path: Path) -> None:
+    rising(tmp_path, dates("2024-01-08", 10, 7))
+    found = [(when(each)[5:], {*each.weights.values()}) for each in monthly(tmp_path, 7)]
+    assert found == [("01-12 21:00", {0.1}), ("02-02 21:00", {0.103}), ("03-01 21:00", {0.107})]
+
+
+@pytest.mark.parametrize("is_delisted", [False, True])
+def test_a_market_that_is_closed_on_the_first_day_is_in_the_first_call(tmp_path: Path, *, is_delisted: bool) -> None:
+    days = [each for each in dates("2024-03-04", 35, weekdays=True) if each != "2024-03-29"]
+    rising(tmp_path, days, WEST)
+    rising(tmp_path, days[:17] if is_delisted else [each for each in days if each != "2024-04-01"], MID)
+    if is_delisted:
+        (tmp_path / "a.csv").write_text("date,action,value\n2024-03-27,delisting,116\n")
+        assert not quorum("import", tmp_path / "a.csv", "--instrument", MID, "--into", tmp_path / "archive").code
+    [first] = monthly(tmp_path, 1, "--from", "2024-04-01", reads="sma(5)")
+    traded = {each.key for each in logged(tmp_path, "proposals", TradeProposed)}
+    assert traded == set(first.weights) == ({WEST} if is_delisted else {MID, WEST})
+
+
+def test_a_closed_market_delays_no_decision_on_hourly_bars(tmp_path: Path) -> None:
+    days = dates("2024-03-04", 3)
+    rising(tmp_path, [f"{day}T{hour:02}:00Z" for day in days for hour in range(8, 17)], MID)
+    rising(tmp_path, [f"{day}T{hour}:30Z" for day in days for hour in range(14, 21)], WEST)
+    wants = "LONG if bar.volume and 9 <= bar.hour < 12 else FLAT"
+    summary_of(write_book(tmp_path, [], wants, "peers=across(close)", instruments=LISTED, features={"bar_s": 3600}))
+    found = [when(each) for each in logged(tmp_path, "proposals", TradeProposed)]
+    assert found == [f"{day} {time}" for day in days for time in ("10:00", "13:00")]
+
+
+@pytest.mark.parametrize(("silent_days", "traded"), [(10, set()), (20, {WEST})])
+def test_an_instrument_that_ended_before_the_start_has_no_rank(
+    tmp_path: Path, silent_days: int, traded: set[str]
+) -> None:
+    days = dates("2024-01-01", 43)
+    import_bars(tmp_path, MID, days[: 40 - silent_days], [900] * 40)
+    rising(tmp_path, days, WEST)
+    book = write_book(tmp_path, [MID, WEST], "LONG if place == 1 else FLAT", "place=rank(close)")
+    summary_of(book, "--from", days[40])
+    assert {each.key for each in logged(tmp_path, "journal", OrderFilled)} == traded

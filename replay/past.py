@@ -99,8 +99,8 @@ class Past:
             if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past
                 evaluate(graph.overdue_bars(self._end, {}, forming), values)
             is_enough &= is_warm(graph, values, self._members)
-            if ended := self._ended(actions, desk.view.index_of, forming[0, :, TIME]):  # as if never listed
-                values[ended], forming[0, ended], forming[1, ended, :DONE_UNTIL] = graph.initial()[0], 0.0, 0.0
+            ended = self._ended(actions, desk.view.index_of, forming[0, :, TIME])  # become as if never listed
+            values[ended], forming[0, ended], forming[1, ended, :DONE_UNTIL] = graph.initial()[0], 0.0, 0.0
             runner.restart(values, forming)
         if isinstance(predictor, BatchPredictor):
             for frame in self.frames(predictor.features.graph):

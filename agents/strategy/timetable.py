@@ -76,7 +76,7 @@ class Timetable:
         if not planned or len(self._all) == 1 or (self.period_s % DAY_S and self.period_s % MONTH_S):
             return planned
         spans = (self._span(place, planned - 1, self.period_s) for place in range(len(self._all)))
-        starts, periods = {start for start, end in spans if end == planned}, periods_of(self._all, self.period_s)
+        starts, periods = [start for start, end in spans if end == planned], periods_of(self._all, self.period_s)
         markets = self._markets(self.is_alive(int(self.priced_at.max())))
         sessions = (periods.sessions[slice(*periods.rows[place])] for place in markets)
         ends = (close_of.plain(each, start, self.period_s) for each in sessions for start in starts)
@@ -90,8 +90,9 @@ class Timetable:
 
     def _markets(self, among: NDArray[np.bool_]) -> list[int]:
         """Return the calendars of these instruments. Delisted ones count only if there are no others."""
-        found = {place: np.flatnonzero(among & (self._places == place)) for place in set(self._places[among].tolist())}
-        return [place for place, own in found.items() if any(map(self._view.is_member, own.tolist()))] or list(found)
+        own = [np.flatnonzero(among & (self._places == place)).tolist() for place in range(len(self._all))]
+        found = [place for place, each in enumerate(own) if each]
+        return [place for place in found if any(map(self._view.is_member, own[place]))] or found
 
     def _end(self, among: NDArray[np.bool_], at: int, length_s: int) -> int:
         spans = [self._span(place, at, length_s) for place in self._markets(among) or (0,)]

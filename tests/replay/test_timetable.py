@@ -18,6 +18,9 @@ from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import TradeProposed
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
+from quorum.storage.archive.sources import open_archive
+from quorum.storage.book.files import load_book
+from quorum.storage.history import bar_tables
 from tests.agents.builders import T0, at, bar
 from tests.cli.commands import quorum
 from tests.cli.markets import dates, import_bars, summary_of, write_book
@@ -124,6 +127,13 @@ def test_monthly_bars_skip_no_month(tmp_path: Path) -> None:
     summary_of(write_book(tmp_path, [], "bar.month % 2", "peers=across(close)", instruments=LISTED, **settings))
     turns = [(when(each)[:7], each.target) for each in logged(tmp_path, "proposals", TradeProposed) if each.key == MID]
     assert turns == [(day[:7], ("long", "flat")[n % 2]) for n, day in enumerate(MONTHS)]
+
+
+def test_a_warm_up_has_every_monthly_bar(tmp_path: Path) -> None:
+    rising(tmp_path, MONTHS, MID)
+    book = load_book(write_book(tmp_path, [MID], features={"bar_s": 31 * 86_400}))
+    [bars] = bar_tables(open_archive(tmp_path / "archive", book).frames(), book, book.features.bar_s)
+    assert len(bars) == len(MONTHS)
 
 
 def test_a_month_that_ends_inside_a_weekly_bar_waits_for_every_market(tmp_path: Path) -> None:

@@ -116,6 +116,10 @@ class KafkaError(LogError):
     """A Kafka cluster cannot be reached or rejects a record, or a Kafka setting is invalid."""
 
 
+class BlockedError(KafkaError):
+    """A partition has records and delivers none, although the broker answers."""
+
+
 class UnconfirmedError(KafkaError):
     """The broker has neither confirmed nor rejected a record, so it may have arrived."""
 

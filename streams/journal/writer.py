@@ -17,7 +17,7 @@ from confluent_kafka import Producer
 from quorum.schemas.base import NS_PER_MS, Event
 from quorum.schemas.checks import MAX_CLOCK_SKEW_NS
 from quorum.schemas.codec import encode
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import BlockedError
 from quorum.schemas.events.operations import AlertRaised, RecordRefused
 from quorum.schemas.topics import FILLS, JOURNAL, TOPIC_OF
 from quorum.streams.journal.entries import Entries
@@ -91,12 +91,13 @@ class Journal(Entries):
 
         It shows by a record before that offset that is newer than its book's journal. A misdated record may look so
         too, unless it still lies after `now`, or is among the identities that `open` has `recalled`. Even then nothing
-        is booked twice, because desks recognize repeated fills. Raises KafkaException if the cluster does not answer.
+        is booked twice, because desks recognize repeated fills. Raises KafkaError or KafkaException if reading fails.
         """
-        offsets, known = self.offsets.get(FILLS, {}), set(recalled)
+        offsets = self.offsets.get(FILLS, {})
         last = {book: self.last[book] for book in books if book in self.last}
         if not (last and any(offsets.values())):
             return
+        known = set(recalled)
 
         def is_missed(event: Event | None) -> bool:
             return (
@@ -110,7 +111,7 @@ class Journal(Entries):
         with Reader(self._kafka) as reader:
             starts = reader.offsets_at({(FILLS, int(n)): since_ms for n, at in offsets.items() if at})
         for (_, n), start in starts.items():
-            with suppress(KafkaError):  # a blocked partition must not stop the others; `Inputs` reports it
+            with suppress(BlockedError):  # one partition must not stop the others; `Inputs` reports it
                 records = read_back(self._kafka, FILLS, n, start, offsets[str(n)])
                 if any(is_missed(read_own(each, Event)) for each in records):
                     log.warning("records were replaced; reading them again", extra={"topic": FILLS, "partition": n})

@@ -12,7 +12,7 @@ from confluent_kafka import OFFSET_INVALID, Consumer, Message, TopicPartition
 from confluent_kafka import KafkaError as Code
 
 from quorum.schemas.base import Event
-from quorum.schemas.errors import KafkaError
+from quorum.schemas.errors import BlockedError, KafkaError
 from quorum.schemas.events.operations import JournalProcessed
 from quorum.schemas.topics import JOURNAL, PROGRESS
 from quorum.streams.kafka.cluster import once_led, wait_until
@@ -177,7 +177,8 @@ def read_back(kafka: Kafka, topic: str, partition: int, start: int, end: int | N
             if reader.at_end:
                 return
             if not records:
-                raise KafkaError(blocked(kafka.name(topic), partition, start))
+                bounds_of(kafka, [(topic, partition)])  # raises if the broker is at fault
+                raise BlockedError(blocked(kafka.name(topic), partition, start))
             start = reader.offsets[topic, partition]
             if end is None or start <= end:
                 yield records[0]

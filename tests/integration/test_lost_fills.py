@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from contextlib import nullcontext
 from decimal import Decimal
 from itertools import count
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from confluent_kafka import Producer
@@ -28,7 +30,15 @@ from quorum.streams.executor.topics import FencedLog, history
 from quorum.streams.journal.registry import Registry
 from quorum.streams.journal.writer import Journal
 from quorum.streams.kafka.admin import create_topics, delete_topics, trim
-from quorum.streams.kafka.reading import await_commits, bounds, newest_position, read_back, read_events, read_journal
+from quorum.streams.kafka.reading import (
+    Reader,
+    await_commits,
+    bounds,
+    newest_position,
+    read_back,
+    read_events,
+    read_journal,
+)
 from quorum.streams.kafka.records import is_moved
 from quorum.streams.kafka.settings import Kafka, partition_of
 from quorum.streams.kafka.wire import Position, frame_headers, pack, places_of
@@ -207,6 +217,22 @@ def test_only_a_record_that_the_journal_cannot_have_shows_a_replaced_partition(k
         journal.offsets = {FILLS: {str(N ^ 1): read}}
         journal.rewind_replaced_fills([BOOK.name], recalled, time.time_ns())
         assert journal.offsets == {FILLS: {str(N ^ 1): resumes_at}}
+
+
+@pytest.mark.parametrize("outcome", [[], KafkaError("a read has failed")], ids=["blocked", "failed"])
+def test_only_a_blocked_partition_is_left_unchecked(kafka: Kafka, outcome: object) -> None:
+    journal = Journal(kafka, N)
+    journal.open()
+    journal.write([journal.entry(dated("a", -60)[0], BOOK.name)])
+    FencedLog(kafka, BOOK.name, "test").append(dated("b"))
+    await_commits(kafka, FILLS, N)
+    journal.offsets = {FILLS: {str(N): 9}}
+    with (
+        patch.object(Reader, "poll", side_effect=[outcome]) as poll,
+        pytest.raises(KafkaError) if outcome else nullcontext(),
+    ):
+        journal.rewind_replaced_fills([BOOK.name], (), time.time_ns())
+    assert poll.called
 
 
 def test_a_journal_without_landmarks_shows_a_loss_by_its_placements(kafka: Kafka) -> None:

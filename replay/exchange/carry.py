@@ -17,17 +17,15 @@ from quorum.agents.common.money import (
     divide,
     exact,
     magnitude,
-    multiply,
     percent_of,
     plain,
     subtract,
     to_step,
     total,
 )
-from quorum.agents.common.order import SIGN
-from quorum.agents.common.position import Position, change_position, sign
+from quorum.agents.common.position import Position, change_position
 from quorum.agents.common.snapshot import NEVER
-from quorum.replay.exchange.clearing import Clearing
+from quorum.replay.exchange.clearing import Clearing, change_by, with_payments
 from quorum.replay.exchange.costs import FEE_STEP
 from quorum.schemas.base import NS_PER_DAY, Event, derived_id
 from quorum.schemas.currencies import money_of
@@ -47,6 +45,15 @@ class _Cost(NamedTuple):
     k: int
     currency: str
     yearly: Decimal
+    compounds_pct: float = 0.0
+    """Yearly rate at which the payments bear interest themselves."""
+
+    def over(self, nights: int) -> Decimal:
+        """Return the yearly cost at which one night costs as much as so many."""
+        owed, daily_pct = ZERO, divide(exact(self.compounds_pct), 365)
+        for _ in range(nights):
+            owed = total((owed, percent_of(owed, daily_pct), self.yearly))
+        return owed
 
 
 class Carry:
@@ -78,43 +85,37 @@ class Carry:
         return [x for number, each in enumerate(owed) for x in self._pay(each, at - len(owed) + number, at)]
 
     def with_corrections(self, k: int, held: Holding, answers: list[Event]) -> list[Event]:
-        """Return a row's answers, with what its fills owe or get back for past nights. `held` is from before the row.
-
-        A bar shows its fills only when it closes, after the nights inside it were charged on the old position. Each
-        payment is booked while its position is open.
-        """
+        """Return a row's answers, with what its fills owe or get back for past nights; see `with_payments`."""
         state, paid_until = self._state, self._state.carry_at - NS_PER_DAY
         fills, today = [each for each in answers if type(each) is OrderFilled], paid_until // NS_PER_DAY
         if all(fill.occurred_at // NS_PER_DAY >= today for fill in fills):
             return answers
-        events = list(answers)
-        for fill, ((quantity, old), (_, new)) in zip(fills, pairwise(self._stages(k, held, fills)), strict=True):
-            nights, paid = max(today - fill.occurred_at // NS_PER_DAY, 0), list[Event]()
-            for reason, cost in {each.reason: each for each in (*old, *new)}.items():
-                then, now = (total(each.yearly for each in costs if each.reason == reason) for costs in (old, new))
-                owed = cost._replace(yearly=multiply(subtract(now, then), nights))
-                state.corrected_at = max(state.corrected_at + 1, paid_until)
-                paid += self._pay(owed, min(state.corrected_at, fill.observed_at), fill.observed_at, fill.id)
-            place = events.index(fill) + (sign(quantity) != -SIGN[fill.side])
-            events[place:place] = paid
-        return events
+        changes = pairwise(self._stages(k, held, fills))
 
-    def _stages(self, k: int, held: Holding, fills: list[OrderFilled]) -> list[tuple[Decimal, list[_Cost]]]:
-        """Return the quantity and the costs of a night before these newest fills, and after each of them."""
+        def payments(fill: OrderFilled) -> list[Event]:
+            (old, new), nights, paid = next(changes), today - fill.occurred_at // NS_PER_DAY, list[Event]()
+            for reason, cost in {each.reason: each for each in (*old, *new)}.items():
+                then, now = (total(x.over(nights) for x in costs if x.reason == reason) for costs in (old, new))
+                state.corrected_at = max(state.corrected_at + 1, paid_until)
+                owed = cost._replace(yearly=subtract(now, then))
+                paid += self._pay(owed, min(state.corrected_at, fill.observed_at), fill.observed_at, fill.id)
+            return paid
+
+        return with_payments(answers, held.quantity, payments)
+
+    def _stages(self, k: int, held: Holding, fills: list[OrderFilled]) -> list[list[_Cost]]:
+        """Return the costs of a night before these newest fills, and after each of them."""
         position, spent = Position(quantity=held.quantity, cost=held.cost), ZERO
         stages = [(held, self._unmoved(k, position))]
         for fill in fills:
-            change = multiply(fill.quantity, SIGN[fill.side])
+            change = change_by(fill)
             notional = held._replace(quantity=change, price=fill.price).value
             change_position(position, change, notional)
             spent = total((spent, notional, fill.fee))
             stages.append((held._replace(quantity=position.quantity), subtract(self._unmoved(k, position), spent)))
         currency = self._clearing.rates.currency(k)
         other = subtract(self._balances()[currency], stages[-1][1]) if self._interest else ZERO
-        return [
-            (each.quantity, self._position_costs(k, each) + self._interest_on(currency, add(other, cash)))
-            for each, cash in stages
-        ]
+        return [self._position_costs(k, each) + self._interest_on(currency, add(other, cash)) for each, cash in stages]
 
     def _position_costs(self, k: int, held: Holding) -> list[_Cost]:
         fees, currency, is_short = self._fees[k], self._clearing.rates.currency(k), held.quantity < ZERO
@@ -127,7 +128,7 @@ class Carry:
         if not (interest := self._interest.get(money_of(currency))):
             return []
         pct = interest.credit_pct if balance > ZERO else interest.debit_pct
-        return [_Cost("interest", 0, currency, percent_of(balance, exact(-pct)))]
+        return [_Cost("interest", 0, currency, percent_of(balance, exact(-pct)), pct)]
 
     def _balances(self) -> dict[str, Decimal]:
         """Return the cash that bears interest, by currency."""

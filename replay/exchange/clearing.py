@@ -5,6 +5,7 @@ The last price stands in for the mark price. docs/orders.md lists the assumption
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from decimal import Decimal
 from math import inf
 
@@ -138,22 +139,13 @@ class Clearing:
         return [self._charge(k, funding, quantity, rate.observed_at + self.latency_ns)] if quantity else []
 
     def with_funding(self, k: int, held: Decimal, answers: list[Event]) -> list[Event]:
-        """Return a row's answers, with the funding that its fills owe or get back. `held` is the position before them.
+        """Return a row's answers, with the funding that its fills owe or get back; see `with_payments`."""
 
-        A bar shows its fills only when it closes, after the rates inside it were charged on the old position. Each
-        payment is booked while its position is open.
-        """
-        events: list[Event] = []
-        for answer in answers:
-            if type(answer) is not OrderFilled:
-                events.append(answer)
-                continue
-            change = answer.quantity if answer.side == "buy" else answer.quantity.copy_negate()
-            later = [each for each in self.state.held[k].fundings if each.at > answer.occurred_at]
-            paid = [self._charge(k, each, change, answer.observed_at, answer.id) for each in later]
-            events += [*paid, answer] if multiply(held, change) < ZERO else [answer, *paid]
-            held = add(held, change)
-        return events
+        def payments(fill: OrderFilled) -> list[Event]:
+            later = (each for each in self.state.held[k].fundings if each.at > fill.occurred_at)
+            return [self._charge(k, each, change_by(fill), fill.observed_at, fill.id) for each in later]
+
+        return with_payments(answers, held, payments)
 
     def _charge(self, k: int, funding: Funding, quantity: Decimal, known_at: int, fill: str = "") -> FundingPaid:
         paid = FundingPaid(
@@ -233,6 +225,28 @@ class Clearing:
         self.record(k, fill, _notional(held))
         own.quantity = ZERO  # not 0.000, which a refusal would print
         return fill
+
+
+def change_by(fill: OrderFilled) -> Decimal:
+    """Return by how much a fill changes the position."""
+    return fill.quantity if fill.side == "buy" else fill.quantity.copy_negate()
+
+
+def with_payments(answers: list[Event], held: Decimal, payments: Callable[[OrderFilled], list[Event]]) -> list[Event]:
+    """Return a row's answers, with the payments that each fill corrects. `held` is the position before the fills.
+
+    A bar shows its fills only when it closes, after the rates and nights inside it were charged on the old position.
+    Each payment is booked while its position is open: after an entry, and before an exit.
+    """
+    events: list[Event] = []
+    for answer in answers:
+        if type(answer) is OrderFilled:
+            change, paid = change_by(answer), payments(answer)
+            events += [*paid, answer] if multiply(held, change) < ZERO else [answer, *paid]
+            held = add(held, change)
+        else:
+            events.append(answer)
+    return events
 
 
 def _notional(held: Holding) -> Decimal:

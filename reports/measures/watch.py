@@ -188,7 +188,7 @@ class TradingWatch:
         self._filling: dict[str, str] = {}
         """The order that filled last, by instrument."""
         self._occurred_at: dict[str, int] = {}
-        """Times of the fills whose position has not come yet. A book learns of a fill only when its bar closes."""
+        """Times of the fills and payments that are not booked yet. A book may learn of them only when a bar closes."""
         self._refused_from = 0
         self._last_fill = self._longest_pause = 0
         self._projection = Projection()

@@ -139,6 +139,12 @@ def test_nights_inside_a_bar_count_from_the_fill(
         assert float(last["equity"]) == pytest.approx(summary["end_equity"], abs=0.006)
 
 
+def test_interest_inside_a_long_bar_compounds(tmp_path: Path) -> None:
+    venue, weeks = {"interest": {"USD": {"credit_pct": 36.5}}}, dates("2024-01-08", 4, 7)
+    summary = at_five(tmp_path, "LONG", days=weeks, venue=venue, risk={"order_pct": 50}, features={"bar_s": 604_800})
+    assert summary["end_equity"] == pytest.approx(50_000 + 50_000 * 1.001**20, abs=0.006)
+
+
 @pytest.mark.parametrize("minutes", [60, 1440, 10_080, 43_200])
 def test_no_night_after_the_last_price_is_paid(tmp_path: Path, minutes: int) -> None:
     summary = at_five(tmp_path, "SHORT", venue={"borrow_pct": 3.65}, mark_every_min=minutes)

@@ -10,14 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import heapify, heappop, heappush
-from itertools import chain, takewhile, tee
+from itertools import takewhile, tee
 from typing import Any, NoReturn
 
 import msgspec
 from msgspec.structs import replace
 
 from quorum import jit
-from quorum.agents.common.actions import splits_among, without_splits
 from quorum.agents.common.frame import Frame
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
@@ -69,7 +68,6 @@ class Checkpoint(msgspec.Struct, frozen=True):
     started: bool
     predictor: bytes = b""
     predicted: int = 0
-    splits: list[tuple[str, int, float]] = []
 
 
 def retrieved(book: Book, request: PassagesRequested) -> Event:
@@ -107,7 +105,6 @@ class Engine:
         """The book's model, and the number of market events that it has read. It is up to a frame ahead."""
         self._pending: list[tuple[int, int, int, Event]] = []
         self._pushed = 0
-        self._splits: list[tuple[str, int, float]] = []
         self._inputs: Iterator[Event] = iter(())
         self._started = False
         self._horizon = NEVER
@@ -129,7 +126,8 @@ class Engine:
             jit.expect(len(frame))
             self._start(int(frame.observed_at[0]))
             if self._predictor is not None and self._predicted < self.rows + len(frame):
-                self._push(*self._predictor.answers(self._unsplit(frame.cut(self._predicted - self.rows, len(frame)))))
+                unread = frame.cut(self._predicted - self.rows, len(frame))
+                self._push(*self._predictor.answers(unread, self._coming(frame.observed_at.item(-1))))
                 self._predicted = self.rows + len(frame)
             self._run_frame(frame)
             yield frame
@@ -139,13 +137,10 @@ class Engine:
                 return
         self._finish()
 
-    def _unsplit(self, frame: Frame) -> Frame:
-        """Return a frame as a model sees it, which reads it before the desk has met the splits in it."""
+    def _coming(self, until: int) -> list[Event]:
+        """Return the pending events, and the inputs up to a time, without serving them."""
         self._inputs, ahead = tee(self._inputs)
-        coming = takewhile(lambda event: event.observed_at <= frame.observed_at[-1], ahead)
-        found = splits_among(chain((each[3] for each in self._pending), coming))
-        self._splits += [each for each in found if each not in self._splits]
-        return without_splits(frame, self._splits)
+        return [*(each[3] for each in self._pending), *takewhile(lambda event: event.observed_at <= until, ahead)]
 
     def _start(self, first: int) -> None:
         """Journal the first clock event, so that agents know the time before anything else happens."""
@@ -366,7 +361,6 @@ class Engine:
             started=self._started,
             predictor=self._predictor.snapshot() if self._predictor else b"",
             predicted=self._predicted,
-            splits=self._splits,
         )
         return msgspec.msgpack.encode(saved)
 
@@ -383,7 +377,7 @@ class Engine:
         self.inputs_pulled, self._started = saved.inputs, saved.started
         if self._predictor is not None:
             self._predictor.restore(saved.predictor)
-            self._predicted, self._splits = saved.predicted, saved.splits
+            self._predicted = saved.predicted
 
 
 def _stop_for_rule(_: Engine, event: RuleFailed) -> NoReturn:

@@ -6,18 +6,21 @@ very next row, so its indicators are set directly, and a rule keeps the bars tha
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from functools import cached_property
 from hashlib import sha256
 from itertools import compress
 
 import numpy as np
 
+from quorum.agents.common.actions import delisting_times
 from quorum.agents.common.calendar import clocks
-from quorum.agents.common.frame import Floats, Frame
+from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import REGIME_BARS, learn
 from quorum.agents.common.records import BARS, PRICE
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.desk import Desk
-from quorum.agents.series.bars import CLOSE, DONE_UNTIL, DUE, HIGH, TIME
+from quorum.agents.series.bars import CLOSE, HIGH
+from quorum.agents.series.evaluate import Evaluate
 from quorum.agents.series.graph import Graph
 from quorum.agents.series.warmup import SETTLED, advance, bars_until_warm, is_warm, without_rule
 from quorum.agents.state.market import bars_needed
@@ -29,7 +32,7 @@ from quorum.schemas.codec import encode
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.decisions import NewsDiscarded, NewsVetted
-from quorum.storage.archive.actions import SILENCE_NS, is_assumed
+from quorum.storage.archive.actions import confirmed
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.sources import Archive, NoMarketDataError, open_archive
 from quorum.storage.history import bar_tables
@@ -89,34 +92,32 @@ class Past:
                 desk.voting.chart.learn(k, bars[-wanted:])
         needed = max(bars_needed(book), periods.atr, periods.ema_slow if book.asked else 0)
         is_enough = bool((market.state.rows[self._members, BARS] >= needed).all())
+        listed = self._members & (delisting_times(self._actions, tuple(desk.view.instruments)) == NEVER)
         if runner := desk.strategy.runner:
-            graph, evaluate = runner.graph, Compiled(without_rule(runner.graph))
-            actions = self._whole.corporate_actions() if self._whole else ()
-            try:
-                values, forming = advance(graph, evaluate, self.frames(graph), actions)
-            except ValueError as error:
-                raise ArchiveError(f"{self._archive}: an indicator of {book.name} fails in warm-up: {error}") from None
-            if 0 < forming[1, :, DUE].max() * NS_PER_S < self._end:  # or the rule would decide on a bar of the past
-                evaluate(graph.overdue_bars(self._end, {}, forming), values)
-            is_enough &= is_warm(graph, values, self._members)
-            ended = self._ended(actions, desk.view.index_of, forming[0, :, TIME])  # become as if never listed
-            values[ended], forming[0, ended], forming[1, ended, :DONE_UNTIL] = graph.initial()[0], 0.0, 0.0
+            values, forming = self.state_of(runner.graph, Compiled(without_rule(runner.graph)))
             runner.restart(values, forming)
+            is_enough &= is_warm(runner.graph, values, listed)
         if isinstance(predictor, BatchPredictor):
-            for frame in self.frames(predictor.features.graph):
-                predictor.features.advance(frame)
-            is_enough &= is_warm(predictor.features.graph, predictor.features.values, self._members)
+            features = predictor.features
+            features.values, features.forming = self.state_of(features.graph, features.evaluate)
+            is_enough &= is_warm(features.graph, features.values, listed)
         return is_enough
 
-    def _ended(self, actions: Iterable[ActionTaken], index_of: Mapping[str, int], last_bars_s: Floats) -> list[int]:
-        """Return the instruments that were delisted after their last bar. A short silence may be a holiday."""
-        return [
-            index_of[each.key]
-            for each in actions
-            if each.action in ("delisting", "bankruptcy")
-            and each.occurred_at >= last_bars_s[index_of[each.key]] * NS_PER_S
-            and not (is_assumed(each) and self._end - each.occurred_at < SILENCE_NS)
-        ]
+    def state_of(self, graph: Graph, evaluate: Evaluate) -> tuple[Floats, Floats]:
+        """Return the values and forming bars of a rule's or a model's graph at the start. Raises ArchiveError."""
+        needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
+        source, _ = self._latest(graph.timeframes[0], needed)
+        frames = source.unsplit_frames(in_latest_shares=True) if source else ()
+        try:
+            return advance(graph, evaluate, frames, self._actions, self._end)
+        except ValueError as error:
+            raise ArchiveError(
+                f"{self._archive}: an indicator of {self._book.name} fails in warm-up: {error}"
+            ) from None
+
+    @cached_property
+    def _actions(self) -> list[ActionTaken]:
+        return confirmed(self._whole.corporate_actions() if self._whole else (), self._end)
 
     def vet_texts(self, desk: Desk) -> list[Event]:
         """Let a warm desk vet the earlier texts, and return each with the decisions on it. None causes a question.
@@ -152,12 +153,6 @@ class Past:
         if since not in self._texts_since:
             self._texts_since[since] = list(self._whole.texts(max(since, self._first)))
         return self._texts_since[since]
-
-    def frames(self, graph: Graph) -> Iterable[Frame]:
-        """Return the data on which the series of a rule or a model warm up."""
-        needed = int(bars_until_warm(graph, graph.initial(), graph.nothing_forming(), 0).max())
-        source, _ = self._latest(graph.timeframes[0], needed)
-        return source.unsplit_frames(in_latest_shares=True) if source else ()
 
     def _latest(self, bar_s: int, needed: int) -> tuple[Archive | None, list[Floats]]:
         """Return enough data to settle an average of `needed` bars, or all, and each instrument's bars in it."""

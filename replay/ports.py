@@ -24,8 +24,11 @@ class Gateway(Protocol):
 class Predictor(Protocol):
     """Answers for a book whose rule is a `@model`. An answer depends only on the market data up to its bar."""
 
-    def answers(self, frame: Frame) -> Iterable[Event]:
-        """Return the answers to the next frame, each stamped with the time at which it is observed."""
+    def answers(self, frame: Frame, coming: Iterable[Event], /) -> Iterable[Event]:
+        """Return the answers to the next frame, each stamped with the time at which it is observed.
+
+        The desk has yet to meet the events that are `coming`. They include the frame's corporate actions.
+        """
 
     def snapshot(self) -> bytes:
         """Return the encoded state."""

@@ -45,10 +45,10 @@ def features(
             raise BookError(f"{path}: features need a BOOK.yaml whose strategy.rule names a .py file with a @model")
     built = build_book(data | {"strategy": {**strategy, "rule": code}}, path)
     sources, made = sources_of(built, path, archive, start, end, None, None), FeatureRows(built, code, may_compile=True)
-    for frame in Past(sources.archive, built, sources.start_ns).frames(made.graph):
-        made.advance(frame)
-    rows = []
-    for frame in open_archive(sources.archive, built, sources.start_ns, sources.end_ns).unsplit_frames():
+    made.values, made.forming = Past(sources.archive, built, sources.start_ns).state_of(made.graph, made.evaluate)
+    source, rows = open_archive(sources.archive, built, sources.start_ns, sources.end_ns), []
+    made.expect(source.corporate_actions())
+    for frame in source.frames():
         require_series(made.graph, frame)
         rows.append(complete(made.advance(frame)))
     if not any(map(len, rows)):

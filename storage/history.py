@@ -89,7 +89,7 @@ class History:
             if len(bars)
         ]
         if self.graph and events:
-            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames(), actions)
+            series = learned(self.graph, [instrument.id for instrument in book.instruments], frames(), actions, now)
             last = events[-1]
             room = (MAX_RECORD_BYTES - 50_000 - len(series) * 4 // 3) // max(len(encode(bar)) + 1 for bar in last.bars)
             digest = sha256(series).hexdigest()[:8]

@@ -11,7 +11,7 @@ import numpy as np
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import Floats, Ints
-from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates
+from quorum.agents.common.periods import MONTH_S, WEEK_S, always_open, first_dates, period_of_bars
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Bar, Function
 from quorum.schemas.base import NS_PER_S
@@ -33,7 +33,7 @@ class Dates:
 
     def __init__(self, calendars: Sequence[Calendar | None], timeframes: Sequence[int]) -> None:
         """Take each instrument's calendar, and the bar lengths in s."""
-        self._calendars, self._lengths = list(dict.fromkeys(calendars)), np.array(timeframes)
+        self._calendars, self._lengths = list(dict.fromkeys(calendars)), np.array([*map(period_of_bars, timeframes)])
         self._calendar_of = np.array([self._calendars.index(each) for each in calendars])
 
     def __call__(self, bars: Floats) -> Floats:

@@ -5,7 +5,7 @@ All that a graph remembers is a fixed number of floats per instrument, so its st
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from hashlib import blake2b
@@ -19,6 +19,7 @@ from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Published
 from quorum.agents.common.members import is_outside
 from quorum.agents.common.periods import MONTH_S, Periods, periods_of
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series import bars, steps
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
@@ -26,7 +27,7 @@ from quorum.agents.series.dividends import Reinvested, reinvested
 from quorum.agents.series.published import NOTHING_PUBLISHED, first_unread, publish, values_at
 from quorum.agents.series.quoted import QUOTED, quoted
 from quorum.agents.series.score import score_and_shares
-from quorum.schemas.base import MARKET, base_of
+from quorum.schemas.base import MARKET, NS_PER_S, base_of
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
 from quorum.schemas.zones import DAY_S
 
@@ -282,6 +283,50 @@ class Graph:
         """Return the bars of all timeframes that close when a step stops waiting, and update `forming`."""
         closed = self._with_longer(steps.overdue(forming[0], forming[1], self.members, self._grid[1]), forming)
         return self.with_series(closed, np.full(len(closed), now), series, forming)
+
+    def bars_in_time(self, frame: Frame, forming: Floats, delisted_at: Ints) -> Iterator[tuple[Floats, int]]:
+        """Yield a frame's bars as a desk would close them, by its clock and its delistings, and update `forming`.
+
+        The bars of an overdue step come alone, with their due time in ns and the next row. Others come with 0.
+        """
+        times, lo, span = frame.observed_at, 0, len(frame)
+        if not self.in_step:
+            if len(closed := self.closed_bars(frame, 0, span, forming)):
+                yield closed, 0
+            return
+        while lo < len(frame):
+            for closed, due in self.bars_overdue_at(times.item(lo), frame.series, forming, delisted_at):
+                closed[:, bars.ROW] = lo
+                yield closed, due
+            self.delist(has_ended := delisted_at < times[lo], forming)
+            until = delisted_at[~has_ended].min(initial=steps.due_at(forming[1]))
+            hi, before = min(lo + span, int(times.searchsorted(until, "right"))), forming.copy()
+            closed, waits = self.bars_and_waits(frame, lo, hi, forming)
+            if late := steps.rows_before_overdue(waits, times, hi):
+                hi, forming[:] = late[0] + 1, before
+                closed = self.closed_bars(frame, lo, hi, forming)
+            if len(closed):
+                yield closed, 0
+            lo, span = hi, 2 * (hi - lo) + self.instruments  # so that little is read in vain
+
+    def bars_overdue_at(
+        self, now: int, series: Mapping[str, Published], forming: Floats, delisted_at: Ints
+    ) -> list[tuple[Floats, int]]:
+        """Return what `bars_in_time` yields if no market event comes before `now`: one overdue step, or nothing."""
+        if (due := steps.due_at(forming[1])) >= now:
+            return []
+        self.delist(delisted_at <= due, forming)
+        return [(closed, due)] if len(closed := self.overdue_bars(due, series, forming)) else []
+
+    def delist(self, which: int | np.ndarray, forming: Floats) -> None:
+        """Take an instrument, or those of a mask, out of all comparisons. No step waits for their bars any more."""
+        forming[1, which, bars.HAS_ENDED] = 1.0
+
+    def forget_delisted(self, delisted_at: Ints, values: Floats, forming: Floats) -> None:
+        """Treat the instruments without a bar since their delisting as never listed, so that their ids can return."""
+        ended = (delisted_at < NEVER) & (delisted_at // NS_PER_S >= forming[0, :, bars.TIME])
+        values[ended], forming[0, ended], forming[1, ended, : bars.DONE_UNTIL] = self.initial()[0], 0.0, 0.0
+        forming[1, :, bars.HAS_ENDED] = 0.0
 
     def _with_longer(self, closed: Floats, forming: Floats) -> Floats:
         bar_s, *longer = self.timeframes

@@ -25,6 +25,7 @@ from quorum.agents.common.periods import (
     rows_of,
     start_of,
 )
+from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series import bars as b
 from quorum.agents.series.bars import DUE, GRACE, HAS_ENDED, LAG, MISSED, WAS_MEMBER, extend, finish, prices_of
 from quorum.schemas.base import NS_PER_S
@@ -153,6 +154,18 @@ def aligned(
         waits[w, 0], waits[w, 1] = row, due if awaited else 0.0
         w += int(w == 0 or waits[w, 1] != waits[w - 1, 1])
     return table[:n], waits[:w]
+
+
+def due_at(forming: Floats) -> int:
+    """Return when the step that lacks a bar stops waiting, in ns, or NEVER."""
+    return int(forming[:, DUE].max()) * NS_PER_S or NEVER
+
+
+def rows_before_overdue(waits: Ints, observed_at: Ints, hi: int) -> list[int]:
+    """Return the last row of each wait of `aligned` that ends in vain before row `hi` has been read."""
+    rows, dues_s = waits.T
+    last = observed_at.searchsorted(dues_s * NS_PER_S, "right") - 1
+    return list(last[(dues_s > 0) & (last < np.append(rows[1:], hi))].tolist())
 
 
 def overdue(building: Floats, forming: Floats, members: Ints, bar_s: int) -> Floats:

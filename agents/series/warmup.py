@@ -8,12 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from itertools import pairwise
+from itertools import chain, pairwise
 
 import msgspec
 import numpy as np
 
-from quorum.agents.common.actions import dividends_among
+from quorum.agents.common.actions import delisting_times, dividends_among
 from quorum.agents.common.frame import Floats, Frame, Ints, index_of
 from quorum.agents.common.periods import current_start, start_of
 from quorum.agents.common.snapshot import NEVER
@@ -111,34 +111,44 @@ def without_rule(graph: Graph) -> Graph:
 
 
 def advance(
-    graph: Graph, evaluate: Evaluate, frames: Iterable[Frame], actions: Sequence[ActionTaken]
+    graph: Graph, evaluate: Evaluate, frames: Iterable[Frame], actions: Sequence[ActionTaken], now: int
 ) -> tuple[Floats, Floats]:
-    """Return a graph's values and forming bars after this market data. Raises ValueError if an indicator fails."""
-    values, forming = graph.initial(), graph.nothing_forming()
-    frame, unpaid = None, [*dividends_among(() if graph.dividends is None else actions)]
+    """Return a graph's values and forming bars at `now`, after this data. Raises ValueError if an indicator fails."""
+    values, forming, rest = graph.initial(), graph.nothing_forming(), filter(len, frames)
+    if (first := next(rest, None)) is None:
+        return values, forming
+    unpaid = [*dividends_among(() if graph.dividends is None else actions)]
+    delisted_at = delisting_times((e for e in actions if e.observed_at >= first.observed_at[0]), first.instruments)
 
-    def pay_before(time: int, instruments: tuple[str, ...]) -> None:
+    def pay_before(time: int) -> None:
         while unpaid and unpaid[-1][1] < time:
             key, _, dividend = unpaid.pop()
-            graph.pay(index_of(instruments)[key], dividend, values, forming)
+            graph.pay(index_of(first.instruments)[key], dividend, values, forming)
 
-    for frame in frames:
+    for frame in chain([first], rest):
         cuts = frame.observed_at.searchsorted([at for _, at, _ in unpaid], "right").tolist()
         for lo, hi in pairwise(sorted({0, *cuts, len(frame)})):
-            pay_before(frame.observed_at.item(lo), frame.instruments)
-            bars = graph.closed_bars(frame, lo, hi, forming)
-            if len(bars) and (failure := evaluate(bars, values).failure):
-                raise ValueError(failure)
-    if frame:
-        pay_before(NEVER, frame.instruments)
-    if frame and graph.series:  # numbers may have been published after the last bar
-        graph.with_series(np.zeros((1, b.WIDTH)), np.array([NEVER]), frame.series, forming)
+            pay_before(frame.observed_at.item(lo))
+            _compute(evaluate, graph.bars_in_time(frame.cut(lo, hi), forming, delisted_at), values)
+    _compute(evaluate, graph.bars_overdue_at(now, first.series, forming, delisted_at), values)
+    pay_before(NEVER)
+    if graph.series:  # numbers may have been published after the last bar
+        graph.with_series(np.zeros((1, b.WIDTH)), np.array([NEVER]), first.series, forming)
+    graph.forget_delisted(delisted_at, values, forming)
     return values, forming
 
 
-def learned(graph: Graph, instruments: Sequence[str], frames: Iterable[Frame], actions: Sequence[ActionTaken]) -> bytes:
+def _compute(evaluate: Evaluate, parts: Iterable[tuple[Floats, int]], values: Floats) -> None:
+    for bars, _ in parts:
+        if failure := evaluate(bars, values).failure:
+            raise ValueError(failure)
+
+
+def learned(
+    graph: Graph, instruments: Sequence[str], frames: Iterable[Frame], actions: Sequence[ActionTaken], now: int
+) -> bytes:
     """Return the state of a rule's indicators after this market data. Raises ValueError if one of them fails."""
-    values, forming = advance(graph, Interpreter(without_rule(graph)), frames, actions)
+    values, forming = advance(graph, Interpreter(without_rule(graph)), frames, actions, now)
     state = _Learned(graph.keys, tuple(instruments), values.ravel().tolist(), forming.ravel().tolist())
     return msgspec.msgpack.encode(state)
 

@@ -11,7 +11,6 @@ from typing import get_type_hints
 from quorum.agents.common.actions import in_new_shares, new_lots, with_levels
 from quorum.agents.common.money import ZERO, add, exact, magnitude, subtract
 from quorum.agents.common.position import sign
-from quorum.agents.series.bars import HAS_ENDED
 from quorum.agents.state.strategy import Ladder, ManagedPosition, WeightsState
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.ladders import has_old_levels, levels_of
@@ -37,7 +36,7 @@ def on_action_applied(strategy: Strategy, event: ActionApplied) -> tuple[Event, 
     """Follow a split. After a delisting, a rule that compares instruments no longer waits for this one's bars."""
     state, runner, key = strategy.state, strategy.runner, event.key
     if runner and event.action == "delisting":
-        runner.rewind()[1][1, strategy.index_of[key], HAS_ENDED] = 1.0
+        runner.graph.delist(strategy.index_of[key], runner.rewind()[1])
     if event.action != "split":
         return ()
     if runner and runner.rewind()[1][0, strategy.index_of[key]].any():  # it has seen the old shares

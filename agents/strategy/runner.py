@@ -20,6 +20,7 @@ from quorum.agents.series import bars as b
 from quorum.agents.series.define import Position
 from quorum.agents.series.evaluate import BAR, NO_TERMS, REASON, SHOWN, WANTED, Evaluate, Ladder, Results
 from quorum.agents.series.graph import Graph, Wanted
+from quorum.agents.series.steps import due_at, rows_before_overdue
 from quorum.agents.state.view import View
 from quorum.schemas.base import NS_PER_S
 
@@ -64,7 +65,7 @@ class RuleRunner:
         self._lo = self._at = self._hi = 0
         self._wait_rows, self._dues, self._overdue = list[int](), list[int](), list[int]()
         if self.graph.in_step:
-            self.due = int(forming[1, :, b.DUE].max()) * NS_PER_S or NEVER
+            self.due = due_at(forming[1])
         self._keep(np.empty((0, b.WIDTH)), _NOTHING)
 
     def start_afresh(self) -> None:
@@ -166,7 +167,9 @@ class RuleRunner:
         bars, waits = self._closed(frame, lo, self._hi, forming)
         self._series = frame.series
         if len(waits):
-            self._keep_waits(frame, *waits.T)
+            self._wait_rows, dues_s = waits.T.tolist()
+            self._dues = [self.due, *(each * NS_PER_S or NEVER for each in dues_s)]
+            self._overdue = rows_before_overdue(waits, frame.observed_at, self._hi)
         self._decide(bars, values, frame.occurred_at, frame.observed_at)
 
     def _decide(self, bars: Floats, values: Floats, occurred_at: Ints, observed_at: Ints) -> None:
@@ -178,13 +181,6 @@ class RuleRunner:
             own = self._clock_of[bars[:, b.INSTRUMENT].astype(np.int64)] == n
             bars[own, b.MINUTE] = clock.minutes(occurred_at[bars[own, b.ROW].astype(np.int64)])
         self._keep(bars, self.evaluate(bars, values) if len(bars) else _NOTHING)
-
-    def _keep_waits(self, frame: Frame, rows: Ints, dues_s: Ints) -> None:
-        """Keep the rows at which the due time changes, and the last row of each wait that ends in vain."""
-        dues = np.where(dues_s, dues_s * NS_PER_S, NEVER)
-        last = frame.observed_at.searchsorted(dues, "right") - 1
-        self._overdue = last[(dues < NEVER) & (last < np.append(rows[1:], self._hi))].tolist()
-        self._wait_rows, self._dues = rows.tolist(), [self.due, *dues.tolist()]
 
     def _keep(self, bars: Floats, results: Results) -> None:
         """Keep the results with the rows on which they change and fail."""

@@ -20,6 +20,7 @@ from quorum.agents.common.periods import (
     current_start,
     period_of_bars,
     periods_of,
+    rows_of,
 )
 from quorum.agents.common.records import FORMING, SEEN_OCCURRED_AT
 from quorum.agents.series.bars import DONE_UNTIL
@@ -78,7 +79,7 @@ class Timetable:
         spans = (self._span(place, planned - 1, self.period_s) for place in range(len(self._all)))
         starts, periods = [start for start, end in spans if end == planned], periods_of(self._all, self.period_s)
         markets = self._markets(self.is_alive(int(self.priced_at.max())))
-        sessions = (periods.sessions[slice(*periods.rows[place])] for place in markets)
+        sessions = (periods.sessions[rows_of.plain(periods, place)] for place in markets)
         ends = (close_of.plain(each, start, self.period_s) for each in sessions for start in starts)
         return max(ends, default=0) * NS_PER_S or planned
 
@@ -103,7 +104,7 @@ class Timetable:
         periods, calendar = periods_of(self._all, length_s), self._all[place]
         at = calendar.opens_at(at) if calendar else at
         start = current_start(periods, place, at // NS_PER_S, length_s)
-        if len(sessions := periods.sessions[slice(*periods.rows[place])]):
+        if len(sessions := periods.sessions[rows_of.plain(periods, place)]):
             return start, int(sessions[sessions[:, START].searchsorted(start), BY_TIME + 2]) * NS_PER_S
         end = (start + length_s) * NS_PER_S
         return start, min(end, calendar.closes_at(at)) if calendar else end

@@ -14,9 +14,9 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from quorum.agents import indicators as ta
-from quorum.agents.common.actions import without_splits
+from quorum.agents.common.actions import delisting_times, without_splits
 from quorum.agents.common.calendar import calendars
-from quorum.agents.common.frame import Floats, Frame
+from quorum.agents.common.frame import Floats, Frame, Ints
 from quorum.agents.common.members import members_of
 from quorum.agents.series import bars as b
 from quorum.agents.series.define import Definition, Series
@@ -114,18 +114,21 @@ class Indicators:
                 frame, self._seq = market.frame_after(self._seq, self._names, read)
                 actions = [x for x in timeline.of(ActionApplied) if x.action == "split"]
                 splits = [(name, *each) for name in read for each in Shares.of(actions, name, 0).splits]
+                delisted_at = delisting_times(timeline.of(ActionApplied), frame.instruments)
                 if len(frame):
-                    await asyncio.to_thread(self._advance, without_splits(frame, splits), first // NS_PER_S)
+                    await asyncio.to_thread(
+                        self._advance, without_splits(frame, splits), delisted_at, first // NS_PER_S
+                    )
             chart.notes += self._notes
             if chart.candles.time_s and self._table.shape[1] > 1:
                 self._add_to(chart)
 
-    def _advance(self, frame: Frame, kept_from_s: int) -> None:
+    def _advance(self, frame: Frame, delisted_at: Ints, kept_from_s: int) -> None:
         parts = [self._table[:, :1], self._table[:, self._table[0] >= kept_from_s]]
         step = LIVE_ROWS if self._is_live else RUN_ROWS
         for lo in range(0, len(frame), step):
             give_way()
-            if len(bars := self._graph.closed_bars(frame, lo, min(lo + step, len(frame)), self._forming)):
+            for bars, _ in self._graph.bars_in_time(frame.cut(lo, lo + step), self._forming, delisted_at):
                 results = self._evaluate(bars, self._state)
                 if results.failure:
                     self._drawn, self._notes = {}, [f"The indicators failed: {results.failure}"]

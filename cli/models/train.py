@@ -337,8 +337,9 @@ def boost(
     settings = read_settings(book, overrides, archive)
     plain = build_book(without_votes(settings, untrained), book)
     source = archive_of(plain, book, archive)
-    frames = open_archive(source, plain, start_ns, end_ns).unsplit_frames()
-    examples = train.examples_of(FeatureRows(plain, untrained, may_compile=True), frames, horizon)
+    data, features = open_archive(source, plain, start_ns, end_ns), FeatureRows(plain, untrained, may_compile=True)
+    features.expect(data.corporate_actions())
+    examples = train.examples_of(features, data.frames(), horizon)
     with Bar() as bar:
         periods = list(bar.track(train.walk_forward(examples, folds, seed), folds + 1, description="training"))
     save(out, untrained.source, plain, examples, periods, seed)

@@ -137,7 +137,7 @@ class JournaledPredictions:
         self._rest: Iterator[Prediction] = run.events(JOURNAL, PositionPredicted, PredictionFailed)
         self._next = next(self._rest, None)
 
-    def answers(self, frame: Frame) -> Iterator[Prediction]:
+    def answers(self, frame: Frame, _: object) -> Iterator[Prediction]:
         """Yield the answers up to the end of a frame, each at the time at which a replay would have it."""
         while self._next is not None and self._next.occurred_at <= frame.observed_at[-1]:
             yield replace(self._next, observed_at=self._next.occurred_at + LATENCY_NS)

@@ -22,6 +22,7 @@ from quorum.schemas.fields import (
 )
 
 ActionKind = Literal["rename", "split", "dividend", "delisting", "bankruptcy"]
+DELISTINGS = "delisting", "bankruptcy"
 """In the order in which the actions of one day take effect."""
 _NONE = 0.0
 MAX_RATIO = 100_000

@@ -20,7 +20,7 @@ from quorum.connectors.importers.report import Report, utc
 from quorum.schemas.base import NS_PER_DAY, NS_PER_HOUR, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
-from quorum.schemas.events.actions import ActionTaken
+from quorum.schemas.events.actions import DELISTINGS, ActionTaken
 from quorum.storage.archive.files import READ_ROWS, SourceFile
 from quorum.storage.archive.listing import ALWAYS, Times
 from quorum.storage.archive.locate import file_sequences
@@ -79,6 +79,9 @@ class Actions:
         self._span, self._named_at, self._calendars = span, named_at, calendars(book)
         self._prices = [file for file in files if file.kind in MARKET_KINDS]
         self._are_daily = all(file.name.endswith(shared_file("bars")) for file in self._files(*span))
+        silence = max(SILENCE_NS, SILENT_BARS * book.features.bar_s * NS_PER_S)
+        self._silences_from = max(ALWAYS[0], span[0] - silence - SILENCE_NS)
+        """An instrument that fell silent since then may have passed for listed in a warm-up; see `confirmed`."""
         self._noted: dict[str, dict[str, list[int]]] = {}
         self._names: list[Name] = []
         self._stored: dict[str, list[ActionTaken]] = defaultdict(list)
@@ -122,7 +125,7 @@ class Actions:
         for event in (each for each in events if each.key == name.key and each.occurred_at >= name.since):
             yield event
             at = event.occurred_at
-            if event.action in ("delisting", "bankruptcy") and at >= self._named_at:
+            if event.action in DELISTINGS and at >= self._named_at:
                 break
             if event.action == "rename" and at > name.since and self._moves(event):
                 is_listed = any(
@@ -169,8 +172,7 @@ class Actions:
     def events(self) -> list[ActionTaken]:
         """The actions to apply, in order. Raises ArchiveError at one inside a bar."""
         kept = [event for place in self._found for event in self._chosen(place)]
-        ended = {each.key for each in kept if each.action in ("delisting", "bankruptcy")}
-        return sorted([*map(self._in_time, kept), *self._assumed(ended)], key=order_of)
+        return sorted([*map(self._in_time, kept), *self._assumed(kept)], key=order_of)
 
     def _chosen(self, place: int) -> list[ActionTaken]:
         """Return one instrument's actions in the span, with dividends per share of its prices."""
@@ -319,42 +321,42 @@ class Actions:
 
     def _in_time(self, event: ActionTaken) -> ActionTaken:
         """Move a delisting that closely follows the book's last price back to that price, where a replay ends."""
-        if event.action in ("delisting", "bankruptcy") and 0 < event.observed_at - self._ends[0] <= SILENCE_NS:
+        if event.action in DELISTINGS and 0 < event.observed_at - self._ends[0] <= SILENCE_NS:
             return replace(event, occurred_at=self._ends[0], observed_at=self._ends[0])
         return event
 
     @cached_property
     def _ends(self) -> tuple[int, dict[int, int]]:
         """The time of the last price and, if all are daily bars, when each instrument has been silent for too long."""
-        end, silent_at = 0, dict[int, int]()
-        for file in self._files(*self._span)[::-1]:
+        end, silent_at, span = 0, dict[int, int](), (self._silences_from, self._span[1])
+        for file in self._files(*span)[::-1]:
             if file.hi > end or (self._are_daily and len(silent_at) < len(self._book.instruments)):
-                for rows in list(self._rows(file, *self._span))[::-1]:
+                for rows in list(self._rows(file, *span))[::-1]:
                     due = rows.observed_at + np.maximum(SILENCE_NS, SILENT_BARS * rows.values[:, 5].astype(np.int64))
                     silent_at = dict(zip(rows.instrument.tolist(), due.tolist(), strict=True)) | silent_at
                     end = max(end, int(rows.observed_at.max(initial=0)))
         return end, silent_at
 
-    def _assumed(self, ended: set[str]) -> Iterator[ActionTaken]:
+    def _assumed(self, kept: list[ActionTaken]) -> Iterator[ActionTaken]:
         """Yield a delisting for each instrument whose imported daily bars end while those of the others go on."""
-        instruments = self._book.instruments
+        instruments, start = self._book.instruments, self._span[0]
         end, silent_at = self._ends if self._are_daily and len(instruments) > 1 else (0, {})
-        for k, at in silent_at.items():
-            if (
-                at < end
-                and instruments[k].kind == "spot"
-                and instruments[k].traded
-                and (key := instruments[k].id) not in ended
-            ):
+        ended = {each.key for each in kept if each.action in DELISTINGS}
+        for k, own in self._found.items():
+            key, at = instruments[k].id, max(silent_at.get(k, end), start)
+            has_ended = key in ended or any(
+                e.action in DELISTINGS and self._silences_from <= e.observed_at < start for e in own
+            )
+            if at < end and instruments[k].traded and not has_ended:
                 name = action_id(key, "delisting", at, "assumed")
                 event = ActionTaken(id=name, key=key, occurred_at=at, observed_at=at, action="delisting")
                 self._note(key, "assumed", event)
                 yield event
 
 
-def is_assumed(event: ActionTaken) -> bool:
-    """Return whether a delisting is only inferred from the end of an instrument's prices."""
-    return _source_of(event) == "assumed"
+def confirmed(actions: Iterable[ActionTaken], now: int) -> list[ActionTaken]:
+    """Return the actions before `now` without the delistings that were assumed lately: it may be a long holiday."""
+    return [each for each in actions if _source_of(each) != "assumed" or now - each.occurred_at >= SILENCE_NS]
 
 
 def _source_of(event: ActionTaken) -> str:

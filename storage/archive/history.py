@@ -7,6 +7,7 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_S
 from quorum.schemas.book.book import Book
 from quorum.schemas.errors import ArchiveError
 from quorum.schemas.events.control import HistoryGiven
+from quorum.storage.archive.actions import confirmed
 from quorum.storage.archive.files import Place
 from quorum.storage.archive.listing import ALWAYS
 from quorum.storage.archive.locate import find_files
@@ -45,9 +46,8 @@ def histories(archive: Place, book: Book, now: int, operator: str) -> list[Histo
         if length >= last - first or all(len(bars) >= history.wanted for bars in found):
             break
         length *= 2
+    actions = confirmed(source.corporate_actions(), now)
     try:
-        return history.events(
-            found, lambda: source.unsplit_frames(in_latest_shares=True), now, operator, source.corporate_actions()
-        )
+        return history.events(found, lambda: source.unsplit_frames(in_latest_shares=True), now, operator, actions)
     except ValueError as error:
         raise ArchiveError(f"{archive}: an indicator of {book.name} fails on this history: {error}") from None

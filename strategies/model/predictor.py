@@ -6,12 +6,12 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import groupby
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 import numpy as np
 
-from quorum.agents.common.actions import splits_among, without_splits
+from quorum.agents.common.actions import splits_among
 from quorum.agents.common.authority import Authority
 from quorum.agents.common.calendar import clocks
 from quorum.agents.common.frame import Floats, Frame, index_of
@@ -19,18 +19,19 @@ from quorum.agents.common.snapshot import pack, unpack
 from quorum.agents.series import bars as b
 from quorum.agents.series.warmup import adopt
 from quorum.connectors.files.trust import is_trusted, trusted_copy
-from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.book.code import Code
 from quorum.schemas.book.model import model_sha256
 from quorum.schemas.book.weights import Weights
 from quorum.schemas.errors import BookError
+from quorum.schemas.events.actions import ActionTaken
 from quorum.schemas.events.control import HistoryGiven
 from quorum.schemas.events.market import MARKET_EVENTS, FundingSettled, SeriesPublished
 from quorum.schemas.events.predictions import PositionPredicted, Prediction, PredictionFailed
 from quorum.schemas.fields import as_name
 from quorum.strategies.model.define import for_topic
-from quorum.strategies.model.features import FEATURES, FeatureRows, complete
+from quorum.strategies.model.features import DUE, FEATURES, FeatureRows, complete
 from quorum.strategies.model.fitted import SPOT_CHECKS, Fitted
 from quorum.strategies.runtime import UntrustedError
 
@@ -38,6 +39,20 @@ LATENCY_NS = 50 * NS_PER_MS
 """Time from a bar to its answer in a replay."""
 GRACE_NS = 10 * NS_PER_S
 """Time by which the next live answer may be late before the last one expires."""
+
+
+class Cause(NamedTuple):
+    """The market event that closed a bar, and when it was observed. A bar that was overdue has only a time."""
+
+    id: str
+    at: int
+
+    @classmethod
+    def of(cls, row: Floats, frame: Frame | None) -> Cause:
+        """Return the cause of a row of features."""
+        if frame is None or row[DUE]:
+            return cls("", int(row[DUE]) * NS_PER_S)
+        return cls(frame.id(i := int(row[b.ROW])), frame.observed_at.item(i))
 
 
 class Author:
@@ -48,12 +63,12 @@ class Author:
         self._book, self._digest = book, model_sha256(book, code)
 
     def predicted(
-        self, frame: Frame, row: list[float], names: tuple[str, ...], position: float | None, at: int
+        self, row: Floats, closed_by: Cause, names: tuple[str, ...], position: float | None, at: int
     ) -> PositionPredicted:
         """Return the answer for a row of features, observed `at` this time."""
-        i, key = int(row[b.ROW]), frame.instruments[int(row[b.INSTRUMENT])]
-        features = ", ".join(f"{name} {x + 0.0:.6g}" for name, x in zip(names, row[FEATURES], strict=True))
-        envelope = self._envelope(key, frame.id(i), frame.observed_at.item(i), at)
+        values = row[FEATURES].tolist()
+        features = ", ".join(f"{name} {x + 0.0:.6g}" for name, x in zip(names, values, strict=True))
+        envelope = self._envelope(self._book.instruments[int(row[b.INSTRUMENT])].id, *closed_by, at)
         return PositionPredicted(**envelope, position=position, features=as_name(features))
 
     def failed(self, error: str, occurred_at: int, at: int) -> PredictionFailed:
@@ -69,6 +84,7 @@ class Author:
 class _Saved(msgspec.Struct, frozen=True):
     values: np.ndarray
     forming: np.ndarray
+    actions: dict[str, ActionTaken]
     sides: np.ndarray
 
 
@@ -83,9 +99,10 @@ class BatchPredictor:
         self._last = np.full(len(book.instruments), np.nan)
         """The last answer for each instrument."""
 
-    def answers(self, frame: Frame) -> list[Prediction]:
+    def answers(self, frame: Frame, coming: Iterable[Event] = ()) -> list[Prediction]:
         """Return the answers that change what is wanted, or only a failure: no answer of a faulty batch is traded."""
-        failed_at = 0
+        self.features.expect(coming)
+        at = frame.observed_at.item(0)
         try:
             rows = complete(self.features.advance(frame))
             if not len(rows):
@@ -93,35 +110,36 @@ class BatchPredictor:
             try:
                 positions = self.fitted.positions(rows)
             except BookError:
-                failed_at = int(rows[self.fitted.first_failing(rows), b.ROW])
+                at = Cause.of(rows[self.fitted.first_failing(rows)], frame).at
                 raise
             self.fitted.check_rows_alone(rows, positions, self._spots)
         except BookError as error:
-            at = frame.observed_at.item(failed_at)
             return [self._author.failed(str(error), at, at + LATENCY_NS)]
         return self._turns(frame, rows, positions)
 
     def _turns(self, frame: Frame, rows: Floats, positions: Floats) -> list[Prediction]:
         is_turn = np.zeros(len(rows), np.bool_)
+        moments = 2 * rows[:, b.ROW] - (rows[:, DUE] != 0.0)  # an overdue step precedes its row
         for k, before in enumerate(self._last):
             own = np.flatnonzero(rows[:, b.INSTRUMENT] == k)
-            own = own[np.diff(rows[own, b.ROW], append=np.inf) != 0]  # of bars that close together, the last counts
+            own = own[np.diff(moments[own], append=np.inf) != 0]  # of bars that close together, the last counts
             answers = np.append(before, positions[own])
             is_turn[own], self._last[k] = answers[1:] != answers[:-1], answers[-1]
-        rows, positions = rows[is_turn], positions[is_turn]
-        times = frame.observed_at[rows[:, b.ROW].astype(np.int64)] + LATENCY_NS
+        order = np.lexsort((positions != 0.0, moments))  # exits first, to make room for entries
+        causes = {i: Cause.of(rows[i], frame) for i in order[is_turn[order]].tolist()}
         return [
-            self._author.predicted(frame, rows[i].tolist(), self.features.names, positions.item(i), times.item(i))
-            for i in np.lexsort((positions != 0.0, rows[:, b.ROW])).tolist()  # exits first, to make room for entries
+            self._author.predicted(rows[i], cause, self.features.names, positions.item(i), cause.at + LATENCY_NS)
+            for i, cause in causes.items()
         ]
 
     def snapshot(self) -> bytes:
         """Encode the state."""
-        return pack(_Saved(self.features.values, self.features.forming, self._last))
+        return pack(_Saved(self.features.values, self.features.forming, self.features.actions, self._last))
 
     def restore(self, data: bytes) -> None:
         """Restore a snapshot."""
-        self.features.values, self.features.forming, self._last = msgspec.structs.astuple(unpack(data, _Saved))
+        own = self.features
+        own.values, own.forming, own.actions, self._last = msgspec.structs.astuple(unpack(data, _Saved))
 
 
 def _original(file: Weights) -> Path:
@@ -138,32 +156,33 @@ class LivePredictor:
         self.features = FeatureRows(book, code, may_compile=False)
         self._fitted, self._author = Fitted(code, self.features, trusted_copy), Author(book, code)
         self._clocks, self._bar_ns = clocks(book), book.features.bar_s * NS_PER_S
-        self._unanswered: dict[float, tuple[Frame, Floats]] = {}
+        self._unanswered: dict[float, tuple[Floats, Cause]] = {}
         self._book, self._instruments = book.name, tuple(each.id for each in book.instruments)
         self._authority, self._seq, self._failure = Authority(), 0, ""
         self._settings = book
-        self._splits: dict[tuple[str, int], tuple[str, int, float]] = {}
-        """By instrument and day, since a feed may repeat them."""
+        self._now = 0
+        """Time of the newest entry."""
 
     def read(self, entries: Iterable[Event]) -> None:
         """Advance the features by entries of a journal partition. An unanswered bar gives way to a newer one."""
         for are_prices, run in groupby(self._own(entries), lambda entry: type(entry) in MARKET_EVENTS):
             events: list[Any] = list(run)
             if are_prices:
-                self._advance(without_splits(Frame.of_events(events, self._instruments), self._splits.values()))
+                self._advance(Frame.of_events(events, self._instruments))
             for event in () if are_prices else events:
+                self._advance(event.observed_at)
                 if type(event) is HistoryGiven:
                     self._adopt(event)
                 else:
                     self.features.graph.publish(event, index_of(self._instruments), self.features.forming)
+        self._advance(self._now)
 
     def _own(self, entries: Iterable[Event]) -> Iterator[Event]:
         """Yield the book's market data, series and history, each entry once."""
         for entry in entries:
             if entry.book == self._book and entry.seq > self._seq:
-                self._seq = entry.seq
-                for split in splits_among((entry,)):
-                    self._splits.setdefault((entry.key, entry.occurred_at // NS_PER_DAY), split)
+                self._seq, self._now = entry.seq, entry.observed_at
+                self.features.expect((entry,))
                 if type(entry) in (HistoryGiven, SeriesPublished, FundingSettled) or (
                     type(entry) in MARKET_EVENTS and entry.key in self._instruments
                 ):
@@ -171,13 +190,19 @@ class LivePredictor:
 
     def _adopt(self, history: HistoryGiven) -> None:
         graph, state = self.features.graph, (self.features.values, self.features.forming)
-        if not self._authority.refuse(self._settings, history) and not self._splits:  # history is in today's shares
+        has_split = bool(splits_among(self.features.actions.values()))
+        if not self._authority.refuse(self._settings, history) and not has_split:  # history is in today's shares
             with suppress(ValueError, msgspec.DecodeError):  # for other features; the desk says if these stay cold
                 adopt(graph, self._instruments, history.series, state, history.observed_at // NS_PER_S)
 
-    def _advance(self, frame: Frame) -> None:
+    def _advance(self, by: Frame | int) -> None:
+        """Advance the features by market data, or else to a time."""
         try:
-            self._unanswered |= {row[b.INSTRUMENT]: (frame, row) for row in self.features.advance(frame)}
+            rows, frame = (
+                (self.features.advance(by), by) if isinstance(by, Frame) else (self.features.wait_until(by), None)
+            )
+            newest = {row[b.INSTRUMENT]: row for row in rows}
+            self._unanswered |= {k: (row, Cause.of(row, frame)) for k, row in newest.items()}
         except BookError as error:
             self._unanswered, self._failure = {}, str(error)
 
@@ -193,9 +218,9 @@ class LivePredictor:
         now = clock()
         return [self._author.failed(failure, now, now)]
 
-    def _answer(self, frame: Frame, row: Floats, clock: Callable[[], int]) -> PositionPredicted:
-        rows, bar_at = complete(row[None]), frame.observed_at.item(int(row[b.ROW]))
+    def _answer(self, row: Floats, cause: Cause, clock: Callable[[], int]) -> PositionPredicted:
+        rows = complete(row[None])
         position = self._fitted.positions(rows).item() if len(rows) else None
-        answer = self._author.predicted(frame, row.tolist(), self.features.names, position, max(bar_at, clock()))
-        next_bar_at = self._clocks[answer.key].after(bar_at, self._bar_ns)
+        answer = self._author.predicted(row, cause, self.features.names, position, max(cause.at, clock()))
+        next_bar_at = self._clocks[answer.key].after(cause.at, self._bar_ns)
         return msgspec.structs.replace(answer, expires_at=next_bar_at + GRACE_NS)

@@ -27,6 +27,7 @@ from tests.cli.markets import dates, import_bars, summary_of, write_book
 from tests.replay.memorylog import MemoryLog
 from tests.replay.test_currencies import logged
 from tests.replay.test_universe import DAILY, DAYS, PLAIN, member
+from tests.strategies.models import SOURCE
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
 
@@ -165,13 +166,27 @@ def test_a_closed_market_delays_no_decision_on_hourly_bars(tmp_path: Path) -> No
     assert found == [f"{day} {time}" for day in days for time in ("10:00", "13:00")]
 
 
-@pytest.mark.parametrize(("silent_days", "traded"), [(10, set()), (20, {WEST})])
+@pytest.mark.parametrize("is_model", [False, True])
+@pytest.mark.parametrize(("silent_days", "bought_on"), [(4, 43), (10, 40), (20, 40)])
 def test_an_instrument_that_ended_before_the_start_has_no_rank(
-    tmp_path: Path, silent_days: int, traded: set[str]
+    tmp_path: Path, silent_days: int, bought_on: int, *, is_model: bool
 ) -> None:
-    days = dates("2024-01-01", 43)
+    days = dates("2024-01-01", 47)
     import_bars(tmp_path, MID, days[: 40 - silent_days], [900] * 40)
     rising(tmp_path, days, WEST)
     book = write_book(tmp_path, [MID, WEST], "LONG if place == 1 else FLAT", "place=rank(close)")
+    if is_model:
+        (tmp_path / "rule.py").write_text(SOURCE.format(feature="rank(close)", answer="size * (strength == 1)"))
+        (tmp_path / "level.txt").write_text("0")
     summary_of(book, "--from", days[40])
-    assert {each.key for each in logged(tmp_path, "journal", OrderFilled)} == traded
+    [fill] = logged(tmp_path, "journal", OrderFilled)
+    proposed = next(each for each in logged(tmp_path, "proposals", TradeProposed) if each.key == WEST)
+    assert (fill.key, when(proposed)[:10]) == (WEST, days[bought_on])
+
+
+def test_a_monthly_bar_ends_with_its_month(tmp_path: Path) -> None:
+    rising(tmp_path, MONTHS[:12], WEST)
+    wants, features = "LONG if bar.days_to_next_session > 1 else FLAT", {"bar_s": 31 * 86_400}
+    summary_of(write_book(tmp_path, [], wants, instruments=LISTED[1:], features=features, risk={"order_pct": 10}))
+    turns = [when(each)[5:7] for each in logged(tmp_path, "proposals", TradeProposed)]
+    assert turns == ["01", "03", "05", "06", "07", "08", "10", "11", "12"]

@@ -16,7 +16,7 @@ BTC, ETH = "BTC/USD@synthetic", "ETH/USD@synthetic"
 SOURCE = """\
 import numpy as np
 from quorum import model
-from quorum.indicators import close, rsi, sentiment, window
+from quorum.indicators import close, rank, rsi, sentiment, window
 
 @model(files=["level.txt"], load=np.loadtxt)
 def wanted(bar, fitted, strength={feature}, size=1.0):

@@ -158,6 +158,13 @@ def cancel_leavers(orders: Orders, event: ClockTicked) -> list[Event]:
     return [answer for k in left for answer in orders.cancel_entries(event, NO_MEMBER, k)]
 
 
+def cancel_overruled(orders: Orders, event: Event) -> list[Event]:
+    """Cancel the entries of a portfolio that new weights or a vote have just overruled. Manual trades go on."""
+    strategy = orders.view.strategy
+    own = [orders.index_of[name] for name in strategy.weights.overruled if name not in strategy.manual]
+    return [answer for k in own for answer in orders.cancel_entries(event, "less is wanted", k)]
+
+
 def cancel_oversized(orders: Orders, event: ClockTicked) -> list[Event]:
     """Cancel the entries that `risk.recheck` has just refused, because they no longer fit."""
     risk = orders.view.risk

@@ -92,6 +92,11 @@ class OrdersState(Timed, kw_only=True):
         """Return a working or recently finished order, or None."""
         return self.working.get(order_id) or self.done.get(order_id)
 
+    @property
+    def busy(self) -> set[int]:
+        """The instruments that may have a working order or a schedule."""
+        return {*self.working_in, *(each.index for each in self.schedules.values())}
+
     def in_flight(self, index: int) -> list[Order]:
         """Return the working entries and exits of an instrument, and the unsent rest of a schedule as another entry."""
         working = self.working_in.get(index, {})

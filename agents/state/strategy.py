@@ -317,6 +317,10 @@ class WeightsState(Timed, kw_only=True):
     """As risk has scaled them."""
     vote: ConsensusReached | None = None
     """The vote that they come from, if any."""
+    has_expired: bool = False
+    """Whether a later vote has failed after that vote's lifetime. It then increases nothing."""
+    overruled: list[str] = []
+    """Instruments whose working entries the newest weights or the newest vote no longer want."""
     unchecked: dict[str, None] = {}
     """Instruments that have yet to be compared with their weights."""
     unreduced: dict[str, None] = {}
@@ -339,7 +343,7 @@ class WeightsState(Timed, kw_only=True):
     def forget(self) -> None:
         """Drop the weights, and all that is left to do."""
         self.weights, self.unchecked, self.unreduced, self.reducing, self.goals = {}, {}, {}, {}, {}
-        self.wanted, self.is_waiting, self.vote = {}, False, None
+        self.wanted, self.is_waiting, self.vote, self.has_expired = {}, False, None, False
 
 
 class StrategyState(Timed, kw_only=True):

@@ -204,6 +204,17 @@ class View:
         invested = sorted(self.portfolio.invested, key=names.__getitem__)
         return {names[k]: float(self.value(k).copy_sign(self.portfolio.quantity(k))) / equity for k in invested}
 
+    def expected_weights(self) -> dict[str, float]:
+        """Return the `weights` that the book will have at the last prices, once its working orders are done."""
+        weights, equity = self.weights(), abs(float(self.equity())) or 1.0
+        for k in sorted(self.orders.busy):
+            side, orders = self.orders.sides[k], [each for each in self.orders.in_flight(k) if not each.canceling]
+            sold = total(each.left for each in orders if each.role == "exit" and SIGN[each.side] == -side)
+            added = total(each.left for each in orders if each.role == "entry" and SIGN[each.side] == side)
+            kept = max(subtract(multiply(self.portfolio.quantity(k), side), sold), ZERO)
+            weights[self.instruments[k]] = side * abs(float(multiply(add(kept, added), self.unit(k)))) / equity
+        return weights
+
     def float_equity(self, prices: Floats | None = None) -> float:
         """Return equity as the scan sums it, in float64: at the last prices, or at these."""
         prices = self.market.prices if prices is None else prices

@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from functools import cache
+from math import inf
 from typing import cast
 
 import numpy as np
@@ -181,8 +182,9 @@ def _end_period(strategy: Strategy, tick: ClockTicked) -> list[Event]:
 def _want(strategy: Strategy, cause: Event, weights: dict[str, float], present: dict[str, float]) -> list[Event]:
     state = strategy.state.weights
     state.bars_to_wait = 0 if state.is_waiting else EXIT_BARS  # else new weights with each bar would wait for ever
+    last = state.weights  # they count until risk has scaled the new ones
     state.forget()
-    state.wanted = state.weights = weights
+    state.wanted, state.weights = weights, last
     state.vote = cause if isinstance(cause, ConsensusReached) else None
     before = {key: round(weight, 6) for key, weight in present.items()}
     return [strategy.emit(WeightsWanted, cause, weights=weights, held=before)]
@@ -191,12 +193,21 @@ def _want(strategy: Strategy, cause: Event, weights: dict[str, float], present: 
 def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[Event]:
     """Trade what risk has left of the weights, or of the increases."""
     state, view = strategy.state.weights, strategy.view
+    state.overruled = []
     if event.of == "increases":
         state.is_waiting = bool(event.limit and state.expects_room)
         return () if event.waits else list(_increase(strategy, event))
-    busy = (*view.portfolio.invested, *view.orders.working_in, *(each.index for each in view.orders.schedules.values()))
-    state.weights = {key: weight * event.scale for key, weight in state.weights.items()}
-    state.unchecked = dict.fromkeys(sorted({*state.weights, *(view.instruments[k] for k in busy)}))
+    last, state.weights = state.weights, {key: weight * event.scale for key, weight in state.wanted.items()}
+    busy = sorted(view.instruments[k] for k in view.orders.busy if view.orders.in_flight(k))
+    held = (view.instruments[k] for k in view.portfolio.invested)
+    state.unchecked = dict.fromkeys(sorted({*state.weights, *held, *busy}))
+    expected = view.expected_weights() if busy else {}
+    for key in filter(state.weights.get, busy):
+        weight, side = state.weights[key], sign(state.weights[key])
+        if state.vote and weight == expected[key]:  # no change, so the price of its fill must not cause a trade either
+            state.reducing[key] = state.unchecked.pop(key)
+        elif abs(weight) < min(side * last.get(key, side * inf), side * expected[key] - _tolerance_pct(strategy) / 100):
+            state.overruled.append(key)
     answers = _advance(strategy, event)
     _plan(strategy, event.observed_at)
     return answers
@@ -219,7 +230,7 @@ def _advance(strategy: Strategy, cause: Event) -> list[Event]:
 
 
 def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Iterable[Event]:
-    """Reduce a position that is above its weight, and note one that is below. Orders on its side finish first."""
+    """Reduce a position that is above its weight, and note one that is below. Orders on its side end first."""
     state, view, k = strategy.state.weights, strategy.view, strategy.index_of[key]
     weight, side = state.weights.get(key, 0.0), view.orders.sides[k]
     stays = side * weight > 0.0
@@ -233,8 +244,7 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
     if stays:
         wanted = _quantity(view, k, weight, equity, unit)
         excess = subtract(magnitude(view.portfolio.quantity(k)), wanted)
-        allocation = _parts(strategy)[0]
-        band = percent_of(equity, exact((allocation.definition if allocation else view.book.consensus).tolerance_pct))
+        band = percent_of(equity, exact(_tolerance_pct(strategy)))
         if wanted and (multiply(magnitude(excess), unit) <= band or _is_dust(view, k, magnitude(excess))):
             return ()
         if excess < ZERO:
@@ -247,6 +257,11 @@ def _compare(strategy: Strategy, cause: Event, key: str, equity: Decimal) -> Ite
     if not side:
         return ()
     return _propose(strategy, k, cause, weight, Size(side, wanted, {"exit_kind": "rebalance" if wanted else None}))
+
+
+def _tolerance_pct(strategy: Strategy) -> float:
+    allocation = _parts(strategy)[0]
+    return (allocation.definition if allocation else strategy.book.consensus).tolerance_pct
 
 
 def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tuple[str, Decimal]]:
@@ -262,7 +277,7 @@ def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tu
         stays_against = view.orders.sides[k] == -side and key not in state.reducing and not view.is_manual(k)
         if (orders and held) or stays_against:
             continue
-        if UNSIZED < goal <= held or view.is_manual(k) or not _is_member(view, k):
+        if UNSIZED < goal <= held or state.has_expired or view.is_manual(k) or not _is_member(view, k):
             del state.goals[key]
         elif (unit := view.unit(k)) > ZERO and not _is_held_up(strategy, k, side):
             more = subtract(_quantity(view, k, weight, equity(), unit), held)
@@ -376,12 +391,18 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 
 
 def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterable[Event]:
-    """Trade towards the weights of a vote at once. A vote on one instrument may release its increase."""
+    """Trade towards the weights of a vote at once. A vote on one instrument may release its increase, or end it.
+
+    A weight that the vote leaves as it is may have drifted above its limit. It is cut alone, and scales no others.
+    """
+    state, view = strategy.state.weights, strategy.view
+    state.overruled = [event.key] if SIDES[event.action] * state.weights.get(event.key, 0.0) < 0.0 else []
     if event.weights is not None:
-        strategy.state.weights.arrived = 0
+        state.arrived, expected, most = 0, view.expected_weights(), float(view.risk.exact["max_position_pct"]) / 100
+        kept = {key: max(-most, min(x, most)) for key, x in event.weights.items() if x == expected.get(key)}
         _listen(strategy, is_on=False)
-        return _want(strategy, event, event.weights, strategy.view.weights())
-    if strategy.state.weights.goals.get(event.key) == UNSIZED:
+        return _want(strategy, event, event.weights | kept, view.weights())
+    if state.goals.get(event.key) == UNSIZED:
         _tick_soon(strategy, event)
     return ()
 
@@ -390,7 +411,7 @@ def on_consensus_failed(strategy: Strategy, event: ConsensusFailed) -> Iterable[
     """Drop the increases that are left of an expired vote on weights. Nothing is traded because of a failure."""
     state, lifetime = strategy.state.weights, strategy.book.strategy.bias_ttl_min * NS_PER_MIN
     if state.vote and event.observed_at - state.vote.observed_at >= lifetime:
-        state.goals = {}
+        state.goals, state.has_expired = {}, True
     return ()
 
 

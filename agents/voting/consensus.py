@@ -265,8 +265,11 @@ def _reached(
 
 
 def _weighted(voting: Voting, cause: Event, question_id: str, question: OpenQuestion, taken: list[Vote]) -> list[Event]:
-    """Emit the agreed weights. A position that the voters were not asked about keeps its own."""
-    present, agree = voting.view.weights(), voting.book.consensus.agree
+    """Emit the agreed weights. A position that the voters were not asked about keeps its own.
+
+    Working orders count as done. Otherwise a vote for no change would undo them, and the next one would undo that.
+    """
+    present, agree = voting.view.expected_weights(), voting.book.consensus.agree
     asked = {key: present.get(key, 0.0) for key in question.universe}
     answers = [(vote.weights or {}) | {key: asked.get(key, 0.0) for key in vote.keeps} for vote in taken]
     weights = present | agreed(asked, answers, agree)

@@ -17,11 +17,12 @@ from quorum.schemas.book.book import Book
 from quorum.schemas.book.parse import parse_book
 from quorum.schemas.errors import BookError
 from quorum.schemas.events.decisions import ConsensusFailed, TradeProposed
+from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.verdicts import VerdictRequested
-from tests.agents.answers import no_verdict, verdict
-from tests.agents.builders import BTC, ETH, clock, news, pause, resume
+from tests.agents.answers import no_verdict, rejected, verdict
+from tests.agents.builders import BTC, ETH, clock, kill, news, pause, resume
 from tests.agents.scenarios.test_weights import orders, step
-from tests.agents.scene import Scene, all_of, only
+from tests.agents.scene import Scene, all_of, cancels, only
 from tests.agents.trading import fill_all
 
 Weights = dict[str, float]
@@ -77,9 +78,9 @@ def scene_of(**sections: Any) -> Scene:
     return scene
 
 
-def voted(scene: Scene, minute: int, *answers: Weights | None) -> list[Event]:
+def voted(scene: Scene, minute: int, *answers: Weights | None, btc: float = 100.0) -> list[Event]:
     """Answer the question of a minute. None is a failure, and the voters after the last answer stay silent."""
-    events = step(scene, minute)
+    events = step(scene, minute, btc)
     for request, weights in zip(all_of(VerdictRequested, events), answers, strict=False):
         scene.restart()
         events += scene.send(
@@ -102,6 +103,36 @@ def test_neither_failures_nor_a_lone_voice_sell_anything() -> None:
     assert only(ConsensusFailed, failed := voted(scene, 2, {}, None)).reason == "no_quorum"
     assert orders(failed + voted(scene, 3) + voted(scene, 4, {}, None, HALVES)) == []
     assert orders(voted(scene, 5, {}, None, {BTC: 0.5})) == ["sell 500 ETH"]
+
+
+@pytest.mark.parametrize("weight", [0.0, 0.2, 0.8])
+def test_a_split_vote_does_not_undo_a_working_order(weight: float) -> None:
+    scene = scene_of()
+    fill_all(scene, voted(scene, 1, {BTC: 0.5}, {BTC: 0.5}))
+    working = voted(scene, 2, {BTC: weight}, {BTC: weight})
+    assert not cancels(voted(scene, 3, {}, {BTC: 1.0}))
+    step(scene, 4, 101)
+    fill_all(scene, working)
+    step(scene, 5, 102)
+    assert orders(scene.emitted) == ["buy 500 BTC", *orders(working)]
+
+
+def test_a_position_that_cannot_be_cut_to_its_limit_sells_no_other() -> None:
+    scene, quarters = scene_of(risk={"max_position_pct": 25}), {BTC: 0.25, ETH: 0.25}
+    fill_all(scene, voted(scene, 1, quarters, quarters))
+    for minute in range(2, 6):
+        scene.send(*map(rejected, all_of(OrderRequested, voted(scene, minute, {}, HALVES, btc=150))))
+    assert set(orders(scene.emitted)[2:]) == {"sell 63 BTC"}
+
+
+@pytest.mark.parametrize(("failures", "bought"), [(0, 2), (3, 0)])
+def test_an_old_vote_buys_nothing_back_after_the_kill_switch(failures: int, bought: int) -> None:
+    scene = scene_of()
+    fill_all(scene, voted(scene, 1, HALVES, HALVES, HALVES))
+    for minute in range(2, 2 + failures):
+        voted(scene, minute)
+    fill_all(scene, scene.send(kill(1.6 + failures)))
+    assert len(orders(scene.send(resume(1.7 + failures)) + step(scene, 2 + failures))) == bought
 
 
 def test_a_voter_without_news_on_an_instrument_does_not_sell_it() -> None:

@@ -161,6 +161,26 @@ def test_an_entry_that_is_no_longer_wanted_is_canceled() -> None:
     assert cancels(step(scene, 3, 99)) == {entry.id}
 
 
+@pytest.mark.parametrize(("bought", "then"), [(20, ["buy 30 BTC"]), (80, ["sell 30 BTC"])])
+def test_a_lower_weight_cancels_an_entry_but_a_higher_price_does_not(bought: int, then: list[str]) -> None:
+    scene = scene_of('return {"BTC": 0.9 if prices["ETH"] == 100 else 0.05}', "prices=across(close)", 'every="bar"')
+    entry = only(OrderRequested, step(scene, 1))
+    scene.send(filled(entry, 100, str(bought)))
+    assert not cancels(step(scene, 2, 101))
+    assert cancels(step(scene, 3, eth=99)) == {entry.id}
+    assert orders(scene.send(canceled(entry), clock(3.1))) == then
+
+
+@pytest.mark.parametrize("mode", ["advisory", "consensus"])
+def test_a_vote_for_the_other_side_cancels_an_entry_until_it_turns_again(mode: str) -> None:
+    scene = scene_of('return {"BTC": 0.6}', models=3, strategy={"mode": mode})
+    scene.send(vote(0.5, "BUY"))
+    entry = only(OrderRequested, step(scene, 1))
+    assert cancels(scene.send(vote(1.5, "SELL"))) == {entry.id}
+    assert orders(scene.send(canceled(entry)) + step(scene, 2)) == []
+    assert orders(scene.send(vote(2.5, "BUY")) + step(scene, 3)) == BOUGHT[:1]
+
+
 def test_the_rest_of_an_expired_entry_is_ordered_again() -> None:
     scene = scene_of('return {"BTC": 0.6}')
     entry = only(OrderRequested, step(scene, 1))

@@ -5,10 +5,11 @@ The last price stands in for the mark price. docs/orders.md lists the assumption
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from decimal import Decimal
 from math import inf
 
+from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR, QUOTE
 from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
@@ -17,6 +18,7 @@ from quorum.agents.common.money import (
     add,
     divide,
     exact,
+    floor_to_step,
     magnitude,
     multiply,
     plain,
@@ -30,7 +32,7 @@ from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.path import Leg, Moment
 from quorum.replay.exchange.state import ExchangeState, Funding, Tape
-from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event, derived_id
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
 from quorum.schemas.events.market import FundingSettled
@@ -99,7 +101,7 @@ class Clearing:
                 share = divide(shared, len(positions)) if shared > ZERO else shared
             level, tick = float(price_after(held, share)), 2 * float(held.instrument.tick_size)  # for the rounding
             bound = {"sell_below": level + tick} if held.quantity > ZERO else {"buy_above": level - tick}
-            if self.rates.foreign and held.is_cross:  # any rate moves the level
+            if held.is_cross and (self.rates.foreign or self.state.unjudged_at):  # any rate or bar moves the level
                 bound = {"sell_below": inf}
             expires_at = self.costs[k].expires_at
             due = max(expires_at, self.state.held[k].known_at) + 1 if expires_at else NEVER
@@ -165,11 +167,13 @@ class Clearing:
         if not self.state.held[k].quantity:
             return []
         held = self.holding(k)
-        hedges_at = self._hedges_priced_at(held) if moment.kind == BAR else []
-        is_newer = self.state.held[k].entered_at > moment.last_at  # also after a late tick, which has no close
-        at_close = bool(hedges_at) or is_newer  # a low says nothing of a hedged account, or of a later position
-        if (at_close and not is_last) or moment.starts_at in hedges_at:
-            return []  # a hedged account is judged once all its instruments have closed this bar
+        if moment.kind == BAR and held.is_cross and any(each != k for each in self._cross()):
+            if is_last:
+                self._await_bars(k, moment)
+            return []
+        at_close = self.state.held[k].entered_at > moment.last_at  # also after a late tick, which has no close
+        if at_close and not is_last:  # a low says nothing of a later position
+            return []
         level = liquidation_price(self._margined(k), self._cash(), self._holdings())
         side = 1 if held.quantity > ZERO else -1
         first, last = (moment.values[1],) * 2 if side < 0 and moment.kind == QUOTE else (leg.start, leg.end)
@@ -181,10 +185,52 @@ class Clearing:
         at = max(moment.starts_at, self.state.held[k].entered_at) if leg.phase == "open" else moment.occurred_at
         return [self._close(k, held, LIQUIDATION, self._penalty(k, held), at, moment.observed_at)]
 
-    def _hedges_priced_at(self, held: Holding) -> list[int]:
-        """Return the times of the last prices of the positions on the other side that share this one's margin."""
-        opposite = (k for k in self.contracts if held.is_cross and self.state.held[k].quantity * held.quantity < ZERO)
-        return [self.tape.read().last_at.item(k) for k in opposite if self.holding(k).is_cross]
+    def _cross(self) -> Iterator[int]:
+        """Yield the open positions that the whole account backs."""
+        held, instruments = self.state.held, self.book.instruments
+        return (k for k in self.contracts if held[k].quantity and instruments[k].margin_mode == "cross")
+
+    def _await_bars(self, k: int, bar: Moment) -> None:
+        """Put off the judgment of a bar until the other cross positions have theirs. Live, each has its own delay."""
+        if (ends_at := self.tape.read().last_at.item(k)) > self.state.unjudged_at:
+            patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
+            self.state.unjudged_at, self.state.judge_by = ends_at, bar.observed_at + patience
+
+    def liquidate_together(self, now: int) -> list[Event]:
+        """Liquidate the cross positions if their bars, once all are in or overdue, have used up the margin."""
+        state, seen, ends_at = self.state, self.tape.read(), self.state.unjudged_at
+        on_bars = [k for k in self._cross() if seen.source[k] == BAR]
+        if now < state.judge_by and any(seen.last_at[k] < ends_at for k in on_bars):
+            return []
+        state.unjudged_at, state.judge_by = 0, NEVER
+        paths = {k: self._path(k) for k in on_bars if seen.last_at[k] == ends_at}
+        prices = self._prices_without_margin(paths) if paths else {}
+        closed = {k: self.holding(k)._replace(price=price) for k, price in prices.items()}
+        return [self._close(k, held, LIQUIDATION, self._penalty(k, held), ends_at, now) for k, held in closed.items()]
+
+    def _path(self, k: int) -> list[Decimal]:
+        """Return open, high, low and close of the last bar. A position entered inside it meets only the close."""
+        seen = self.tape.read()
+        prices = [*map(exact, (*seen.last_bar[k].tolist(), seen.last_price.item(k)))]
+        return prices if self.state.held[k].entered_at < seen.last_at[k] else prices[-1:] * len(prices)
+
+    def _prices_without_margin(self, paths: dict[int, list[Decimal]]) -> dict[int, Decimal]:
+        """Return the prices at which only the maintenance margin is left, or none.
+
+        Bars do not time their extremes. All are taken to move together, from the opens to the highs, lows or closes.
+        """
+        cash, holdings = self._cash(), {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
+        cushions = []
+        for prices in zip(*paths.values(), strict=True):
+            holdings |= {k: holdings[k]._replace(price=price) for k, price in zip(paths, prices, strict=True)}
+            cushions.append(cushion(holdings[min(paths)], cash, [*holdings.values()]))
+        if (least := min(cushions)) > ZERO:
+            return {}
+        if cushions[0] <= ZERO:
+            return {k: path[0] for k, path in paths.items()}
+        worst, share = cushions.index(least), divide(cushions[0], subtract(cushions[0], least))
+        moves = {k: multiply(share, subtract(path[worst], path[0])) for k, path in paths.items()}
+        return {k: add(paths[k][0], floor_to_step(x, self.book.instruments[k].tick_size)) for k, x in moves.items()}
 
     def _penalty(self, k: int, held: Holding) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""
@@ -197,14 +243,10 @@ class Clearing:
             Deal("sell" if held.quantity > ZERO else "buy", magnitude(held.quantity), _notional(held))
         )
 
-    def settle(self, now: int) -> dict[int, Event]:
-        """Close the futures that are known by `now` to have expired, at their last price. Return the fills by index."""
-        fills = {}
-        for k, (due, _) in self.watched.items():
-            if due + self.latency_ns <= now:
-                held = self.holding(k)
-                fills[k] = self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
-        return fills
+    def settle(self, k: int) -> Event:
+        """Close a future that has expired, at its last price."""
+        held, (due, _) = self.holding(k), self.watched[k]
+        return self._close(k, held, SETTLEMENT, self._taker_fee(k, held), due - 1, due + self.latency_ns)
 
     def _close(self, k: int, held: Holding, why: str, fee: Decimal, at: int, known_at: int) -> Event:
         own = self.state.held[k]

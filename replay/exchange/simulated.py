@@ -117,6 +117,8 @@ class SimulatedExchange:
         """Recompute when and at which prices an instrument's orders need attention. Called whenever they change."""
         index, orders, wake_at = listing.index, listing.held.orders, 0 if self._carry.awaits_row else NEVER
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
+        if due < wake_at:  # no later price may become that of its settlement
+            wake_at = self._clearing.costs[index].expires_at + 1
         if taken := listing.held.taken:  # any quote may release it
             wake_at = 0
         for order in orders.values():
@@ -145,7 +147,8 @@ class SimulatedExchange:
         self._look_ahead()
 
     def _look_ahead(self) -> None:
-        self.due = min(self._dues[0][0] + self._latency_ns if self._dues else NEVER, self._state.carry_at)
+        ends_at = self._dues[0][0] + self._latency_ns if self._dues else NEVER
+        self.due = min(ends_at, self._state.carry_at, self._state.judge_by)
 
     def _review(self) -> None:
         """Recompute the same for perpetuals and futures that are or were held, when the margin may have changed."""
@@ -153,6 +156,7 @@ class SimulatedExchange:
         self._clearing.review()
         for index in before | self._clearing.watched:
             self._refresh(self._listings[index])
+        self._look_ahead()
 
     # Orders
 
@@ -232,9 +236,11 @@ class SimulatedExchange:
         listing = self._listings[index]
         moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
         carried = self._clearing.holding(index) if self._carry.is_on else None
+        has_expired = moment and 0 < self._clearing.costs[index].expires_at <= min(moment.starts_at, moment.last_at - 1)
+        settled = self._settle(listing, frame.observed_at.item(row)) if has_expired else []
         self._tape.add(frame, row, row + 1)
-        if moment is None:
-            return []
+        if moment is None or has_expired:
+            return settled
         if listing.held.taken and moment.kind == QUOTE:
             release(listing.held, moment)
         before = listing.held.quantity
@@ -243,6 +249,7 @@ class SimulatedExchange:
             events = self._carry.with_corrections(index, carried, events)
         if self._clearing.contracts:
             events = self._clearing.with_funding(index, before, events)
+            events += self._clearing.liquidate_together(moment.observed_at) if self._state.unjudged_at else ()
             self._review()
         self._refresh(listing)
         return events
@@ -277,14 +284,21 @@ class SimulatedExchange:
         while self._state.carry_at <= now:
             events += self._carry.charge()
             self._look_ahead()
-        if self._clearing.watched:
-            for index, fill in self._clearing.settle(now).items():
-                listing = self._listings[index]
-                events += [
-                    fill,
-                    *(listing.end(x, fill.occurred_at, now, None) for x in [*listing.held.orders.values()]),
-                ]
+        if self._state.judge_by <= now:
+            events += self._clearing.liquidate_together(now)
+        if self._clearing.contracts:
             self._review()
+        for index in [k for k, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]:
+            events += self._settle(self._listings[index], now)
         for listing in due.values():
             self._refresh(listing)
+        return events
+
+    def _settle(self, listing: Listing, now: int) -> list[Event]:
+        """Close the position in a future that has expired, and end its orders."""
+        events = [self._clearing.settle(listing.index)] if listing.held.quantity else []
+        at, known_at = (events[0].occurred_at, events[0].observed_at) if events else (now, now)
+        events += [listing.end(order, at, known_at, None) for order in [*listing.held.orders.values()]]
+        self._review()
+        self._refresh(listing)
         return events

@@ -149,6 +149,8 @@ class Seen(NamedTuple):
     """int64: `occurred_at` of the last row."""
     next_at: np.ndarray
     """int64: end of the next bar, if it follows the last one without a gap."""
+    last_bar: np.ndarray = np.empty((0, 3))
+    """float64[instruments, 3]: open, high and low of the last row, if that is a bar."""
 
 
 class ExchangeState(msgspec.Struct):
@@ -169,6 +171,10 @@ class ExchangeState(msgspec.Struct):
     """When the next night is booked."""
     corrected_at: int = 0
     """Time of the last payment that corrects past nights."""
+    unjudged_at: int = 0
+    """End of the bars on which the positions that share their margin have yet to be judged; 0 if there are none."""
+    judge_by: int = NEVER
+    """When that happens without the bars that are still missing."""
 
     def moved_to(self, instruments: Sequence[str]) -> ExchangeState:
         """Return the state for a book with these instruments. Raises BookError if a position or order would be lost."""
@@ -179,14 +185,17 @@ class ExchangeState(msgspec.Struct):
                 "add them to `instruments` again with `closing: true` until they are closed"
             )
         fresh, reindex = empty_state(instruments), Reindex(self.instruments, instruments)
-        held, seen = reindex.items(self.held, fresh.held), Seen(*map(reindex.rows, self.seen, fresh.seen))
+        held = reindex.items(self.held, fresh.held)
+        seen = Seen(
+            *(reindex.rows(old, new) if len(old) else new for old, new in zip(self.seen, fresh.seen, strict=True))
+        )
         return msgspec.structs.replace(self, instruments=fresh.instruments, held=held, seen=seen)
 
 
 def empty_state(instruments: Sequence[str]) -> ExchangeState:
     """Return the state of a venue without positions and orders."""
     source, last_at, next_at = np.zeros((3, len(instruments)), np.int64)
-    seen = Seen(source, np.zeros(len(instruments)), last_at, next_at)
+    seen = Seen(source, np.zeros(len(instruments)), last_at, next_at, np.zeros((len(instruments), 3)))
     return ExchangeState(tuple(instruments), [Held() for _ in instruments], seen)
 
 
@@ -227,7 +236,7 @@ class Tape:
 def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> None:
     """Update `seen` with rows [lo, hi), and keep the maximum of its `last_at` in `latest`."""
     kind, instrument, _, occurred_at, _, values = frame
-    source, last_price, last_at, next_at = seen
+    source, last_price, last_at, next_at, last_bar = seen
     row = lo
     while row < hi:
         i = instrument[row]
@@ -239,6 +248,8 @@ def _see(frame: Columns, lo: int, hi: int, seen: Seen, latest: np.ndarray) -> No
         goes_back = occurred_at[last] < last_at[i] == latest[0]
         last_at[i] = next_at[i] = occurred_at[last]
         latest[0] = max(last_at) if goes_back else max(latest[0], last_at[i])
+        for column in range(3):
+            last_bar[i, column] = values[last, column]
         if kind[last] == BAR:
             last_price[i] = values[last, 3]
             next_at[i] += int(values[last, 5])

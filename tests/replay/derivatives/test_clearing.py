@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from itertools import permutations, product
 from random import Random
 from typing import Any
 
@@ -15,7 +16,7 @@ from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book, Instrument
 from quorum.schemas.events.execution import FundingPaid, OrderFilled, OrderRejected, Side, forced_by
 from quorum.schemas.events.market import FundingSettled
-from tests.replay.venue import COIN, Command, Row, bar, book_of, frame_of, ns, order, play, quote, send, trade
+from tests.replay.venue import COIN, Command, Row, bar, book_of, frame_of, ns, order, play, quote, send, settle, trade
 
 PERP = Instrument(id=COIN, kind="perpetual", leverage=10, margin_mode="isolated", maintenance_margin_pct=1.0)
 CALM = bar(0, "100 100 100 100")
@@ -84,19 +85,47 @@ def test_a_stop_that_would_overrun_the_liquidation_price_comes_too_late(low: int
     assert exits(play(book, [CALM, bar(1, f"100 100 {low} 90")], [*orders]))[0].startswith(closed_by)
 
 
-@pytest.mark.parametrize("first", [0, 1])
-@pytest.mark.parametrize(("short_leg", "liquidations"), [("100 100 70 70", 0), ("100 100 99 99", 1)])
-def test_a_hedged_account_is_judged_once_both_legs_have_closed(first: int, short_leg: str, liquidations: int) -> None:
-    names = COIN, "B/USD@sim"
-    exchange = SimulatedExchange(
-        replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
-    )
-    send(exchange, order("a", "buy", "10"), ns(0))
-    send(exchange, replace(order("b", "sell", "10"), instrument=names[1]), ns(0))
-    falls = bar(1, "100 100 70 70"), bar(1, short_leg)._replace(instrument=1)
-    frame = frame_of([CALM, CALM._replace(instrument=1), falls[first], falls[1 - first]], names)
-    fills = exits([event for row in range(4) for event in exchange.on_row(frame, row)])
-    assert sum(fill.startswith("liquidation") for fill in fills) == liquidations
+def flat(price: int) -> str:
+    return f"{price} " * 4
+
+
+@pytest.mark.parametrize("minute", [1, 9], ids=["next bar", "after a break"])
+@pytest.mark.parametrize(
+    ("legs", "closed_at"),
+    [
+        ([(10, "100 100 70 70"), (-10, "100 100 70 70")], []),
+        ([(10, flat(75)), (10, flat(125))], []),
+        ([(-10, flat(130)), (5, flat(130)), (5, flat(130))], []),
+        ([(10, "85 100 85 100"), (10, "85 100 85 100")], ["85", "85"]),
+        # 200 + 20 (P - 100) = 0.2 P at 90.909
+        ([(10, "100 100 90.92 100"), (10, "100 100 90.92 100")], []),
+        ([(10, "100 100 88 100"), (10, "100 100 88 100")], ["90.91", "90.91"]),
+        # 200 + 10 (P - 100) = 0.1 P + 1 at 80.909
+        ([(10, "100 100 70 70"), (-1, flat(100))], ["80.91", "100"]),
+        ([(10, "100 100 70 100"), (-1, "")], ["80.91"]),
+    ],
+)
+def test_cross_positions_are_judged_together_in_any_order_of_their_bars(
+    legs: list[tuple[int, str]], closed_at: list[str], minute: int
+) -> None:
+    names = tuple(f"{name}/USD@sim" for name in "ABC"[: len(legs)])
+    book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
+    moves = [bar(minute, prices)._replace(instrument=k) for k, (_, prices) in enumerate(legs) if prices]
+    for rows, delay_s in product(permutations(moves), (0, 2)):
+        exchange, events = SimulatedExchange(book), list[Event]()
+        for name, (size, _) in zip(names, legs, strict=True):
+            send(exchange, replace(order(name, "buy" if size > 0 else "sell", f"{abs(size)}"), instrument=name), ns(0))
+        late = (row._replace(late_s=n * delay_s) for n, row in enumerate(rows, 1))
+        frame = frame_of([*(CALM._replace(instrument=k) for k in range(len(legs))), *late], names)
+        for row in range(len(frame)):
+            events += settle(exchange, frame.observed_at.item(row))
+            if exchange.next_touch(frame, row, row + 1) > row:
+                exchange.absorb(frame, row, row + 1)
+            else:
+                events += exchange.on_row(frame, row)
+            exchange.restore(exchange.snapshot())
+        fills = exits(events + settle(exchange, ns(3600)))
+        assert [each.split()[1] for each in fills if each.startswith("liquidation")] == closed_at
 
 
 def test_a_cross_position_counts_other_cross_positions_but_neither_isolated_gains_nor_spot() -> None:
@@ -150,6 +179,13 @@ def test_a_future_that_is_still_held_settles_at_its_last_price() -> None:
     events = play(book, rows, [(0, order("in", "buy", "10")), (130, order("late", "buy"))])
     assert exits(events) == ["settlement 103 fee 0"]
     assert isinstance(events[-1], OrderRejected)
+
+
+def test_no_order_trades_after_the_expiry_while_the_settlement_is_on_its_way() -> None:
+    book = book_with(kind="future", expiry="2023-11-14T22:16:00Z")
+    book = replace(book, venue=replace(book.venue, latency_ms=10_000))
+    sent = [(0.0, order("in", "buy", "10")), (100.0, order("out", "sell", "10", reduce=True))]
+    assert exits(play(book, [trade(20, 100), trade(125, 200)], [*sent])) == ["settlement 100 fee 0"]
 
 
 @pytest.mark.parametrize("seed", range(10))

@@ -44,7 +44,7 @@ from quorum.schemas.events import control, execution
 GATES: Gates = {control.Command: Risk.refuse, execution.Booking: faults.unbookable}
 """Risk sees these inputs first. Unless it returns None, its answers replace those of the handlers."""
 _ENDED = (lifecycle.on_order_ended, faults.check_stops, manual.on_progress, exits.on_order_ended,
-    weights.on_order_ended, ladders.on_order_ended)
+    weights.on_order_ended, ladders.on_order_ended, expiry.on_progress)
 HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "TweetPosted": (ingestion, questions),
     "NewsPublished": (ingestion, questions),
@@ -88,7 +88,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "FundingPaid": (Portfolio,),
     "PositionChanged": (faults, losses, trades, constraints, waits, rule, model, gap, custom.check,
         lifecycle.cancel_unhedged, lifecycle, schedules, lifecycle.close_surplus, faults.check_stops, weights,
-        manual.on_progress, rolls, expiry, exits.on_progress, ladders),
+        manual.on_progress, rolls, expiry.on_progress, exits.on_progress, ladders),
     "TradeClosed": (Portfolio, lessons),
     "BreakerTripped": (lifecycle, gap.on_breaker),
     "BreakerReset": (constraints.on_room_made, gap.on_breaker, ladders.on_room_made),

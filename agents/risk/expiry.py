@@ -11,7 +11,6 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Roll
 from quorum.schemas.base import Event
-from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.lifecycle import BookChanged
@@ -27,7 +26,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
         state.rolls = {name: roll for name, roll in state.rolls.items() if name in state.expiring}
         for name in state.expiring:
             k = risk.index_of[name]
-            if name not in before and (held := view.portfolio.quantity(k)):
+            if name not in before and ((held := view.portfolio.quantity(k)) or _is_entering(risk, k)):
                 has_stop = any(order.role == "stop" for order in view.orders.working_in.get(k, {}).values())
                 state.rolls[name] = Roll(
                     held if view.orders.sides[k] == sign(held) else ZERO, has_stop, view.is_manual(k)
@@ -46,9 +45,16 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
     return ()
 
 
-def on_position_changed(risk: Risk, event: PositionChanged) -> Iterable[Event]:
-    """Make the next contract the current one once the position in the old one is closed."""
-    if not event.quantity and event.key in risk.state.expiry.rolls:
-        del risk.state.expiry.rolls[event.key]
-        risk.follow_contracts()
+def on_progress(risk: Risk, event: Event) -> Iterable[Event]:
+    """Make the next contract the current one once the position in the old one is closed, or its entry has ended."""
+    rolls = risk.state.expiry.rolls
+    if roll := rolls.get(event.key):
+        k = risk.index_of[event.key]
+        if not risk.view.portfolio.quantity(k) and (roll.quantity or not _is_entering(risk, k)):
+            del rolls[event.key]
+            risk.follow_contracts()
     return ()
+
+
+def _is_entering(risk: Risk, k: int) -> bool:
+    return any(order.role == "entry" for order in risk.view.orders.working_in.get(k, {}).values())

@@ -30,7 +30,7 @@ def in_use(book: Book) -> dict[str, bool]:
         ("strategy.rule",): code and not model,
         ("strategy.model",): model,
         ("strategy.ladders",): has_ladders,
-        ("strategy.weights",): book.has_portfolio,
+        ("strategy.weights", "orders.lifecycle.cancel_overruled"): book.has_portfolio,
         ("strategy.exits", "orders.stops"): book.exits.in_use or has_ladders,
         ("strategy.manual.on_trade_approved", "strategy.manual.on_progress"): book.risk.manual_trades,
         ("strategy.waits.on_position_changed",): book.execution.route,

@@ -156,7 +156,7 @@ class Roll(msgspec.Struct):
     """A position in a future that the book has begun to close because it expires."""
 
     quantity: Decimal
-    """Signed quantity at that time; 0 if the book was leaving the position anyway."""
+    """Signed quantity at that time; 0 if the book was leaving the position anyway, or had only sent its entry."""
     has_stop: bool
     is_manual: bool
     closed: Decimal = ZERO

@@ -52,6 +52,8 @@ class Signal(msgspec.Struct, gc=False):
     """Side of the last proposal."""
     is_partial: bool = False
     """Whether it was for a fraction of a full position."""
+    rolled: Decimal = ZERO
+    """Signed quantity of a roll that has yet to open. It also limits the entries that follow a refused one."""
 
 
 class Answers(Timed, kw_only=True):

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ema_side
 from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
+from quorum.agents.common.money import ZERO, magnitude, plain
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
 from quorum.agents.common.snapshot import NEVER, Reindex
@@ -156,6 +157,7 @@ class Strategy(Agent[StrategyState]):
         key, side = self.view.instruments[k], sign(position)
         reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
         self.answers.sides[k], self.answers.reasons[k] = side, reason
+        self.state.signals[k].rolled = ZERO
         return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
 
     def fail(self, cause: Event, error: str) -> RuleFailed:
@@ -191,6 +193,10 @@ class Strategy(Agent[StrategyState]):
         )
         signal = self.state.signals[k]
         signal.proposed, signal.is_partial = side, False
+        if signal.rolled and sign(signal.rolled) == side:
+            draft = replace(draft, max_quantity=plain(magnitude(signal.rolled)))
+        else:
+            signal.rolled = ZERO
         if not side:
             return draft
         terms = terms or (self._opening(k, side) if self.file else _NO_TERMS)

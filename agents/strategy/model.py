@@ -66,6 +66,15 @@ def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterabl
     return (strategy.fail(event, event.error),)
 
 
+def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
+    """Give a future that becomes the current one the old one's lock. See `rule.hand_over`."""
+    state = strategy.state.model
+    if (locked := state.answers[old].locked or stopped) != state.sides[new]:
+        return ()
+    state.answers[new].locked = locked
+    return (_turn(strategy, cause, new, 0.0, "its trade has ended in the last contract"),)
+
+
 def _turn(strategy: Strategy, cause: Event, k: int, position: float, why: str) -> Event:
     strategy.state.model.answers[k].position = restate(strategy, k, [(Wanted(position), "")])
     return strategy.turn(cause, k, position, why)

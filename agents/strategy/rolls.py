@@ -1,15 +1,18 @@
 """Closes futures before they expire, and rolls their positions into the next contract.
 
 A roll is an exit and then an ordinary proposal, so every limit applies and the book never holds both contracts.
+Signals are kept by contract, and no stop ends those of a contract that is not traded yet. So a trade that has ended in
+the old contract is ended in the new one too.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from quorum.agents.common.money import divide, magnitude, multiply
+from quorum.agents.common.money import ZERO, divide, magnitude, multiply
 from quorum.agents.common.position import sign
 from quorum.agents.state.risk import Roll
+from quorum.agents.strategy import model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
@@ -22,23 +25,44 @@ from quorum.schemas.events.operations import AlertRaised
 def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]:
     """Close the futures that risk has just begun to keep flat."""
     new = [each.instrument for each in strategy.view.risk.set_by("expiry") if each.since == event.observed_at]
-    return close_gaps(strategy, new, event)
+    rolls, answers = strategy.view.risk.expiry.rolls, close_gaps(strategy, new, event)
+    for name in new:
+        answers += () if name in rolls and rolls[name].quantity else _hand_over(strategy, event, name)
+    return answers
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
     """Once the old contract is closed, ask for a position in the next one that is no larger, or say why not."""
     old, roll = strategy.book.instruments[strategy.index_of[event.key]], strategy.view.risk.expiry.rolls.get(event.key)
+    if event.quantity:
+        strategy.state.signals[strategy.index_of[event.key]].rolled = ZERO
     if event.quantity or roll is None or not roll.quantity or not old.roll_to:
         return ()
-    k = strategy.index_of[old.roll_to]
+    k, side = strategy.index_of[old.roll_to], sign(roll.quantity)
     if objection := _objection(strategy, event, roll, k):
         text = f"{old.id} was closed, but not rolled into {old.roll_to}: {objection}"
-        return (strategy.emit(AlertRaised, event, old.id, severity="warning", text=text),)
+        alert = strategy.emit(AlertRaised, event, old.id, severity="warning", text=text)
+        return alert, *_hand_over(strategy, event, old.id, roll)
+    if (rung := strategy.state.ladders.of[k].first(side)) and rung.rests:  # the old contract has reached that price
+        rung.want, rung.bars_left = rung.want._replace(limit=0.0, trigger=0.0, bars=0.0), 0
     closed = min(roll.closed, magnitude(roll.quantity))
     quantity = divide(multiply(closed, old.multiplier), strategy.book.instruments[k].multiplier)
-    return close_gap(
-        strategy, k, event, f"roll from {old.id}", Size(sign(roll.quantity), quantity, {"conviction": 1.0})
-    )
+    strategy.state.signals[k].rolled = multiply(quantity, side)
+    return close_gap(strategy, k, event, f"roll from {old.id}", Size(side, quantity, {"conviction": 1.0}))
+
+
+def _hand_over(strategy: Strategy, cause: Event, name: str, refused: Roll | None = None) -> Iterable[Event]:
+    """Let the next contract wait for a new signal if the trade in this one has ended, or its roll was `refused`."""
+    old = strategy.index_of[name]
+    if (new := strategy.index_of.get(strategy.book.instruments[old].roll_to or "")) is None:
+        return ()
+    side, sides = sign(refused.quantity) if refused else 0, strategy.answers.sides
+    stopped = side if refused and refused.is_stopped else 0
+    if sides[new] and (sides[old] == 0 or sides[new] == side):
+        return (rule if strategy.runner else model).hand_over(strategy, cause, old, new, stopped)
+    if locked := strategy.state.signals[old].locked or stopped:
+        strategy.lock(new, locked)
+    return ()
 
 
 def _objection(strategy: Strategy, event: PositionChanged, roll: Roll, k: int) -> str:

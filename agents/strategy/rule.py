@@ -169,6 +169,17 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     ]
 
 
+def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
+    """Forget what the rule has wanted of a future before it became the current one, and give it the old one's lock.
+
+    `stopped` is the side of a position whose stop or target has traded during its roll, or 0.
+    """
+    runner = _runner(strategy)
+    last = Wanted(*runner.rewind()[0][old, runner.graph.offsets[-2] :].tolist())
+    locked = int(last.locked) or (0 if runner.graph.reenters else stopped)
+    return (_end(strategy, cause, new, "its trade has ended in the last contract", locked),)
+
+
 def _end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
     """Make the rule want nothing. Unless `locked` is given, its side is locked if it does not re-enter."""
     runner = _runner(strategy)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import LIQUIDATION, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
-from tests.agents.answers import accepted, filled, vote
+from tests.agents.answers import accepted, canceled, filled, vote
 from tests.agents.builders import bar, clock, make_book, minutes_of
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_derivatives import FAR, NEAR, future
@@ -80,3 +80,11 @@ def test_a_profit_that_was_taken_is_not_rolled() -> None:
     part = only(OrderRequested, book.send(bar(book.due - 0.01, 103.0, key=NEAR)))
     order = book.begin()
     assert rolled(book.send(filled(part, 103, minutes=book.due), filled(order, 103, "1"))) == 1
+
+
+def test_the_next_contract_waits_for_the_end_of_an_entry_in_the_old_one() -> None:
+    book = Rolling()
+    book.send(filled(book.stop, 90))
+    entry = orders_in(book.send(vote(book.due - 0.01, "BUY", NEAR)))["entry"]
+    assert not rolled(book.send(clock(book.due), vote(book.due, "BUY", FAR)))
+    assert rolled(book.send(canceled(entry, minutes=book.due), bar(book.due + 1, 100.0, key=FAR)))

@@ -1,0 +1,68 @@
+"""A rule trades two futures with the same hourly prices. The first is rolled into the second at hour 20."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.schemas.events.execution import OrderFilled
+from tests.cli.markets import import_bars, summary_of, write_book
+from tests.replay.test_currencies import logged
+from tests.strategies.models import SOURCE
+
+OLD, NEW = "A/USD@x", "B/USD@x"
+HOURS = [f"2024-03-{4 + hour // 24:02}T{hour % 24:02}:00Z" for hour in range(31)]
+FUTURE = {"kind": "future", "leverage": 2, "lot_size": 1, "close_before_expiry_min": 600}
+CHAIN = [FUTURE | {"id": OLD, "expiry": HOURS[30], "roll_to": NEW}, FUTURE | {"id": NEW, "expiry": "2025-01-01T00:00Z"}]
+RULE = """\
+from quorum import LONG, Want, rule
+from quorum.indicators import position
+
+@rule(reenter={reenters})
+def wanted(bar, last, held=position):
+    hour = 24 * (bar.day - 4) + bar.hour
+    return {wants}
+"""
+
+
+def bought(folder: Path, source: str, later: float, **changes: Any) -> list[tuple[str, int]]:
+    """Return the purchases at a price that goes from 100 to `later` in hour 17."""
+    for name in OLD, NEW:
+        import_bars(folder, name, HOURS, [101.0, 100.0] * 8 + [100.0] + [later] * 13)
+    settings = {"features": {"bar_s": 3600}, "risk": {"order_pct": 10}, **changes}
+    book = write_book(folder, [], instruments=CHAIN, **settings)
+    (folder / "rule.py").write_text(source)
+    summary_of(book)
+    return [(each.key, int(each.quantity)) for each in logged(folder, "journal", OrderFilled) if each.side == "buy"]
+
+
+@pytest.mark.parametrize(
+    ("wants", "reenters", "later", "rolled"),
+    [
+        ("Want(LONG, stop_pct=5) if hour == 3 else last", True, 99, True),
+        ("Want(LONG, stop_pct=5) if hour == 3 else last", True, 90, False),
+        ("Want(LONG, stop_pct=5) if hour >= 3 else last", False, 90, False),
+        ("LONG if hour == 3 else 0 if held.bars > 5 else last", True, 100, False),
+        ("LONG if hour == 3 else Want(LONG, stop=90) if held.side else last", True, 100, False),
+        ("Want(LONG, limit=100.5) if hour == 2 else last", True, 120, True),
+    ],
+    ids=["held", "stopped", "locked", "left", "would have no stop", "entered at a limit"],
+)
+def test_only_a_roll_or_a_new_signal_enters_the_next_contract(
+    *, tmp_path: Path, wants: str, reenters: bool, later: float, rolled: bool
+) -> None:
+    found = bought(tmp_path, RULE.format(wants=wants, reenters=reenters), later)
+    assert [name for name, _ in found] == [OLD, NEW][: 1 + rolled]
+
+
+def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:
+    (tmp_path / "level.txt").write_text("0")
+    source = SOURCE.format(feature="close", answer="size + 0 * strength")
+    assert [name for name, _ in bought(tmp_path, source, 90, strategy={"stop_atr": 3})] == [OLD]
+
+
+def test_a_roll_that_is_refused_at_first_stays_no_larger(tmp_path: Path) -> None:
+    source, risk = RULE.format(wants="hour >= 3", reenters=True), {"order_pct": 10, "max_price_age_s": 300}
+    assert bought(tmp_path, source, 50, risk=risk) == [(OLD, 100), (NEW, 100)]

@@ -20,18 +20,21 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     """Constrain the futures whose time has come, and note their positions for the roll."""
     view, state, now = risk.view, risk.state.expiry, event.observed_at
     closes_at, before = {each.id: each.closes_at for each in risk.book.instruments if each.expiry}, state.expiring
-    state.due = min((at for at in closes_at.values() if at > now), default=NEVER)
     state.expiring = [name for name, at in closes_at.items() if at <= now]
     if state.expiring != before:
         state.rolls = {name: roll for name, roll in state.rolls.items() if name in state.expiring}
         for name in state.expiring:
             k = risk.index_of[name]
-            if name not in before and ((held := view.portfolio.quantity(k)) or _is_entering(risk, k)):
+            if name not in before and ((held := view.portfolio.quantity(k)) or _is_entering(risk, k, now)):
                 has_stop = any(order.role == "stop" for order in view.orders.working_in.get(k, {}).values())
                 state.rolls[name] = Roll(
                     held if view.orders.sides[k] == sign(held) else ZERO, has_stop, view.is_manual(k)
                 )
         risk.follow_contracts(now)
+    for name in [*state.rolls]:
+        _release(risk, name, now)
+    waits = (risk.book.instruments[risk.index_of[name]].expires_at for name, x in state.rolls.items() if not x.quantity)
+    state.due = min((at for at in (*closes_at.values(), *waits) if at > now), default=NEVER)
     return ()
 
 
@@ -47,14 +50,19 @@ def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:
 
 def on_progress(risk: Risk, event: Event) -> Iterable[Event]:
     """Make the next contract the current one once the position in the old one is closed, or its entry has ended."""
-    rolls = risk.state.expiry.rolls
-    if roll := rolls.get(event.key):
-        k = risk.index_of[event.key]
-        if not risk.view.portfolio.quantity(k) and (roll.quantity or not _is_entering(risk, k)):
-            del rolls[event.key]
-            risk.follow_contracts()
+    if event.key in risk.state.expiry.rolls:
+        _release(risk, event.key, event.observed_at)
     return ()
 
 
-def _is_entering(risk: Risk, k: int) -> bool:
-    return any(order.role == "entry" for order in risk.view.orders.working_in.get(k, {}).values())
+def _release(risk: Risk, name: str, now: int) -> None:
+    rolls, k = risk.state.expiry.rolls, risk.index_of[name]
+    if not risk.view.portfolio.quantity(k) and (rolls[name].quantity or not _is_entering(risk, k, now)):
+        del rolls[name]
+        risk.follow_contracts()
+
+
+def _is_entering(risk: Risk, k: int, now: int) -> bool:
+    """Return whether an entry may still fill. After the expiry it cannot, even if the venue never answers."""
+    orders = risk.view.orders.working_in.get(k, {}).values()
+    return now < risk.book.instruments[k].expires_at and any(order.role == "entry" for order in orders)

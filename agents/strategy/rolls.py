@@ -59,7 +59,7 @@ def _hand_over(strategy: Strategy, cause: Event, name: str, refused: Roll | None
     side, sides = sign(refused.quantity) if refused else 0, strategy.answers.sides
     stopped = side if refused and refused.is_stopped else 0
     if sides[new] and (sides[old] == 0 or sides[new] == side):
-        return (rule if strategy.runner else model).hand_over(strategy, cause, old, new, stopped)
+        return (rule.hand_over if strategy.runner else model.hand_over)(strategy, cause, old, new, stopped)
     if locked := strategy.state.signals[old].locked or stopped:
         strategy.lock(new, locked)
     return ()

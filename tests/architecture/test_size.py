@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 25_930,
+    "agents": 26_120,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_860,
@@ -15,15 +15,15 @@ BUDGETS = {
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_390,
+    "replay": 8_470,
     "reports": 9_850,
     "research": 9_190,
-    "schemas": 7_160,
+    "schemas": 7_170,
     "storage": 5_290,
-    "strategies": 2_680,
+    "strategies": 2_730,
     "streams": 18_930,
     "testkit": 6_520,
-    "tests": 104_220,
+    "tests": 104_540,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -82,9 +82,11 @@ def test_a_profit_that_was_taken_is_not_rolled() -> None:
     assert rolled(book.send(filled(part, 103, minutes=book.due), filled(order, 103, "1"))) == 1
 
 
-def test_the_next_contract_waits_for_the_end_of_an_entry_in_the_old_one() -> None:
+@pytest.mark.parametrize("is_answered", [False, True])
+def test_the_next_contract_waits_for_the_end_of_an_entry_in_the_old_one(is_answered: bool) -> None:
     book = Rolling()
     book.send(filled(book.stop, 90))
     entry = orders_in(book.send(vote(book.due - 0.01, "BUY", NEAR)))["entry"]
     assert not rolled(book.send(clock(book.due), vote(book.due, "BUY", FAR)))
-    assert rolled(book.send(canceled(entry, minutes=book.due), bar(book.due + 1, 100.0, key=FAR)))
+    at = book.due if is_answered else minutes_of(book.desk.book.instruments[0].expires_at)
+    assert rolled(book.send(canceled(entry, minutes=at) if is_answered else clock(at), bar(at + 1, 100.0, key=FAR)))

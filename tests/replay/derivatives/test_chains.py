@@ -13,9 +13,12 @@ from tests.replay.test_currencies import logged
 from tests.strategies.models import SOURCE
 
 OLD, NEW = "A/USD@x", "B/USD@x"
-HOURS = [f"2024-03-{4 + hour // 24:02}T{hour % 24:02}:00Z" for hour in range(31)]
+HOURS = [f"2024-03-{4 + hour // 24:02}T{hour % 24:02}:00:00Z" for hour in range(31)]
 FUTURE = {"kind": "future", "leverage": 2, "lot_size": 1, "close_before_expiry_min": 600}
-CHAIN = [FUTURE | {"id": OLD, "expiry": HOURS[30], "roll_to": NEW}, FUTURE | {"id": NEW, "expiry": "2025-01-01T00:00Z"}]
+CHAIN = [
+    FUTURE | {"id": OLD, "expiry": HOURS[30], "roll_to": NEW},
+    FUTURE | {"id": NEW, "expiry": "2025-01-01T00:00:00Z"},
+]
 RULE = """\
 from quorum import LONG, Want, rule
 from quorum.indicators import position

@@ -30,8 +30,8 @@ from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
-from quorum.replay.exchange.path import Leg, Moment
-from quorum.replay.exchange.state import ExchangeState, Funding, Tape
+from quorum.replay.exchange.path import Leg
+from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
 from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
@@ -41,6 +41,8 @@ REMEMBERED_FILLS = 256
 """Number of a perpetual's latest fills that are kept, to find the position at the time of a rate that arrives late."""
 SAME_RATE_NS = NS_PER_MIN
 """Rates that are closer than this are one rate from two sources, whose times differ by milliseconds."""
+Paths = dict[int, list[Decimal]]
+"""Prices by instrument, of which the n-th ones occur together. The market moves from the first to each other one."""
 
 
 class Clearing:
@@ -167,9 +169,9 @@ class Clearing:
         if not self.state.held[k].quantity:
             return []
         held = self.holding(k)
-        if moment.kind == BAR and held.is_cross and any(each != k for each in self._cross()):
+        if self._shares_margin(k, moment) or self.state.held[k].pending_bar:
             if is_last:
-                self._await_bars(k, moment)
+                self.await_bars(k, moment)
             return []
         at_close = self.state.held[k].entered_at > moment.last_at  # also after a late tick, which has no close
         if at_close and not is_last:  # a low says nothing of a later position
@@ -185,52 +187,80 @@ class Clearing:
         at = max(moment.starts_at, self.state.held[k].entered_at) if leg.phase == "open" else moment.occurred_at
         return [self._close(k, held, LIQUIDATION, self._penalty(k, held), at, moment.observed_at)]
 
+    # Several cross positions on bars
+
+    def _shares_margin(self, k: int, moment: Moment) -> bool:
+        is_cross = moment.kind == BAR and self.book.instruments[k].margin_mode == "cross"
+        return is_cross and any(each != k for each in self._cross())
+
+    def is_endangered(self, k: int, moment: Moment) -> bool:
+        """Return whether a bar that is not on the tape yet takes more than its position's share of a common cushion."""
+        if k not in self.watched or moment.is_coarse or not self._shares_margin(k, moment):
+            return False
+        held = self._margined(k)
+        share = divide(cushion(held, self._cash(), self._holdings()), len([*self._cross()]))
+        level, (_, high, low) = float(price_after(held, share)), moment.values[:3]
+        return low <= level if held.quantity > ZERO else high >= level
+
     def _cross(self) -> Iterator[int]:
         """Yield the open positions that the whole account backs."""
         held, instruments = self.state.held, self.book.instruments
         return (k for k in self.contracts if held[k].quantity and instruments[k].margin_mode == "cross")
 
-    def _await_bars(self, k: int, bar: Moment) -> None:
+    def await_bars(self, k: int, bar: Moment) -> None:
         """Put off the judgment of a bar until the other cross positions have theirs. Live, each has its own delay."""
         if (ends_at := self.tape.read().last_at.item(k)) > self.state.unjudged_at:
             patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
             self.state.unjudged_at, self.state.judge_by = ends_at, bar.observed_at + patience
 
-    def liquidate_together(self, now: int) -> list[Event]:
-        """Liquidate the cross positions if their bars, once all are in or overdue, have used up the margin."""
-        state, seen, ends_at = self.state, self.tape.read(), self.state.unjudged_at
-        on_bars = [k for k in self._cross() if seen.source[k] == BAR]
-        if now < state.judge_by and any(seen.last_at[k] < ends_at for k in on_bars):
-            return []
-        state.unjudged_at, state.judge_by = 0, NEVER
-        paths = {k: self._path(k) for k in on_bars if seen.last_at[k] == ends_at}
-        prices = self._prices_without_margin(paths) if paths else {}
-        closed = {k: self.holding(k)._replace(price=price) for k, price in prices.items()}
-        return [self._close(k, held, LIQUIDATION, self._penalty(k, held), ends_at, now) for k, held in closed.items()]
-
-    def _path(self, k: int) -> list[Decimal]:
-        """Return open, high, low and close of the last bar. A position entered inside it meets only the close."""
+    @property
+    def has_all_bars(self) -> bool:
+        """Whether the bars that were awaited are in."""
         seen = self.tape.read()
-        prices = [*map(exact, (*seen.last_bar[k].tolist(), seen.last_price.item(k)))]
-        return prices if self.state.held[k].entered_at < seen.last_at[k] else prices[-1:] * len(prices)
+        return all(seen.source[k] != BAR or seen.last_at[k] >= self.state.unjudged_at for k in self._cross())
 
-    def _prices_without_margin(self, paths: dict[int, list[Decimal]]) -> dict[int, Decimal]:
-        """Return the prices at which only the maintenance margin is left, or none.
+    def paths(self) -> Paths:
+        """Return open, high, low and close of those bars. A position entered inside its bar meets only the close.
 
-        Bars do not time their extremes. All are taken to move together, from the opens to the highs, lows or closes.
+        Bars do not time their extremes, so all are taken to move together.
         """
+        seen, ends_at, paths = self.tape.read(), self.state.unjudged_at, {}
+        for k in self._cross():
+            if seen.source[k] == BAR and seen.last_at[k] == ends_at:
+                prices = [*map(exact, (*seen.last_bar[k].tolist(), seen.last_price.item(k)))]
+                paths[k] = prices if self.state.held[k].entered_at < ends_at else prices[-1:] * len(prices)
+        return paths
+
+    def breach(self, paths: Paths) -> Paths:
+        """Return where only the maintenance margin is left on the way to the worst prices, and those; or nothing."""
         cash, holdings = self._cash(), {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
         cushions = []
         for prices in zip(*paths.values(), strict=True):
             holdings |= {k: holdings[k]._replace(price=price) for k, price in zip(paths, prices, strict=True)}
             cushions.append(cushion(holdings[min(paths)], cash, [*holdings.values()]))
-        if (least := min(cushions)) > ZERO:
+        if not paths or (least := min(cushions)) > ZERO:
             return {}
-        if cushions[0] <= ZERO:
-            return {k: path[0] for k, path in paths.items()}
-        worst, share = cushions.index(least), divide(cushions[0], subtract(cushions[0], least))
-        moves = {k: multiply(share, subtract(path[worst], path[0])) for k, path in paths.items()}
-        return {k: add(paths[k][0], floor_to_step(x, self.book.instruments[k].tick_size)) for k, x in moves.items()}
+        worst, found = cushions.index(least), {}
+        share = divide(cushions[0], subtract(cushions[0], least)) if cushions[0] > ZERO else ZERO
+        for k, path in paths.items():
+            move = floor_to_step(multiply(share, subtract(path[worst], path[0])), self.book.instruments[k].tick_size)
+            found[k] = [add(path[0], move), path[worst]]
+        return found
+
+    def paths_after(self, answers: list[Event], breach: Paths) -> Paths:
+        """Return the rest of `paths` after a fill inside the bars: the `breach` that it came before, and the close."""
+        paths, ends_at = self.paths(), self.state.unjudged_at
+        if not any(type(each) is OrderFilled and each.occurred_at >= ends_at for each in answers):
+            return paths
+        older = {k: rest for k, rest in breach.items() if self.state.held[k].entered_at < ends_at}
+        return {k: [*older.get(k, (close, close)), close] for k, (*_, close) in paths.items()}
+
+    def liquidate_together(self, breach: Paths, now: int) -> list[Event]:
+        """Close the positions at the first prices of a `breach`."""
+        closed, at = {k: self.holding(k)._replace(price=path[0]) for k, path in breach.items()}, self.state.unjudged_at
+        return [self._close(k, held, LIQUIDATION, self._penalty(k, held), at, now) for k, held in closed.items()]
+
+    # Closing
 
     def _penalty(self, k: int, held: Holding) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""

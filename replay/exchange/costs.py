@@ -26,8 +26,7 @@ from quorum.agents.common.money import (
     subtract,
 )
 from quorum.replay.exchange.matching import Hit, Liquidity
-from quorum.replay.exchange.path import Moment
-from quorum.replay.exchange.state import Tape, Working
+from quorum.replay.exchange.state import Moment, Tape, Working
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.book.book import Instrument, VenueSettings
 from quorum.schemas.events.execution import OrderRequested, OrderType, Side

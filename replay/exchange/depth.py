@@ -13,8 +13,7 @@ from math import inf
 from quorum.agents.common.frame import QUOTE
 from quorum.agents.common.money import ZERO, add, exact, subtract
 from quorum.agents.common.order import SIGN
-from quorum.replay.exchange.path import Moment
-from quorum.replay.exchange.state import Held, Taken, Working
+from quorum.replay.exchange.state import Held, Moment, Taken, Working
 from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import Side
 

@@ -32,8 +32,8 @@ from quorum.replay.exchange.matching import (
     stays_marketable,
     would_lose,
 )
-from quorum.replay.exchange.path import Leg, Moment, beyond, ways
-from quorum.replay.exchange.state import Lot, Working
+from quorum.replay.exchange.path import Leg, beyond, ways
+from quorum.replay.exchange.state import Lot, Moment, Working
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
 from quorum.schemas.events.execution import (
@@ -180,6 +180,13 @@ class Listing:
             if order.request.id in self.held.orders:
                 events.append(self.expire(order, moment.observed_at))
         return events
+
+    def trades_before(self, bar: Moment, price: float) -> bool:
+        """Return whether an order trades at a bar's open, or on the way from there to another price."""
+        first = bar.values[0]
+        waiting = [each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at)]
+        legs = Leg("open", first, first), Leg("inside", first, price)
+        return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
 
     def _meeting(self, moment: Moment, opening: Leg, events: list[Event]) -> tuple[list[Working], ...]:
         """Return the orders that meet a row from its start, those that arrive in it, and those that end with it.

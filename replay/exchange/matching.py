@@ -15,8 +15,8 @@ import msgspec
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, QUOTE, TRADE
 from quorum.agents.common.triggers import waits_above
-from quorum.replay.exchange.path import Leg, Moment, Phase, next_bar
-from quorum.replay.exchange.state import Seen, Working
+from quorum.replay.exchange.path import Leg, Phase, next_bar
+from quorum.replay.exchange.state import Moment, Seen, Working
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S
 from quorum.schemas.events.execution import OrderType
 

@@ -12,37 +12,14 @@ import msgspec
 
 from quorum.agents.common.calendar import Calendar
 from quorum.agents.common.frame import BAR, QUOTE, Frame
-from quorum.replay.exchange.state import DEPTH, Seen
+from quorum.replay.exchange.state import DEPTH, Moment, Seen
 from quorum.schemas.base import NS_PER_DAY
-from quorum.schemas.events.execution import Side
 from quorum.schemas.events.market import sides_of
 
 MOST_SHORTFALL = 0.1
 """Share of its interval by which a bar may be shorter. A row later than that belongs to another series."""
 Phase = Literal["open", "inside", "close"]
 """Part of a row. A trade or a quote has only an open. The close is all that an order sees if it arrives in a bar."""
-
-
-class Moment(msgspec.Struct, frozen=True, gc=False):
-    """A market row in time: its prices occurred from `starts_at` to `last_at`, and were known at `observed_at`."""
-
-    kind: int
-    values: list[float]
-    starts_at: int
-    last_at: int
-    occurred_at: int
-    observed_at: int
-    is_coarse: bool
-    """Whether its instrument has had a more detailed kind of row."""
-    may_gap: bool
-    """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar that no
-    calendar shows to follow the last one without a break."""
-    sides: tuple[dict[float, float], ...] = ()
-    """Empty until its instrument has had depth. From then on the bids and the asks, of which only a quote has any."""
-
-    def offers(self, taker: Side) -> dict[float, float]:
-        """Return the sizes that a side can take, by price, best first."""
-        return self.sides[taker == "buy"]
 
 
 class Leg(msgspec.Struct, frozen=True, gc=False):

@@ -12,8 +12,10 @@ from heapq import heappop, heappush
 from math import fsum
 
 import numpy as np
+from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, Frame
+from quorum.agents.common.margin import Holding
 from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
@@ -24,7 +26,7 @@ from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.listing import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
 from quorum.replay.exchange.path import moment_of
-from quorum.replay.exchange.state import ExchangeState, Working, empty_state
+from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
 from quorum.schemas.events.actions import ActionApplied
@@ -233,24 +235,54 @@ class SimulatedExchange:
         if index not in self._with_orders and index not in self._clearing.watched:
             self._tape.add(frame, row, row + 1)
             return []
-        listing = self._listings[index]
+        listing, clearing = self._listings[index], self._clearing
+        events = self._judge(frame.observed_at.item(row)) if listing.held.pending_bar else []
         moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
-        carried = self._clearing.holding(index) if self._carry.is_on else None
-        has_expired = moment and 0 < self._clearing.costs[index].expires_at <= min(moment.starts_at, moment.last_at - 1)
-        settled = self._settle(listing, frame.observed_at.item(row)) if has_expired else []
+        if moment and 0 < clearing.costs[index].expires_at <= min(moment.starts_at, moment.last_at - 1):
+            events, moment = events + self._settle(listing, moment.observed_at), None
+        carried = clearing.holding(index) if self._carry.is_on else None
+        waits = moment and clearing.watched and listing.held.orders and clearing.is_endangered(index, moment)
         self._tape.add(frame, row, row + 1)
-        if moment is None or has_expired:
-            return settled
+        if moment is None:
+            return events
+        if waits:
+            listing.held.pending_bar = moment
+            clearing.await_bars(index, moment)
+        else:
+            events += self._pass(listing, moment, carried)
+        if self._state.unjudged_at and clearing.has_all_bars:
+            events += self._judge(moment.observed_at)
+        elif clearing.contracts:
+            self._review()
+        return events
+
+    def _judge(self, now: int) -> list[Event]:
+        """Let the orders meet the pending bars, and liquidate the cross positions before or after that."""
+        clearing, events = self._clearing, list[Event]()
+        pending = [(self._listings[k], bar) for k in clearing.contracts if (bar := self._state.held[k].pending_bar)]
+        breach = clearing.breach(clearing.paths())
+        if not any(x.index in breach and x.trades_before(bar, float(breach[x.index][0])) for x, bar in pending):
+            events += clearing.liquidate_together(breach, now)
+        for listing, bar in pending:
+            carried = clearing.holding(listing.index) if self._carry.is_on else None
+            events += self._pass(listing, replace(bar, observed_at=now), carried)
+            listing.held.pending_bar = None
+        if pending:
+            events += clearing.liquidate_together(clearing.breach(clearing.paths_after(events, breach)), now)
+        self._state.unjudged_at, self._state.judge_by = 0, NEVER
+        self._review()
+        return events
+
+    def _pass(self, listing: Listing, moment: Moment, carried: Holding | None) -> list[Event]:
+        """Return the fills and cancels of a row, with their payments. `carried` is the position if nights cost."""
         if listing.held.taken and moment.kind == QUOTE:
             release(listing.held, moment)
         before = listing.held.quantity
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
         if carried:
-            events = self._carry.with_corrections(index, carried, events)
+            events = self._carry.with_corrections(listing.index, carried, events)
         if self._clearing.contracts:
-            events = self._clearing.with_funding(index, before, events)
-            events += self._clearing.liquidate_together(moment.observed_at) if self._state.unjudged_at else ()
-            self._review()
+            events = self._clearing.with_funding(listing.index, before, events)
         self._refresh(listing)
         return events
 
@@ -285,8 +317,8 @@ class SimulatedExchange:
             events += self._carry.charge()
             self._look_ahead()
         if self._state.judge_by <= now:
-            events += self._clearing.liquidate_together(now)
-        if self._clearing.contracts:
+            events += self._judge(now)
+        if self._clearing.watched:
             self._review()
         for index in [k for k, (at, _) in self._clearing.watched.items() if at + self._latency_ns <= now]:
             events += self._settle(self._listings[index], now)

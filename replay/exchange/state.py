@@ -24,6 +24,28 @@ DEPTH = QUOTE + 1
 """The most detailed kind of row: a quote with depth."""
 
 
+class Moment(msgspec.Struct, frozen=True, gc=False):
+    """A market row in time: its prices occurred from `starts_at` to `last_at`, and were known at `observed_at`."""
+
+    kind: int
+    values: list[float]
+    starts_at: int
+    last_at: int
+    occurred_at: int
+    observed_at: int
+    is_coarse: bool
+    """Whether its instrument has had a more detailed kind of row."""
+    may_gap: bool
+    """Whether the market may have jumped to its first price: it is the first tick of a session, or a bar that no
+    calendar shows to follow the last one without a break."""
+    sides: tuple[dict[float, float], ...] = ()
+    """Empty until its instrument has had depth. From then on the bids and the asks, of which only a quote has any."""
+
+    def offers(self, taker: Side) -> dict[float, float]:
+        """Return the sizes that a side can take, by price, best first."""
+        return self.sides[taker == "buy"]
+
+
 class Working(msgspec.Struct, eq=False, gc=False):
     """An order at the venue or on its way there. It is active from `active_at` up to, but not including, `ends_at`."""
 
@@ -112,6 +134,8 @@ class Held(Position, kw_only=True):
     """What recorded depth still shows although the book has taken it, by the book's side and the price."""
     beyond_depth: int = 0
     """Number of orders that were larger than all recorded levels."""
+    pending_bar: Moment | None = None
+    """A bar that its orders meet only once the other cross positions have theirs: a liquidation may come first."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""

@@ -7,8 +7,8 @@ import pytest
 from benchmarks.driftless import MOST_ERRORS, profit
 from quorum.replay.exchange import listing
 from quorum.replay.exchange.matching import Hit, first_hit
-from quorum.replay.exchange.path import Leg, Moment
-from quorum.replay.exchange.state import Working
+from quorum.replay.exchange.path import Leg
+from quorum.replay.exchange.state import Moment, Working
 
 CASE = "collar, stop", "thin bars, 100 ms", range(5)
 

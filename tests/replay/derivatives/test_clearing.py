@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from decimal import Decimal
 from itertools import permutations, product
 from random import Random
@@ -108,6 +109,36 @@ def flat(price: int) -> str:
 def test_cross_positions_are_judged_together_in_any_order_of_their_bars(
     legs: list[tuple[int, str]], closed_at: list[str], minute: int
 ) -> None:
+    for fills in in_any_order(legs, minute):
+        assert fills == [f"liquidation {price}" for price in closed_at]
+
+
+SLIDE, SMALL = "100 100 75 75", (-1, flat(100))
+
+
+@pytest.mark.parametrize(
+    ("legs", "own", "sent_s", "expected"),
+    [
+        ([(10, "70 110 70 110"), SMALL], {"target": "105"}, 60, ["liquidation 70", "liquidation 100"]),
+        ([(10, SLIDE), SMALL], {"stop": "78"}, 60, ["liquidation 80.91", "liquidation 100"]),
+        ([(10, SLIDE), SMALL], {"stop": "90"}, 60, ["out 90"]),
+        ([(10, SLIDE), SMALL], {}, 60, ["out 100"]),
+        ([(10, SLIDE), (-10, SLIDE)], {"stop": "78"}, 60, ["out 78"]),
+        # the stop leaves 150, and 150 + 10 (P - 100) = 0.1 P at 85.859
+        ([(10, SLIDE), (10, "100 100 75 100")], {"stop": "95"}, 60, ["out 95", "liquidation 85.86"]),
+        ([(9, SLIDE), (-10, SLIDE)], None, 90, ["add 75"]),
+    ],
+)
+def test_orders_and_a_common_liquidation_come_in_the_order_of_their_prices(
+    legs: list[tuple[int, str]], own: dict[str, Any] | None, sent_s: int, expected: list[str]
+) -> None:
+    sent = order("add", "buy", "1") if own is None else order("out", "sell", "10", reduce=True, **own)
+    for fills in in_any_order(legs, 1, (replace(sent, instrument="A/USD@sim"), ns(sent_s))):
+        assert fills == expected
+
+
+def in_any_order(legs: list[tuple[int, str]], minute: int, *sent: tuple[Command, int]) -> Iterator[list[str]]:
+    """Open cross positions of these sizes at 100, and yield the fills of these bars for each way they may arrive."""
     names = tuple(f"{name}/USD@sim" for name in "ABC"[: len(legs)])
     book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
     moves = [bar(minute, prices)._replace(instrument=k) for k, (_, prices) in enumerate(legs) if prices]
@@ -118,6 +149,8 @@ def test_cross_positions_are_judged_together_in_any_order_of_their_bars(
         late = (row._replace(late_s=n * delay_s) for n, row in enumerate(rows, 1))
         frame = frame_of([*(CALM._replace(instrument=k) for k in range(len(legs))), *late], names)
         for row in range(len(frame)):
+            for command, at in sent if row == len(legs) else ():
+                send(exchange, command, at)
             events += settle(exchange, frame.observed_at.item(row))
             if exchange.next_touch(frame, row, row + 1) > row:
                 exchange.absorb(frame, row, row + 1)
@@ -125,7 +158,7 @@ def test_cross_positions_are_judged_together_in_any_order_of_their_bars(
                 events += exchange.on_row(frame, row)
             exchange.restore(exchange.snapshot())
         fills = exits(events + settle(exchange, ns(3600)))
-        assert [each.split()[1] for each in fills if each.startswith("liquidation")] == closed_at
+        yield [each.partition(" fee")[0] for each in fills[len(legs) :]]
 
 
 def test_a_cross_position_counts_other_cross_positions_but_neither_isolated_gains_nor_spot() -> None:

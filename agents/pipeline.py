@@ -65,7 +65,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "ModelStageChanged": (consensus, votes),
     "PositionPredicted": (model,),
     "PredictionFailed": (model,), "RuleFailed": (faults,),
-    "PositionWanted": (constraints, gap),
+    "PositionWanted": (constraints, gap, rolls),
     "WeightsWanted": (decisions, constraints.on_room_made, scaling),
     "IncreasesProposed": (scaling,), "PortfolioScaled": (weights, lifecycle.cancel_overruled),
     "TradeRequested": (manual,), "WriteOffRequested": (lifecycle,),

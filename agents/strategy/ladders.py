@@ -75,6 +75,8 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
     fraction = position.fraction if position else 0.0
     _orient(rungs, fraction, strategy.view.price(k))
+    if rolled := strategy.state.signals[k].rolled:
+        open_at_market(rungs, sign(rolled))
     _replace_rungs(ladder, rungs, is_held=position is not None)
     for rung in rungs:
         if rung.rests:
@@ -86,6 +88,12 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     return next(
         (each.want.position for each in rungs if each.want.position * side > 0.0), side * min(fraction or 1.0, 1.0)
     )
+
+
+def open_at_market(rungs: list[Rung], side: int) -> None:
+    """Let the rung that opens a side wait for no price. Before a roll, the old contract has reached that price."""
+    if first := Ladder(rungs=rungs).first(side):
+        first.want, first.bars_left = first.want._replace(limit=0.0, trigger=0.0, bars=0.0), 0
 
 
 def _orient(rungs: list[Rung], fraction: float, price: float) -> None:

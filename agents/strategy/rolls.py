@@ -12,12 +12,13 @@ from collections.abc import Iterable
 from quorum.agents.common.money import ZERO, divide, magnitude, multiply
 from quorum.agents.common.position import sign
 from quorum.agents.state.risk import Roll
-from quorum.agents.strategy import model, rule
+from quorum.agents.strategy import ladders, model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
+from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.lifecycle import BookChanged
 from quorum.schemas.events.operations import AlertRaised
 
@@ -29,6 +30,20 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
     for name in new:
         answers += () if name in rolls and rolls[name].quantity else _hand_over(strategy, event, name)
     return answers
+
+
+def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Event]:
+    """When a rule's or a model's trade ends, end it in the contract that waits behind this one too."""
+    old = strategy.index_of[event.key]
+    name = strategy.book.instruments[old].roll_to
+    if event.position or not name or not strategy.view.risk.constraint("roll", name):
+        return ()
+    return _end_signal(strategy, event, old, strategy.index_of[name], 0)
+
+
+def _end_signal(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
+    end = rule.hand_over if strategy.runner else model.hand_over
+    return end(strategy, cause, old, new, stopped) if strategy.answers.sides[new] else ()
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
@@ -43,8 +58,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
         text = f"{old.id} was closed, but not rolled into {old.roll_to}: {objection}"
         alert = strategy.emit(AlertRaised, event, old.id, severity="warning", text=text)
         return alert, *_hand_over(strategy, event, old.id, roll)
-    if (rung := strategy.state.ladders.of[k].first(side)) and rung.rests:  # the old contract has reached that price
-        rung.want, rung.bars_left = rung.want._replace(limit=0.0, trigger=0.0, bars=0.0), 0
+    ladders.open_at_market(strategy.state.ladders.of[k].rungs, side)
     closed = min(roll.closed, magnitude(roll.quantity))
     quantity = divide(multiply(closed, old.multiplier), strategy.book.instruments[k].multiplier)
     strategy.state.signals[k].rolled = multiply(quantity, side)
@@ -52,14 +66,14 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 
 
 def _hand_over(strategy: Strategy, cause: Event, name: str, refused: Roll | None = None) -> Iterable[Event]:
-    """Let the next contract wait for a new signal if the trade in this one has ended, or its roll was `refused`."""
+    """Let the next contract wait for a new signal if this one waits for one, or its roll was `refused`."""
     old = strategy.index_of[name]
     if (new := strategy.index_of.get(strategy.book.instruments[old].roll_to or "")) is None:
         return ()
-    side, sides = sign(refused.quantity) if refused else 0, strategy.answers.sides
+    side = sign(refused.quantity) if refused else 0
     stopped = side if refused and refused.is_stopped else 0
-    if sides[new] and (sides[old] == 0 or sides[new] == side):
-        return (rule.hand_over if strategy.runner else model.hand_over)(strategy, cause, old, new, stopped)
+    if side and strategy.answers.sides[new] == side:
+        return _end_signal(strategy, cause, old, new, stopped)
     if locked := strategy.state.signals[old].locked or stopped:
         strategy.lock(new, locked)
     return ()

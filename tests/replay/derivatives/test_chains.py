@@ -69,3 +69,15 @@ def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -
 def test_a_roll_that_is_refused_at_first_stays_no_larger(tmp_path: Path) -> None:
     source, risk = RULE.format(wants="hour >= 3", reenters=True), {"order_pct": 10, "max_price_age_s": 300}
     assert bought(tmp_path, source, 50, risk=risk) == [(OLD, 100), (NEW, 100)]
+
+
+@pytest.mark.parametrize(
+    ("wants", "contracts"),
+    [
+        ("LONG if hour == 19 and bar.instrument else last", [NEW]),
+        ("last or (Want(LONG, stop=bar.close - 5) if hour in (3, 18) else 0)", [OLD, OLD, NEW]),
+    ],
+    ids=["only there", "after a stop"],
+)
+def test_a_newer_signal_counts_in_the_next_contract(tmp_path: Path, wants: str, contracts: list[str]) -> None:
+    assert [name for name, _ in bought(tmp_path, RULE.format(wants=wants, reenters=True), 90)] == contracts

@@ -33,26 +33,32 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
 
 
 def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Event]:
-    """When a rule's or a model's trade ends, end it in the contract that waits behind this one too."""
-    old = strategy.index_of[event.key]
-    name = strategy.book.instruments[old].roll_to
-    if event.position or not name or not strategy.view.risk.constraint("roll", name):
-        return ()
-    return _end_signal(strategy, event, old, strategy.index_of[name], 0)
+    """Pass on the exit of a rule that reads its position. Any other rule finds its exit in each contract by itself."""
+    reads_position = strategy.runner and strategy.runner.graph.position is not None
+    return _end_signals(strategy, event, strategy.index_of[event.key]) if reads_position and not event.position else ()
 
 
-def _end_signal(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
-    end = rule.hand_over if strategy.runner else model.hand_over
-    return end(strategy, cause, old, new, stopped) if strategy.answers.sides[new] else ()
+def _end_signals(strategy: Strategy, cause: Event, old: int, stopped: int = 0) -> list[Event]:
+    """End what the rule or the model wants of the contracts that wait behind this one."""
+    end, answers, k = rule.hand_over if strategy.runner else model.hand_over, list[Event](), old
+    while (name := strategy.book.instruments[k].roll_to) and strategy.view.risk.constraint("roll", name):
+        k = strategy.index_of[name]
+        answers += end(strategy, cause, old, k, stopped) if strategy.answers.sides[k] else ()
+    return answers
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
     """Once the old contract is closed, ask for a position in the next one that is no larger, or say why not."""
-    old, roll = strategy.book.instruments[strategy.index_of[event.key]], strategy.view.risk.expiry.rolls.get(event.key)
+    index, view = strategy.index_of[event.key], strategy.view
+    old, roll = strategy.book.instruments[index], view.risk.expiry.rolls.get(event.key)
     if event.quantity:
-        strategy.state.signals[strategy.index_of[event.key]].rolled = ZERO
-    if event.quantity or roll is None or not roll.quantity or not old.roll_to:
+        strategy.state.signals[index].rolled = ZERO
+    if event.quantity or not old.roll_to:
         return ()
+    if roll is None or not roll.quantity:
+        order = view.orders.known(event.order)
+        has_ended = order and (order.protects or order.exit_kind) and strategy.answers.sides[index] == 0
+        return _end_signals(strategy, event, index) if has_ended else ()
     k, side = strategy.index_of[old.roll_to], sign(roll.quantity)
     if objection := _objection(strategy, event, roll, k):
         text = f"{old.id} was closed, but not rolled into {old.roll_to}: {objection}"
@@ -73,7 +79,7 @@ def _hand_over(strategy: Strategy, cause: Event, name: str, refused: Roll | None
     side = sign(refused.quantity) if refused else 0
     stopped = side if refused and refused.is_stopped else 0
     if side and strategy.answers.sides[new] == side:
-        return _end_signal(strategy, cause, old, new, stopped)
+        return _end_signals(strategy, cause, old, stopped)
     if locked := strategy.state.signals[old].locked or stopped:
         strategy.lock(new, locked)
     return ()

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_140,
+    "agents": 26_150,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_860,

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from functools import cache
-from math import inf
 from typing import cast
 
 import numpy as np
@@ -203,14 +202,27 @@ def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[
     state.unchecked = dict.fromkeys(sorted({*state.weights, *held, *busy}))
     expected = view.expected_weights() if busy else {}
     for key in filter(state.weights.get, busy):
-        weight, side = state.weights[key], sign(state.weights[key])
-        if state.vote and weight == expected[key]:  # no change, so the price of its fill must not cause a trade either
-            state.reducing[key] = state.unchecked.pop(key)
-        elif abs(weight) < min(side * last.get(key, side * inf), side * expected[key] - _tolerance_pct(strategy) / 100):
-            state.overruled.append(key)
+        _review_orders(strategy, key, last.get(key), expected[key])
     answers = _advance(strategy, event)
     _plan(strategy, event.observed_at)
     return answers
+
+
+def _review_orders(strategy: Strategy, key: str, last: float | None, expected: float) -> None:
+    """Decide on the working orders towards the `last` weight, which lead to the `expected` one.
+
+    A vote for no change lets them complete, and the price of their fills causes no further trade. Entries are overruled
+    by a lower weight, but not by a higher price.
+    """
+    state, view, k = strategy.state.weights, strategy.view, strategy.index_of[key]
+    weight, side = state.weights[key], sign(state.weights[key])
+    is_lowered = last is None or abs(weight) < side * last
+    if state.vote and weight == expected:
+        state.reducing[key] = state.unchecked.pop(key)
+        if any(each.role == "entry" and not each.canceling for each in view.orders.in_flight(k)):
+            state.goals[key] = view.open_on(k, side)
+    elif is_lowered and abs(weight) < side * expected - _tolerance_pct(strategy) / 100:
+        state.overruled.append(key)
 
 
 # Reductions, then increases

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_150,
+    "agents": 26_160,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_860,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_730,
     "streams": 18_930,
     "testkit": 6_520,
-    "tests": 104_580,
+    "tests": 104_590,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -15,8 +15,9 @@ from quorum.schemas.events.execution import OrderFilled
 from quorum.schemas.events.weights import WeightsWanted
 from quorum.strategies.runtime import REPLAY
 from tests.agents.scene import all_of
+from tests.simulation.breakers import with_breakers
 from tests.simulation.checker import violations
-from tests.simulation.hostile import INPUTS, Row, Run, Scenario, frame_of, run, scenario_of
+from tests.simulation.hostile import INPUTS, Row, Run, Scenario, frame_of, run, scenario_of, styled_scenario_of
 from tests.simulation.portfolios import with_portfolio, with_voted_weights
 from tests.tiers import sampled
 
@@ -101,3 +102,8 @@ def test_random_votes_on_weights_break_no_invariant_and_survive_restarts(seed: i
     assert all_of(WeightsWanted, events)
     assert violations(scenario.book, events) == []
     assert one_by_one(scenario, events) == events
+
+
+def test_an_entry_that_a_vote_has_kept_is_ordered_again_if_its_schedule_runs_out() -> None:
+    scenario, events = run(with_voted_weights(with_breakers(styled_scenario_of(28))))
+    assert violations(scenario.book, events) == []

@@ -45,8 +45,8 @@ class Exchange(Protocol):
     """Times and prices that could affect a working order."""
 
     @property
-    def beyond_depth(self) -> int:
-        """Number of orders so far that were larger than the recorded depth."""
+    def lacking_data(self) -> dict[str, object]:
+        """Where it has had to do without market data, as facts of a run."""
 
     @property
     def doubt(self) -> float:

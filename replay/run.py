@@ -192,7 +192,7 @@ def run_facts(engine: Backtest, gateway: ReplayGateway, source: Archive) -> dict
         "market_events": engine.rows,
         "journal_entries": engine.seq,
         "fill_doubt": round(engine.exchange.doubt, 8),
-        **({"beyond_depth": beyond} if (beyond := engine.exchange.beyond_depth) else {}),
+        **engine.exchange.lacking_data,
         **({"ended_series": ended} if (ended := dict(engine.ended_series())) else {}),
         "coverage": gateway.coverage,
         "archive": source.inputs(),

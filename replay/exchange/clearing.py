@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from math import inf
 
-from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars
 from quorum.agents.common.frame import BAR, QUOTE
 from quorum.agents.common.margin import Holding, cushion, liquidation_price, price_after
@@ -18,7 +17,6 @@ from quorum.agents.common.money import (
     add,
     divide,
     exact,
-    floor_to_step,
     magnitude,
     multiply,
     plain,
@@ -32,7 +30,7 @@ from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.path import Leg
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
-from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
 from quorum.schemas.events.market import FundingSettled
@@ -41,8 +39,6 @@ REMEMBERED_FILLS = 256
 """Number of a perpetual's latest fills that are kept, to find the position at the time of a rate that arrives late."""
 SAME_RATE_NS = NS_PER_MIN
 """Rates that are closer than this are one rate from two sources, whose times differ by milliseconds."""
-Paths = dict[int, list[Decimal]]
-"""Prices by instrument, of which the n-th ones occur together. The market moves from the first to each other one."""
 
 
 class Clearing:
@@ -71,7 +67,8 @@ class Clearing:
         else:
             self.state.foreign_cash = self.state.foreign_cash | {currency: subtract(self.balance(currency), amount)}
 
-    def _cash(self) -> Decimal:
+    def cash(self) -> Decimal:
+        """Return the cash in all currencies, at the last rates."""
         cash, foreign = self.balance(self.rates.home), self.state.foreign_cash
         return add(cash, self.rates.worth(foreign, self.tape.read().last_price)) if foreign else cash
 
@@ -88,32 +85,40 @@ class Clearing:
         own, price = self.state.held[k], exact(self.tape.read().last_price.item(k))
         return Holding(self.book.instruments[k], own.quantity, own.cost, price)
 
-    def _holdings(self) -> list[Holding]:
-        return [self._margined(k) for k, own in enumerate(self.state.held) if own.quantity]
+    def holdings(self) -> dict[int, Holding]:
+        """Return the open positions in the book's currency, by instrument."""
+        return {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
+
+    def danger_levels(self) -> dict[int, float]:
+        """Return the price at which each contract has used up its cushion, or an equal share of a common one."""
+        levels, cross, share = {}, {*self.cross()}, ZERO
+        if cross:
+            common = cushion(self._margined(min(cross)), self.cash(), [*self.holdings().values()])
+            share = divide(common, len(cross)) if common > ZERO else common
+        for k in self.contracts:
+            if self.state.held[k].quantity:
+                held = self._margined(k)
+                levels[k] = float(price_after(held, share if k in cross else cushion(held, ZERO, ())))
+        return levels
 
     def review(self) -> None:
-        """Update `watched`. Each position may use an equal share of its cushion, since cross positions share one."""
-        positions = {k: self._margined(k) for k in self.contracts if self.state.held[k].quantity}
-        self.watched, shared = {}, None
-        for k, held in positions.items():
-            if not held.is_cross:
-                share = cushion(held, ZERO, ())
-            else:
-                shared = cushion(held, self._cash(), self._holdings()) if shared is None else shared
-                share = divide(shared, len(positions)) if shared > ZERO else shared
-            level, tick = float(price_after(held, share)), 2 * float(held.instrument.tick_size)  # for the rounding
-            bound = {"sell_below": level + tick} if held.quantity > ZERO else {"buy_above": level - tick}
-            if held.is_cross and (self.rates.foreign or self.state.unjudged_at):  # any rate or bar moves the level
-                bound = {"sell_below": inf}
+        """Update `watched`."""
+        self.watched = {}
+        for k, level in self.danger_levels().items():
+            instrument, is_long = self.book.instruments[k], self.state.held[k].quantity > ZERO
+            rounding = 2 * float(instrument.tick_size)
+            bound = {"sell_below": level + rounding} if is_long else {"buy_above": level - rounding}
+            if instrument.margin_mode == "cross" and (self.rates.foreign or self.state.unjudged_at):
+                bound = {"sell_below": inf}  # any rate or bar moves the level
             expires_at = self.costs[k].expires_at
             due = max(expires_at, self.state.held[k].known_at) + 1 if expires_at else NEVER
             self.watched[k] = due, UNBOUNDED._replace(**bound)
 
     def record(self, k: int, fill: OrderFilled, notional: Decimal, protects: str = "") -> None:
         """Book a fill of this notional value in the `k`-th instrument. `protects` is as in its order."""
-        own, change = self.state.held[k], fill.quantity
+        own, change = self.state.held[k], change_by(fill)
         if fill.side == "sell":
-            change, notional = change.copy_negate(), notional.copy_negate()
+            notional = notional.copy_negate()
         own.share_out(protects or fill.order, change, fill.price)
         change_position(own, change, notional)
         self.pay(self.rates.currency(k), add(notional, fill.fee))
@@ -135,7 +140,7 @@ class Clearing:
         per_unit = multiply(multiply(held.price, held.instrument.multiplier), exact(rate.rate))
         funding, quantity = Funding(rate.id, rate.occurred_at, per_unit), own.quantity
         if own.orders or quantity:
-            priced_at = self.tape.read().last_at.item(k)
+            priced_at = own.pending_bar.starts_at if own.pending_bar else self.tape.read().last_at.item(k)
             own.fundings = tuple(each for each in (*own.fundings, funding) if each.at > priced_at)
         for at, change in own.fills:
             if at > rate.occurred_at:
@@ -166,101 +171,42 @@ class Clearing:
 
     def liquidate(self, k: int, moment: Moment, leg: Leg, *, is_last: bool = False) -> list[Event]:
         """Liquidate a contract if a leg reaches its liquidation price. `is_last` says that nothing follows in a bar."""
-        if not self.state.held[k].quantity:
+        if not self.state.held[k].quantity or self.state.held[k].pending_bar or self.is_judged_jointly(k, moment):
             return []
         held = self.holding(k)
-        if self._shares_margin(k, moment) or self.state.held[k].pending_bar:
-            if is_last:
-                self.await_bars(k, moment)
-            return []
         at_close = self.state.held[k].entered_at > moment.last_at  # also after a late tick, which has no close
         if at_close and not is_last:  # a low says nothing of a later position
             return []
-        level = liquidation_price(self._margined(k), self._cash(), self._holdings())
+        level = liquidation_price(self._margined(k), self.cash(), [*self.holdings().values()])
         side = 1 if held.quantity > ZERO else -1
         first, last = (moment.values[1],) * 2 if side < 0 and moment.kind == QUOTE else (leg.start, leg.end)
         first = last if at_close else first
         if level is None or min(side * first, side * last) > side * float(level):
             return []
         has_gapped = side * first <= side * float(level)
-        held = held._replace(price=exact(first) if has_gapped and held.is_cross else level)
+        price = exact(first) if has_gapped and held.is_cross else level
         at = max(moment.starts_at, self.state.held[k].entered_at) if leg.phase == "open" else moment.occurred_at
-        return [self._close(k, held, LIQUIDATION, self._penalty(k, held), at, moment.observed_at)]
+        return [self.liquidate_at(k, price, at, moment.observed_at)]
 
-    # Several cross positions on bars
-
-    def _shares_margin(self, k: int, moment: Moment) -> bool:
-        is_cross = moment.kind == BAR and self.book.instruments[k].margin_mode == "cross"
-        return is_cross and any(each != k for each in self._cross())
-
-    def is_endangered(self, k: int, moment: Moment) -> bool:
-        """Return whether a bar that is not on the tape yet takes more than its position's share of a common cushion."""
-        if k not in self.watched or moment.is_coarse or not self._shares_margin(k, moment):
-            return False
-        held = self._margined(k)
-        share = divide(cushion(held, self._cash(), self._holdings()), len([*self._cross()]))
-        level, (_, high, low) = float(price_after(held, share)), moment.values[:3]
-        return low <= level if held.quantity > ZERO else high >= level
-
-    def _cross(self) -> Iterator[int]:
+    def cross(self) -> Iterator[int]:
         """Yield the open positions that the whole account backs."""
         held, instruments = self.state.held, self.book.instruments
         return (k for k in self.contracts if held[k].quantity and instruments[k].margin_mode == "cross")
 
-    def await_bars(self, k: int, bar: Moment) -> None:
-        """Put off the judgment of a bar until the other cross positions have theirs. Live, each has its own delay."""
-        if (ends_at := self.tape.read().last_at.item(k)) > self.state.unjudged_at:
-            patience = min(LATE_BAR_S * NS_PER_S, int(bar.values[5]) // 2) if bar.observed_at > ends_at else 1
-            self.state.unjudged_at, self.state.judge_by = ends_at, bar.observed_at + patience
-
-    @property
-    def has_all_bars(self) -> bool:
-        """Whether the bars that were awaited are in."""
-        seen = self.tape.read()
-        return all(seen.source[k] != BAR or seen.last_at[k] >= self.state.unjudged_at for k in self._cross())
-
-    def paths(self) -> Paths:
-        """Return open, high, low and close of those bars. A position entered inside its bar meets only the close.
-
-        Bars do not time their extremes, so all are taken to move together.
-        """
-        seen, ends_at, paths = self.tape.read(), self.state.unjudged_at, {}
-        for k in self._cross():
-            if seen.source[k] == BAR and seen.last_at[k] == ends_at:
-                prices = [*map(exact, (*seen.last_bar[k].tolist(), seen.last_price.item(k)))]
-                paths[k] = prices if self.state.held[k].entered_at < ends_at else prices[-1:] * len(prices)
-        return paths
-
-    def breach(self, paths: Paths) -> Paths:
-        """Return where only the maintenance margin is left on the way to the worst prices, and those; or nothing."""
-        cash, holdings = self._cash(), {k: self._margined(k) for k, own in enumerate(self.state.held) if own.quantity}
-        cushions = []
-        for prices in zip(*paths.values(), strict=True):
-            holdings |= {k: holdings[k]._replace(price=price) for k, price in zip(paths, prices, strict=True)}
-            cushions.append(cushion(holdings[min(paths)], cash, [*holdings.values()]))
-        if not paths or (least := min(cushions)) > ZERO:
-            return {}
-        worst, found = cushions.index(least), {}
-        share = divide(cushions[0], subtract(cushions[0], least)) if cushions[0] > ZERO else ZERO
-        for k, path in paths.items():
-            move = floor_to_step(multiply(share, subtract(path[worst], path[0])), self.book.instruments[k].tick_size)
-            found[k] = [add(path[0], move), path[worst]]
-        return found
-
-    def paths_after(self, answers: list[Event], breach: Paths) -> Paths:
-        """Return the rest of `paths` after a fill inside the bars: the `breach` that it came before, and the close."""
-        paths, ends_at = self.paths(), self.state.unjudged_at
-        if not any(type(each) is OrderFilled and each.occurred_at >= ends_at for each in answers):
-            return paths
-        older = {k: rest for k, rest in breach.items() if self.state.held[k].entered_at < ends_at}
-        return {k: [*older.get(k, (close, close)), close] for k, (*_, close) in paths.items()}
-
-    def liquidate_together(self, breach: Paths, now: int) -> list[Event]:
-        """Close the positions at the first prices of a `breach`."""
-        closed, at = {k: self.holding(k)._replace(price=path[0]) for k, path in breach.items()}, self.state.unjudged_at
-        return [self._close(k, held, LIQUIDATION, self._penalty(k, held), at, now) for k, held in closed.items()]
+    def is_judged_jointly(self, k: int, moment: Moment) -> bool:
+        """Return whether a row is the bar of one of several cross positions, which are left to `CrossMargin`."""
+        if moment.kind != BAR or moment.is_coarse or not self.state.held[k].quantity:
+            return False
+        instrument = self.book.instruments[k]
+        is_cross = instrument.kind != "spot" and instrument.margin_mode == "cross"
+        return is_cross and any(each != k for each in self.cross())
 
     # Closing
+
+    def liquidate_at(self, k: int, price: Decimal, at: int, known_at: int) -> Event:
+        """Close a position whose margin is used up."""
+        held = self.holding(k)._replace(price=price)
+        return self._close(k, held, LIQUIDATION, self._penalty(k, held), at, known_at)
 
     def _penalty(self, k: int, held: Holding) -> Decimal:
         """Return the fee of a liquidation. An exchange keeps the margin that is left; a futures broker does not."""

@@ -184,14 +184,14 @@ class Listing:
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether an order trades at a bar's open, or on the way from there to another price."""
         first = bar.values[0]
-        waiting = [each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at)]
+        early = (each for each in self.held.orders.values() if meets_open(each, bar.starts_at, bar.occurred_at))
+        waiting = [each for each in early if _is_active(each, bar, from_open=True)]
         legs = Leg("open", first, first), Leg("inside", first, price)
         return price != first and any(first_hit(waiting, bar, leg, {}) for leg in legs)
 
     def _meeting(self, moment: Moment, opening: Leg, events: list[Event]) -> tuple[list[Working], ...]:
         """Return the orders that meet a row from its start, those that arrive in it, and those that end with it.
 
-        An order meets a row if it is active at the row's last instant, or at its open if the open may fill the order.
         A post-only order that is marketable is rejected instead. Inside a bar, the open stands for the price then.
         """
         waiting, arriving, ended = [], [], []
@@ -199,8 +199,7 @@ class Listing:
             is_waiting = meets_open(order, moment.starts_at, moment.occurred_at)
             if order.awaits_row and order.ends_at <= moment.occurred_at:
                 ended.append(order)
-            meets_at = max(moment.starts_at, order.active_at) if is_waiting and order.awaits_row else moment.last_at
-            if not order.active_at <= meets_at < order.ends_at:
+            if not _is_active(order, moment, from_open=is_waiting):
                 continue
             if order.request.post_only and (hit := match(order, moment, opening)) and hit.liquidity == "taker":
                 events.append(self.end(order, order.active_at, moment.observed_at, WOULD_TAKE, OrderRejected))
@@ -479,6 +478,12 @@ class Listing:
         """End an order, as expired if there is no reason. That is observed no earlier than the order's last event."""
         del self.held.orders[order.request.id]
         return ending(kind, order.request, order.answers, self._book, (at, max(observed_at, order.told_at)), reason)
+
+
+def _is_active(order: Working, moment: Moment, *, from_open: bool) -> bool:
+    """Return whether an order is active at a row's last instant, or at its open if the open may fill the order."""
+    meets_at = max(moment.starts_at, order.active_at) if from_open and order.awaits_row else moment.last_at
+    return order.active_at <= meets_at < order.ends_at
 
 
 def ending(

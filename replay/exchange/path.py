@@ -59,11 +59,11 @@ def moment_of(frame: Frame, row: int, index: int, seen: Seen, calendar: Calendar
         may_gap = not calendar or seen.last_at.item(index) != starts_at or not calendar.closes_at(starts_at - 1)
     else:
         may_gap = calendar is not None and calendar.closes_at(seen.last_at.item(index)) <= occurred_at
-    source = seen.source.item(index)
+    source, before = seen.source.item(index), seen.last_price.item(index)
     if source == DEPTH or (frame.depth is not None and frame.depth[row]):
         sides = sides_of((*values[:4], *frame.depth_of(row)) if kind == QUOTE else ())
-        return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < QUOTE, may_gap, sides)
-    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < source, may_gap)
+        return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < QUOTE, may_gap, sides, before)
+    return Moment(kind, values, starts_at, last_at, occurred_at, observed_at, kind < source, may_gap, (), before)
 
 
 def next_bar(seen: Seen, index: int, calendar: Calendar | None) -> tuple[int, int]:

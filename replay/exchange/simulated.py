@@ -12,16 +12,17 @@ from heapq import heappop, heappush
 from math import fsum
 
 import numpy as np
-from msgspec.structs import replace
 
 from quorum.agents.common.frame import BAR, QUOTE, Frame
 from quorum.agents.common.margin import Holding
+from quorum.agents.common.money import exact
 from quorum.agents.common.snapshot import NEVER, pack, unpack
 from quorum.agents.scan.layout import UNBOUNDED, Watch
 from quorum.agents.scan.touch import first_touch
 from quorum.replay.exchange.carry import Carry
 from quorum.replay.exchange.clearing import Clearing
 from quorum.replay.exchange.costs import Costs
+from quorum.replay.exchange.cross import CrossMargin
 from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.listing import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
@@ -59,7 +60,7 @@ class SimulatedExchange:
         self._known = state.known = OrderedDict(state.known)  # a plain dict is slow to remove its oldest key
         self._tape, self._listings = self._clearing.tape, [Listing(k, self._clearing) for k in range(count)]
         self._by_name = dict(zip(state.instruments, self._listings, strict=True))
-        self._carry = Carry(self._clearing)
+        self._carry, self._cross = Carry(self._clearing), CrossMargin(self._clearing, self._listings)
         self._with_orders: set[int] = set()
         self.watch = Watch(np.full(count, NEVER, np.int64), np.full((count, 4), UNBOUNDED))
         """Times and prices from which a row may affect a working order."""
@@ -99,9 +100,14 @@ class SimulatedExchange:
         return fsum(held.doubt for held in self._state.held)
 
     @property
-    def beyond_depth(self) -> int:
-        """Number of orders so far that were larger than the recorded depth."""
-        return sum(held.beyond_depth for held in self._state.held)
+    def lacking_data(self) -> dict[str, object]:
+        """Where the exchange has had to do without market data, as facts of a run; see `caveats.of_exchange`."""
+        held = dict(zip(self._state.instruments, self._state.held, strict=True))
+        facts = {
+            "beyond_depth": sum(each.beyond_depth for each in held.values()),
+            "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
+        }
+        return {name: fact for name, fact in facts.items() if fact}
 
     def snapshot(self) -> bytes:
         """Encode the exchange's complete state."""
@@ -240,46 +246,36 @@ class SimulatedExchange:
         moment = moment_of(frame, row, index, self._tape.read(), listing.calendar)
         if moment and 0 < clearing.costs[index].expires_at <= min(moment.starts_at, moment.last_at - 1):
             events, moment = events + self._settle(listing, moment.observed_at), None
-        carried = clearing.holding(index) if self._carry.is_on else None
-        waits = moment and clearing.watched and listing.held.orders and clearing.is_endangered(index, moment)
+        waits = moment and clearing.watched and listing.held.orders and self._cross.is_endangered(index, moment)
         self._tape.add(frame, row, row + 1)
         if moment is None:
             return events
         if waits:
             listing.held.pending_bar = moment
-            clearing.await_bars(index, moment)
         else:
-            events += self._pass(listing, moment, carried)
-        if self._state.unjudged_at and clearing.has_all_bars:
-            events += self._judge(moment.observed_at)
-        elif clearing.contracts:
-            self._review()
-        return events
-
-    def _judge(self, now: int) -> list[Event]:
-        """Let the orders meet the pending bars, and liquidate the cross positions before or after that."""
-        clearing, events = self._clearing, list[Event]()
-        pending = [(self._listings[k], bar) for k in clearing.contracts if (bar := self._state.held[k].pending_bar)]
-        breach = clearing.breach(clearing.paths())
-        if not any(x.index in breach and x.trades_before(bar, float(breach[x.index][0])) for x, bar in pending):
-            events += clearing.liquidate_together(breach, now)
-        for listing, bar in pending:
-            carried = clearing.holding(listing.index) if self._carry.is_on else None
-            events += self._pass(listing, replace(bar, observed_at=now), carried)
-            listing.held.pending_bar = None
-        if pending:
-            events += clearing.liquidate_together(clearing.breach(clearing.paths_after(events, breach)), now)
-        self._state.unjudged_at, self._state.judge_by = 0, NEVER
+            events += self._pass(listing, moment)
+        if not clearing.contracts:
+            return events
+        if clearing.is_judged_jointly(index, moment):
+            self._cross.await_bars(index, moment)
+        if self._state.unjudged_at and not self._cross.missing():
+            return events + self._judge(moment.observed_at)
         self._review()
         return events
 
-    def _pass(self, listing: Listing, moment: Moment, carried: Holding | None) -> list[Event]:
-        """Return the fills and cancels of a row, with their payments. `carried` is the position if nights cost."""
+    def _judge(self, now: int) -> list[Event]:
+        events = self._cross.judge(now, self._pass)
+        self._review()
+        return events
+
+    def _pass(self, listing: Listing, moment: Moment) -> list[Event]:
+        """Return the fills and cancels of a row, with their payments."""
         if listing.held.taken and moment.kind == QUOTE:
             release(listing.held, moment)
-        before = listing.held.quantity
+        before, cost = listing.held.quantity, listing.held.cost
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
-        if carried:
+        if events and self._carry.is_on:
+            carried = Holding(self._book.instruments[listing.index], before, cost, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events)
         if self._clearing.contracts:
             events = self._clearing.with_funding(listing.index, before, events)

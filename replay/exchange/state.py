@@ -40,6 +40,8 @@ class Moment(msgspec.Struct, frozen=True, gc=False):
     calendar shows to follow the last one without a break."""
     sides: tuple[dict[float, float], ...] = ()
     """Empty until its instrument has had depth. From then on the bids and the asks, of which only a quote has any."""
+    price_before: float = 0.0
+    """The last price before it; 0 if there is none."""
 
     def offers(self, taker: Side) -> dict[float, float]:
         """Return the sizes that a side can take, by price, best first."""
@@ -136,6 +138,8 @@ class Held(Position, kw_only=True):
     """Number of orders that were larger than all recorded levels."""
     pending_bar: Moment | None = None
     """A bar that its orders meet only once the other cross positions have theirs: a liquidation may come first."""
+    unpriced_at: int = 0
+    """When other positions were first liquidated while this one's bar was missing; 0 if never."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""

@@ -205,9 +205,14 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
         )
 
 
-def of_depth(beyond: int) -> Iterator[str]:
-    """Yield a warning if some orders used up all levels of the order book."""
-    if beyond:
+def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
+    """Yield a warning for a liquidation that rests on an old price, and for orders that used up all recorded depth."""
+    for name, at in facts.get("liquidated_without", {}).items():
+        yield (
+            f"The liquidation at {formats.moment(at)} UTC counts {name} at an older price, because it has no bar then."
+            " If its market was open, the account may have survived; import that bar."
+        )
+    if beyond := facts.get("beyond_depth"):
         yield (
             f"Orders that were larger than the recorded depth: {beyond:,}. Their rest waited for later quotes, and may"
             " have paid too little; import more levels with --depth, or trade less."

@@ -213,7 +213,7 @@ def _ended(
             *caveats.cold_start(book, start, facts),
             *caveats.of_lake(facts),
             *caveats.of_series(facts.get("ended_series", {})),
-            *caveats.of_depth(facts.get("beyond_depth", 0)),
+            *caveats.of_exchange(facts),
         ),
         "stopped": watch.stop(start, end),
         "overnight": watch.overnight or msgspec.UNSET,

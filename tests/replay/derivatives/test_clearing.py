@@ -137,10 +137,21 @@ def test_orders_and_a_common_liquidation_come_in_the_order_of_their_prices(
         assert fills == expected
 
 
-def in_any_order(legs: list[tuple[int, str]], minute: int, *sent: tuple[Command, int]) -> Iterator[list[str]]:
+def test_an_order_that_has_expired_does_not_put_off_a_common_liquidation() -> None:
+    """Its end is not known yet, and the stop lies beyond the liquidation price."""
+    lapsed = replace(order("add", "buy", "1", limit="95"), instrument="A/USD@sim", expires_at=ns(118))
+    stop = replace(order("out", "sell", "10", stop="78", reduce=True), instrument="A/USD@sim")
+    for fills in in_any_order([(10, SLIDE), SMALL], 1, (lapsed, ns(50)), (stop, ns(50)), latency_ms=5000):
+        assert fills == ["liquidation 80.91", "liquidation 100"]
+
+
+def in_any_order(
+    legs: list[tuple[int, str]], minute: int, *sent: tuple[Command, int], latency_ms: int = 0
+) -> Iterator[list[str]]:
     """Open cross positions of these sizes at 100, and yield the fills of these bars for each way they may arrive."""
     names = tuple(f"{name}/USD@sim" for name in "ABC"[: len(legs)])
     book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
+    book = replace(book, venue=replace(book.venue, latency_ms=latency_ms))
     moves = [bar(minute, prices)._replace(instrument=k) for k, (_, prices) in enumerate(legs) if prices]
     for rows, delay_s in product(permutations(moves), (0, 2)):
         exchange, events = SimulatedExchange(book), list[Event]()
@@ -158,6 +169,8 @@ def in_any_order(legs: list[tuple[int, str]], minute: int, *sent: tuple[Command,
                 events += exchange.on_row(frame, row)
             exchange.restore(exchange.snapshot())
         fills = exits(events + settle(exchange, ns(3600)))
+        without = {name: ns(60 * minute + 60) for name, (_, prices) in zip(names, legs, strict=True) if not prices}
+        assert exchange.lacking_data.get("liquidated_without", {}) == without
         yield [each.partition(" fee")[0] for each in fills[len(legs) :]]
 
 
@@ -203,6 +216,21 @@ def test_funding_inside_a_bar_follows_the_fill_at_its_open() -> None:
     story = [getattr(each, "amount", None) or each.cause for each in seen]
     assert story == ["in", Decimal("0.3"), Decimal("1.5"), Decimal("-1.5"), "out"]
     assert len({each.id for each in seen}) == 5
+
+
+def test_a_rate_inside_a_pending_bar_is_refunded_although_a_later_one_comes_first() -> None:
+    names = COIN, "B/USD@sim"
+    book = replace(book_with(), instruments=tuple(replace(PERP, id=name, margin_mode="cross") for name in names))
+    rows = [CALM, CALM._replace(instrument=1), bar(1, SLIDE), bar(1, flat(100))._replace(instrument=1)]
+    exchange, frame = SimulatedExchange(book), frame_of(rows, names)
+    for name in names:
+        send(exchange, replace(order(name, "buy", "10"), instrument=name), ns(0))
+    events = exchange.on_row(frame, 0) + exchange.on_row(frame, 1)
+    send(exchange, order("out", "sell", "10", reduce=True), ns(60))
+    for row, at in (2, ns(61)), (3, ns(121)):
+        events += exchange.on_funding(FundingSettled(id=f"{row}", key=COIN, occurred_at=at, observed_at=at, rate=0.01))
+        events += exchange.on_row(frame, row)
+    assert [each.amount for each in events if isinstance(each, FundingPaid)] == [10, 7.5, -10, -7.5]
 
 
 def test_a_future_that_is_still_held_settles_at_its_last_price() -> None:

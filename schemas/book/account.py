@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from quorum.schemas.book.settings import Capital, Count, Holding, Section, within
 
-Word = Annotated[str, Meta(pattern=r"^[a-z0-9]{0,40}$(?!\n)")]
+Word = Annotated[str, Meta(pattern=r"^[a-z0-9]{0,40}$(?!\n)", description="up to 40 lowercase letters and digits")]
 """Part of the name of an environment variable. Without underscores, two different accounts never share a name."""
-Code = Annotated[str, Meta(pattern=r"^[ -~]{1,40}$(?!\n)")]
+Code = Annotated[str, Meta(pattern=r"^[ -~]{1,40}$(?!\n)", description="1 to 40 ASCII characters")]
 """Printable, because a NUL would start another field in IB's protocol."""
 
 
@@ -29,7 +29,7 @@ class IbContract(Section, frozen=True, kw_only=True):
     """IB's name of the exchange."""
     currency: Code = "USD"
     """Currency of the contract."""
-    expiry: Annotated[str, Meta(pattern=r"^[0-9]{0,8}$(?!\n)")] = ""
+    expiry: Annotated[str, Meta(pattern=r"^[0-9]{0,8}$(?!\n)", description="a date such as 202403 or 20240315")] = ""
     """Month of a future, as quoted text such as `"202512"`."""
     con_id: Annotated[int, within(0, 2**31 - 1)] = 0
     """IB's number of the contract, if the other settings match several, as for an option."""

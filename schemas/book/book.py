@@ -56,7 +56,9 @@ from quorum.schemas.events.decisions import Mode
 from quorum.schemas.fields import BOOK_NAME, MAX_INSTRUMENTS
 from quorum.schemas.prompts import Prompt, Slot, slots_of
 
-_ProperName = Annotated[str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)")]
+_ProperName = Annotated[
+    str, Meta(pattern=r"^\w[\w &.'/-]{0,63}$(?!\n)", description="a plain name of up to 64 characters")
+]
 
 
 class FeatureSettings(Section, frozen=True, kw_only=True):
@@ -98,7 +100,9 @@ class TextSettings(Section, frozen=True, kw_only=True):
     less within `window_min`."""
     dedupe_hours: Hours = 24
     """How long repeats of a text are dropped, in hours."""
-    source_weights: Annotated[dict[Annotated[str, Meta(pattern="^[^A-Z]+$")], Weight], MANY] = {}
+    source_weights: Annotated[
+        dict[Annotated[str, Meta(pattern="^[^A-Z]+$", description="in lower case")], Weight], MANY
+    ] = {}
     """Weight of a source in a question's mean sentiment, by author or publisher in lower case. Unlisted sources have
     weight 1."""
     half_life_min: HalfLife | None = None
@@ -261,7 +265,9 @@ class VenueSettings(Fees, frozen=True, kw_only=True):
 class Book(Section, frozen=True, kw_only=True):
     """One account's instruments, strategy, voters and limits."""
 
-    name: Annotated[str, Meta(pattern=f"^{BOOK_NAME.pattern}$")]
+    name: Annotated[
+        str, Meta(pattern=f"^{BOOK_NAME.pattern}$", description="up to 63 lowercase letters, digits and inner hyphens")
+    ]
     """Name of the book: lower-case letters, digits and hyphens."""
     instruments: Annotated[tuple[Instrument, ...], Meta(min_length=1, max_length=MAX_INSTRUMENTS), MANY]
     """The instruments to trade. A book's file may instead name a YAML file that lists them, relative to itself."""

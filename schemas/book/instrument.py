@@ -31,7 +31,7 @@ class Instrument(Section, frozen=True, kw_only=True):
     member: Names = ()
     """When it is in the book's universe: the UTC dates on which it joins and on which it has left, such as
     `[1998-01-12/2008-09-17, 2015-01-02/]`. Empty is always."""
-    currency: Annotated[str, Meta(pattern=r"^([A-Z]{3,5})?$(?!\n)")] = ""
+    currency: Annotated[str, Meta(pattern=r"^([A-Z]{3,5})?$(?!\n)", description="a code such as USD")] = ""
     """Currency of its prices and fees. Empty is the one that the id shows, as in `USD/JPY`, or else the book's."""
     traded: bool = True
     """With false, the book only reads its prices, such as those of a pair that converts a currency."""
@@ -61,7 +61,13 @@ class Instrument(Section, frozen=True, kw_only=True):
     initial margin."""
     maintenance_margin_pct: Annotated[float, within(0.01, 50)] = 0.5
     """Margin below which a perpetual or future is liquidated, in percent of its notional."""
-    expiry: Annotated[str, Meta(pattern=r"^(20\d\d-\d\d-\d\dT([01]\d|2[0-3])(:[0-5]\d){2}Z)?$")] = ""
+    expiry: Annotated[
+        str,
+        Meta(
+            pattern=r"^(20\d\d-\d\d-\d\dT([01]\d|2[0-3])(:[0-5]\d){2}Z)?$",
+            description="a time such as 2024-03-15T13:30:00Z",
+        ),
+    ] = ""
     """When a future stops trading, in UTC: `2024-03-15T13:30:00Z`."""
     close_before_expiry_min: Minutes = 1440
     """How long before its expiry a future is closed and no longer entered, in minutes."""

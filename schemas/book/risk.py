@@ -65,7 +65,12 @@ class RiskSettings(Section, frozen=True, kw_only=True):
     """Maximum gross notional of all positions, in percent of equity."""
     max_net_exposure_pct: Percent | None = None
     """Maximum difference between the notional of long and of short positions, in percent of equity."""
-    groups: Annotated[dict[Annotated[str, Meta(pattern=r"^[\w-]{1,40}$(?!\n)")], Group], Meta(max_length=50)] = {}
+    groups: Annotated[
+        dict[
+            Annotated[str, Meta(pattern=r"^[\w-]{1,40}$(?!\n)", description="one word of up to 40 characters")], Group
+        ],
+        Meta(max_length=50),
+    ] = {}
     """Limits on instruments that move together, each group under a name of your choice."""
     max_quantity: Annotated[dict[str, Quantity], MANY] = {}
     """Largest quantity of a position, by instrument. A symbol without `@venue` covers every venue."""

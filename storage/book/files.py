@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, get_args, get_type_hints
 
 import msgspec
+from msgspec import Meta
 
 from quorum.connectors.files.calendars import with_calendars
 from quorum.connectors.files.code import read_code
@@ -221,6 +222,10 @@ def _explained(refusal: str) -> str:
         return f"{place}.{missing[1]} is missing" if place else f"{missing[1]} is missing"
     if wrong := re.match(r"Invalid enum value (.+), at `", refusal):
         return f"{place} cannot be {wrong[1]}; use one of {', '.join(map(str, inner))}"
+    if wrong := re.search(r"matching regex (.+), at (a name in )?`(.+)`", refusal):
+        for form in _inside(Book, wrong[3]):
+            if isinstance(form, Meta) and repr(form.pattern) == wrong[1] and form.description:
+                return f"{wrong[2] or ''}{wrong[3]} must be {form.description}"
     return refusal
 
 

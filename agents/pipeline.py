@@ -60,7 +60,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "VerdictFailed": (screen.on_answer, consensus.on_answer),
     "QuestionScreened": (consensus,),
     "OutcomeMeasured": (consensus, parts),
-    "ConsensusReached": (losses.on_vote, votes, weights, lifecycle.cancel_overruled, outcomes.on_opinion),
+    "ConsensusReached": (losses.on_vote, votes, weights, lifecycle, outcomes.on_opinion),
     "ConsensusFailed": (losses.on_vote, weights),
     "ModelStageChanged": (consensus, votes),
     "PositionPredicted": (model,),

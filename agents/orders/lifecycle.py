@@ -42,7 +42,7 @@ from quorum.schemas.events.control import (
     TradeWithdrawn,
     WriteOffRequested,
 )
-from quorum.schemas.events.decisions import BreakerTripped, TradeApproved
+from quorum.schemas.events.decisions import BreakerTripped, ConsensusReached, TradeApproved
 from quorum.schemas.events.execution import (
     PARTIAL_EXITS,
     OrderAccepted,
@@ -159,10 +159,19 @@ def cancel_leavers(orders: Orders, event: ClockTicked) -> list[Event]:
 
 
 def cancel_overruled(orders: Orders, event: Event) -> list[Event]:
-    """Cancel the entries of a portfolio that new weights or a vote have just overruled. Manual trades go on."""
+    """Cancel the entries of a portfolio that new weights have just overruled. Manual trades go on."""
     strategy = orders.view.strategy
     own = [orders.index_of[name] for name in strategy.weights.overruled if name not in strategy.manual]
     return [answer for k in own for answer in orders.cancel_entries(event, "less is wanted", k)]
+
+
+def on_consensus_reached(orders: Orders, event: ConsensusReached) -> list[Event]:
+    """Cancel the entries that a vote vetoes, in a book that keeps its position against a vote. Manual trades go on."""
+    keeps = orders.book.strategy.mode == "advisory" or orders.book.has_portfolio
+    if not keeps or event.action == "HOLD" or orders.view.is_manual(k := orders.index_of[event.instrument]):
+        return []
+    side = OTHER["buy" if event.action == "BUY" else "sell"]
+    return [answer for each in orders.listings[k] for answer in orders.cancel_entries(event, "vetoed", each, side)]
 
 
 def cancel_oversized(orders: Orders, event: ClockTicked) -> list[Event]:

@@ -15,6 +15,7 @@ from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
 from quorum.agents.common.order import SIGN, Order
+from quorum.agents.common.position import sign
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.records import BARS, PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER, State
@@ -205,7 +206,10 @@ class View:
         return {names[k]: float(self.value(k).copy_sign(self.portfolio.quantity(k))) / equity for k in invested}
 
     def expected_weights(self) -> dict[str, float]:
-        """Return the `weights` that the book will have at the last prices, once its working orders are done."""
+        """Return the `weights` that the book will have at the last prices, once its rebalance is done.
+
+        An increase that has no order yet does not count while the book is halted, or the next vote would renew it.
+        """
         weights, equity = self.weights(), abs(float(self.equity())) or 1.0
         for k in sorted(self.orders.busy):
             side, orders = self.orders.sides[k], [each for each in self.orders.in_flight(k) if not each.canceling]
@@ -213,6 +217,15 @@ class View:
             added = total(each.left for each in orders if each.role == "entry" and SIGN[each.side] == side)
             kept = max(subtract(multiply(self.portfolio.quantity(k), side), sold), ZERO)
             weights[self.instruments[k]] = side * abs(float(multiply(add(kept, added), self.unit(k)))) / equity
+        plan = self.strategy.weights
+        for key in (*plan.unchecked, *plan.unreduced, *plan.goals):
+            k, planned = self.index_of[key], plan.weights.get(key, 0.0)
+            is_sent = ZERO < plan.goals.get(key, ZERO) <= self.open_on(k, sign(planned))
+            halts = (x for x in self.constraints_on(k) if x.source in ("operator", "breaker") and x.effect != "none")
+            if plan.has_expired or any(halts):
+                planned = sorted((0.0, planned, weights.get(key, 0.0)))[1]
+            if not (is_sent or self.is_manual(k)):
+                weights[key] = planned
         return weights
 
     def float_equity(self, prices: Floats | None = None) -> float:

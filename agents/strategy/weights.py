@@ -199,8 +199,8 @@ def on_portfolio_scaled(strategy: Strategy, event: PortfolioScaled) -> Iterable[
     last, state.weights = state.weights, {key: weight * event.scale for key, weight in state.wanted.items()}
     busy = sorted(view.instruments[k] for k in view.orders.busy if view.orders.in_flight(k))
     held = (view.instruments[k] for k in view.portfolio.invested)
+    expected = view.expected_weights() if busy else {}  # of the working orders alone, as nothing is planned yet
     state.unchecked = dict.fromkeys(sorted({*state.weights, *held, *busy}))
-    expected = view.expected_weights() if busy else {}
     for key in filter(state.weights.get, busy):
         _review_orders(strategy, key, last.get(key), expected[key])
     answers = _advance(strategy, event)
@@ -403,12 +403,11 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
 
 
 def on_consensus_reached(strategy: Strategy, event: ConsensusReached) -> Iterable[Event]:
-    """Trade towards the weights of a vote at once. A vote on one instrument may release its increase, or end it.
+    """Trade towards the weights of a vote at once. A vote on one instrument may release its increase.
 
     A weight that the vote leaves as it is may have drifted above its limit. It is cut alone, and scales no others.
     """
     state, view = strategy.state.weights, strategy.view
-    state.overruled = [event.key] if SIDES[event.action] * state.weights.get(event.key, 0.0) < 0.0 else []
     if event.weights is not None:
         state.arrived, expected, most = 0, view.expected_weights(), float(view.risk.exact["max_position_pct"]) / 100
         kept = {key: max(-most, min(x, most)) for key, x in event.weights.items() if x == expected.get(key)}

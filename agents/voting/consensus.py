@@ -267,7 +267,7 @@ def _reached(
 def _weighted(voting: Voting, cause: Event, question_id: str, question: OpenQuestion, taken: list[Vote]) -> list[Event]:
     """Emit the agreed weights. A position that the voters were not asked about keeps its own.
 
-    Working orders count as done. Otherwise a vote for no change would undo them, and the next one would undo that.
+    The last rebalance counts as done. Otherwise a vote for no change would undo it, and the next one would undo that.
     """
     present, agree = voting.view.expected_weights(), voting.book.consensus.agree
     asked = {key: present.get(key, 0.0) for key in question.universe}

@@ -143,6 +143,13 @@ def test_in_advisory_mode_a_vote_vetoes_entries_but_never_exits() -> None:
     assert targets(scene.market([80.0], 9)) == ["flat"], "an exit whose reversal is vetoed"
 
 
+@pytest.mark.parametrize(("action", "count"), [("SELL", 1), ("HOLD", 0), ("BUY", 0)])
+def test_a_veto_cancels_an_entry_that_has_not_filled(action: str, count: int) -> None:
+    scene = scene_of("advisory")
+    assert targets(scene.market(RISING)) == ["long"]
+    assert len(cancels(scene.send(vote(4.5, action)))) == count
+
+
 # Working orders
 
 

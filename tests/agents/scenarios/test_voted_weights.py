@@ -117,6 +117,29 @@ def test_a_split_vote_does_not_undo_a_working_order(weight: float) -> None:
     assert orders(scene.emitted) == ["buy 500 BTC", *orders(working)]
 
 
+@pytest.mark.parametrize("is_paused", [False, True])
+def test_a_split_vote_lets_a_rotation_finish_unless_the_book_is_halted(*, is_paused: bool) -> None:
+    scene = scene_of()
+    fill_all(scene, voted(scene, 1, {BTC: 1.0}, {BTC: 1.0}))
+    selling = voted(scene, 2, {ETH: 0.6}, {ETH: 0.6})
+    scene.send(*[pause(2.7)] * is_paused)
+    voted(scene, 3, {}, {ETH: 1.0})
+    fill_all(scene, selling)
+    scene.send(resume(3.7))
+    step(scene, 4)
+    assert orders(scene.emitted) == ["buy 1000 BTC", "sell 1000 BTC", "buy 600 ETH"][: 3 - is_paused]
+
+
+def test_a_split_vote_keeps_an_increase_that_waits_for_the_last_one() -> None:
+    scene = scene_of()
+    buying = voted(scene, 1, {BTC: 0.2}, {BTC: 0.2})
+    voted(scene, 2, {BTC: 0.6}, {BTC: 0.6})
+    voted(scene, 3, {}, {BTC: 1.0})
+    fill_all(scene, buying)
+    step(scene, 4)
+    assert orders(scene.emitted) == ["buy 200 BTC", "buy 400 BTC"]
+
+
 def test_a_position_that_cannot_be_cut_to_its_limit_sells_no_other() -> None:
     scene, quarters = scene_of(risk={"max_position_pct": 25}), {BTC: 0.25, ETH: 0.25}
     fill_all(scene, voted(scene, 1, quarters, quarters))

@@ -30,6 +30,8 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
                 state.rolls[name] = Roll(
                     held if view.orders.sides[k] == sign(held) else ZERO, has_stop, view.is_manual(k)
                 )
+                if position := view.strategy.exits.positions.get(name):
+                    state.rolls[name].fraction = min(position.fraction, 1.0)
         risk.follow_contracts(now)
     for name in [*state.rolls]:
         _release(risk, name, now)

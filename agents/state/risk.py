@@ -163,6 +163,8 @@ class Roll(msgspec.Struct):
     """Quantity that the roll's own exits have closed. No more is opened in the next contract."""
     is_stopped: bool = False
     """Whether its stop or target has traded since."""
+    fraction: float = 0.0
+    """Part of a full position that the rule had got; 0 in a book that does not follow that."""
 
 
 class ExpiryState(Timed, kw_only=True):

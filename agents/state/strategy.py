@@ -54,6 +54,8 @@ class Signal(msgspec.Struct, gc=False):
     """Whether it was for a fraction of a full position."""
     rolled: Decimal = ZERO
     """Signed quantity of a roll that has yet to open. It also limits the entries that follow a refused one."""
+    rolled_fraction: float = 0.0
+    """Part of a full position that this roll stands for."""
 
 
 class Answers(Timed, kw_only=True):
@@ -322,7 +324,7 @@ class WeightsState(Timed, kw_only=True):
     has_expired: bool = False
     """Whether a later vote has failed after that vote's lifetime. It then increases nothing."""
     overruled: list[str] = []
-    """Instruments whose working entries the newest weights or the newest vote no longer want."""
+    """Instruments whose working entries the newest weights no longer want."""
     unchecked: dict[str, None] = {}
     """Instruments that have yet to be compared with their weights."""
     unreduced: dict[str, None] = {}

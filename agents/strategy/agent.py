@@ -145,7 +145,19 @@ class Strategy(Agent[StrategyState]):
         ladder = self.state.ladders.of[k]
         if not (self.answers.sides[k] and (rung := ladder.first(side))):
             return _NO_TERMS
-        return rung.want.over(ladder.levels) if ladder.levels else rung.want
+        terms = rung.want.over(ladder.levels) if ladder.levels else rung.want
+        if not self.resumes_ladder(k, side):
+            return terms
+        fraction = self.state.signals[k].rolled_fraction or rung.fraction
+        for each in sorted(ladder.rungs, key=lambda each: each.fraction):
+            if each.side == side and each.increases and each.fraction <= fraction:
+                terms = each.want.over(terms)
+        return terms._replace(position=side * fraction, limit=0.0, trigger=0.0)
+
+    def resumes_ladder(self, k: int, side: int) -> bool:
+        """Return whether an entry rolls a ladder. It takes at the market what the old contract's rungs have got."""
+        rolled = self.state.signals[k].rolled
+        return bool(rolled) and sign(rolled) == side and any(each.rests for each in self.state.ladders.of[k].rungs)
 
     def lock(self, k: int, side: int) -> None:
         """Do not enter this side again before a new signal. 0 lifts the lock."""

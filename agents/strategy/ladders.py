@@ -75,8 +75,6 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
     fraction = position.fraction if position else 0.0
     _orient(rungs, fraction, strategy.view.price(k))
-    if rolled := strategy.state.signals[k].rolled:
-        open_at_market(rungs, sign(rolled))
     _replace_rungs(ladder, rungs, is_held=position is not None)
     for rung in rungs:
         if rung.rests:
@@ -88,12 +86,6 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     return next(
         (each.want.position for each in rungs if each.want.position * side > 0.0), side * min(fraction or 1.0, 1.0)
     )
-
-
-def open_at_market(rungs: list[Rung], side: int) -> None:
-    """Let the rung that opens a side wait for no price. Before a roll, the old contract has reached that price."""
-    if first := Ladder(rungs=rungs).first(side):
-        first.want, first.bars_left = first.want._replace(limit=0.0, trigger=0.0, bars=0.0), 0
 
 
 def _orient(rungs: list[Rung], fraction: float, price: float) -> None:
@@ -405,6 +397,10 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
         return ()
     trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
     rung.trade, rung.is_done, earlier = event.id, False, None if event.either_side else ladder.levels
+    if strategy.resumes_ladder(k, side):  # it is no rung's trade, so all of them wait for it
+        trade.change, trade.rests, rung.trade = event.fraction or 1.0, False, ""
+        for each in ladder.rungs:
+            each.is_done = each.side == side and each.increases and not (each.rests and each.fraction > trade.change)
     if not event.either_side:
         ladder.new_levels = None  # the entry has them
     if earlier or event.either_side or len(ladder.rungs) > 1:

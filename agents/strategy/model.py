@@ -67,7 +67,7 @@ def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterabl
 
 
 def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
-    """Give a future that is not traded yet the old one's lock. See `rule.hand_over`."""
+    """End the model's signal in the `new` contract if its side is locked in the `old` one; see `rule.hand_over`."""
     state = strategy.state.model
     if (locked := state.answers[old].locked or stopped) != state.sides[new]:
         return ()

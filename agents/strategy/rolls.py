@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from quorum.agents.common.money import ZERO, divide, magnitude, multiply
 from quorum.agents.common.position import sign
 from quorum.agents.state.risk import Roll
-from quorum.agents.strategy import ladders, model, rule
+from quorum.agents.strategy import model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
@@ -60,14 +60,14 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
         has_ended = order and (order.protects or order.exit_kind) and strategy.answers.sides[index] == 0
         return _end_signals(strategy, event, index) if has_ended else ()
     k, side = strategy.index_of[old.roll_to], sign(roll.quantity)
+    signal, closed = strategy.state.signals[k], min(roll.closed, magnitude(roll.quantity))
+    quantity = divide(multiply(closed, old.multiplier), strategy.book.instruments[k].multiplier)
+    signal.rolled, signal.rolled_fraction = multiply(quantity, side), roll.fraction
     if objection := _objection(strategy, event, roll, k):
+        signal.rolled = ZERO
         text = f"{old.id} was closed, but not rolled into {old.roll_to}: {objection}"
         alert = strategy.emit(AlertRaised, event, old.id, severity="warning", text=text)
         return alert, *_hand_over(strategy, event, old.id, roll)
-    ladders.open_at_market(strategy.state.ladders.of[k].rungs, side)
-    closed = min(roll.closed, magnitude(roll.quantity))
-    quantity = divide(multiply(closed, old.multiplier), strategy.book.instruments[k].multiplier)
-    strategy.state.signals[k].rolled = multiply(quantity, side)
     return close_gap(strategy, k, event, f"roll from {old.id}", Size(side, quantity, {"conviction": 1.0}))
 
 

@@ -170,7 +170,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 
 def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
-    """Forget what the rule has wanted of a future that is not traded yet, and give it the old one's lock.
+    """End the rule's signal in the `new` contract. A side that is locked in the `old` one is locked there too.
 
     `stopped` is the side of a position whose stop or target has traded during its roll, or 0.
     """

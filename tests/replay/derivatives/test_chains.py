@@ -81,3 +81,32 @@ def test_a_roll_that_is_refused_at_first_stays_no_larger(tmp_path: Path) -> None
 )
 def test_a_newer_signal_counts_in_the_next_contract(tmp_path: Path, wants: str, contracts: list[str]) -> None:
     assert [name for name, _ in bought(tmp_path, RULE.format(wants=wants, reenters=True), 90)] == contracts
+
+
+@pytest.mark.parametrize("when", ["hour == 3", "hour >= 3"])
+@pytest.mark.parametrize(
+    ("ladder", "later", "old", "new"),
+    [
+        ("[Want(0.5), Want(1, limit=90)]", 80, [50, 50], 100),
+        ("[Want(0.5), Want(1, limit=90, stop=50)]", 80, [50, 50], 100),
+        ("[Want(0.5), Want(1, limit=90)]", 95, [50], 50),
+        ("[Want(0.25, limit=95), Want(0.5, limit=90), Want(1, limit=70)]", 80, [25, 25], 50),
+        ("[Want(1), Want(0.5, limit=100.5)]", 100, [100], 50),
+    ],
+)
+def test_a_ladder_goes_on_in_the_next_contract_from_where_it_was(
+    *, tmp_path: Path, when: str, ladder: str, later: float, old: list[int], new: int
+) -> None:
+    found = bought(tmp_path, RULE.format(wants=f"{ladder} if {when} else last", reenters=True), later)
+    assert found == [*((OLD, each) for each in old), (NEW, new)]
+    assert [each.side for each in logged(tmp_path, "journal", OrderFilled) if each.key == NEW] == ["buy"]
+
+
+def test_a_liquidation_without_the_bar_of_its_hedge_is_said_beside_the_result(tmp_path: Path) -> None:
+    import_bars(tmp_path, OLD, HOURS, [100.0] * 17 + [70.0] * 13)
+    import_bars(tmp_path, NEW, HOURS[:17] + HOURS[18:], [100.0] * 17 + [70.0] * 12)
+    legs = [{"id": name, "kind": "perpetual", "leverage": 20} for name in (OLD, NEW)]
+    risk = {"order_pct": 400, "max_position_pct": 1000, "max_exposure_pct": 1000}
+    wants = "SHORT if bar.instrument else LONG"
+    summary = summary_of(write_book(tmp_path, [], wants, instruments=legs, risk=risk, features={"bar_s": 3600}))
+    assert [each for each in summary["caveats"] if NEW in each and "2024-03-04 18:00" in each]

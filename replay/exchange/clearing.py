@@ -30,7 +30,7 @@ from quorum.agents.scan.layout import UNBOUNDED, Bounds
 from quorum.replay.exchange.costs import FEE_STEP, Costs, Deal
 from quorum.replay.exchange.path import Leg
 from quorum.replay.exchange.state import ExchangeState, Funding, Moment, Tape
-from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, Event, derived_id
+from quorum.schemas.base import NS_PER_MIN, NS_PER_MS, NS_PER_S, Event, derived_id
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.execution import LIQUIDATION, SETTLEMENT, FundingPaid, OrderFilled
 from quorum.schemas.events.market import FundingSettled
@@ -124,7 +124,7 @@ class Clearing:
         self.pay(self.rates.currency(k), add(notional, fill.fee))
         own.known_at = fill.observed_at
         if self.book.instruments[k].kind != "spot":
-            own.fills = (*own.fills[1 - REMEMBERED_FILLS :], (fill.occurred_at, change))
+            own.fills = _with_fill(own.fills, fill.occurred_at, change)
             own.last_fill = fill.id
             if fill.liquidity == "taker" and (change > ZERO) == (own.quantity > ZERO):
                 own.entered_at = fill.occurred_at
@@ -243,6 +243,13 @@ class Clearing:
         self.record(k, fill, _notional(held))
         own.quantity = ZERO  # not 0.000, which a refusal would print
         return fill
+
+
+def _with_fill(fills: tuple[tuple[int, Decimal], ...], at: int, change: Decimal) -> tuple[tuple[int, Decimal], ...]:
+    """Add a fill to the remembered ones. Without room, those of one second count as one, so a burst displaces few."""
+    if len(fills) >= REMEMBERED_FILLS and (at - 1) // NS_PER_S == (fills[-1][0] - 1) // NS_PER_S:
+        return (*fills[:-1], (at, add(fills[-1][1], change)))
+    return (*fills[1 - REMEMBERED_FILLS :], (at, change))
 
 
 def change_by(fill: OrderFilled) -> Decimal:

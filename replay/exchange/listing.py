@@ -29,6 +29,7 @@ from quorum.replay.exchange.matching import (
     is_offer,
     match,
     meets_open,
+    opening_ns,
     stays_marketable,
     would_lose,
 )
@@ -178,8 +179,25 @@ class Listing:
                 self.await_row(order)
         for order in ended:
             if order.request.id in self.held.orders:
+                self.note_end(order, moment.starts_at, moment.occurred_at)
                 events.append(self.expire(order, moment.observed_at))
         return events
+
+    def note_end(self, order: Working, starts_at: int, ends_at: int) -> None:
+        """Remember an entry that has rested from the open of the bar between these times until well inside it."""
+        is_inside = starts_at + opening_ns(starts_at, ends_at) < order.ends_at < ends_at
+        if is_inside and not order.reducing and is_offer(order) and meets_open(order, starts_at, ends_at):
+            self.held.withdrawn += (order,)
+
+    def count_spared(self, bar: Moment) -> None:
+        """Add up what those entries would have lost. A book that cancels on bad news may owe its result to that."""
+        withdrawn, self.held.withdrawn = self.held.withdrawn, ()
+        for order in withdrawn if bar.kind == BAR else ():
+            _, high, low, close = bar.values[:4]
+            is_below = (order.request.side == "buy") != order.request.is_stop_entry
+            if (low < order.level if is_below else order.level < high) and bar.starts_at < order.ends_at:
+                loss = order.level - close if order.request.side == "buy" else close - order.level
+                self.held.spared += self._in_money(order.open, max(loss, 0.0))
 
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether an order trades at a bar's open, or on the way from there to another price."""
@@ -376,7 +394,7 @@ class Listing:
             fill = self._fill(order, deal, price, at, observed_at)
             events += self._with_cancels(request, fill, moment) if moment.kind == BAR else (fill,)
             if hit.worst is not None or order.active_at > moment.starts_at:
-                self._add_doubt(quantity, self._costs.doubt(order, hit, moment, at))
+                self.held.doubt += self._in_money(quantity, self._costs.doubt(order, hit, moment, at))
         if not order.open:
             del self.held.orders[request.id]
         elif quantity == allowed and not order.is_dormant:
@@ -408,9 +426,9 @@ class Listing:
         ]
         return [*cancels, fill] if has_closed else [fill, *cancels]
 
-    def _add_doubt(self, quantity: Decimal, per_unit: float) -> None:
+    def _in_money(self, quantity: Decimal, per_unit: float) -> float:
         rate = self._clearing.rates.at(self.index, self._clearing.tape.read().last_price)
-        self.held.doubt += per_unit * float(quantity) * float(self._instrument.multiplier) * float(rate)
+        return per_unit * float(quantity) * float(self._instrument.multiplier) * float(rate)
 
     def _allowed(self, order: Working, hit: Hit, moment: Moment, price: Decimal) -> tuple[Decimal, str]:
         """Return how much of an order the position and its own limits allow, and why the rest, if any, is canceled."""

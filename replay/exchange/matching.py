@@ -7,7 +7,7 @@ Prices are compared as floats, as in the data; `replay.exchange.costs` computes 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from math import inf, nextafter
+from math import ceil, inf, nextafter
 from typing import Literal
 
 import msgspec
@@ -53,7 +53,12 @@ def meets_open(order: Working, starts_at: int, ends_at: int) -> bool:
     if order.active_at <= starts_at:
         return True
     delay = order.active_at - min(starts_at, order.request.observed_at)
-    return order.informed_at <= starts_at and delay < min(OPENING_SHARE * (ends_at - starts_at), LONGEST_OPENING_NS)
+    return order.informed_at <= starts_at and delay < opening_ns(starts_at, ends_at)
+
+
+def opening_ns(starts_at: int, ends_at: int) -> int:
+    """Return for how long the open of the bar between these times stands for its price."""
+    return min(ceil(OPENING_SHARE * (ends_at - starts_at)), LONGEST_OPENING_NS)
 
 
 def is_offer(order: Working) -> bool:
@@ -67,9 +72,10 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
     A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives
     and ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
 
-    The cancel of a limit order waits for an open at which the order may take, and for a bar that has ended. Otherwise a
-    loss on one instrument could undo a fill on another, whose bar of the same time is read later. So does that of a
-    stop entry. An order that expires with a bar, as a whole second ends, waits for that bar however late it is known.
+    The cancel of a limit order or a stop entry waits for an open at which the order may take, or which follows a break
+    and may gap through it. It also waits for a bar that has ended. Otherwise a loss on one instrument could undo a fill
+    on another, whose bar of the same time is read later. An order that expires with a bar, as a whole second ends,
+    waits for that bar however late it is known.
 
     A stop or target that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a
     low beyond both would otherwise trigger neither.
@@ -81,7 +87,8 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
     if is_offer(order):
         if order.cancel_reason is None:
             return outlasts_bar and not order.ends_at % NS_PER_S
-        return outlasts_bar or (meets_open(order, last_at, next_at) and order.may_take and not order.request.post_only)
+        may_fill = last_at > seen.last_at.item(index) or (order.may_take and not order.request.post_only)
+        return outlasts_bar or (may_fill and meets_open(order, last_at, next_at))
     if not order.triggered:
         return not order.is_dormant and any(
             new.request.replaces == order.request.id and not meets_open(new, last_at, next_at) for new in working

@@ -26,7 +26,7 @@ from quorum.replay.exchange.cross import CrossMargin
 from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.listing import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
-from quorum.replay.exchange.path import moment_of
+from quorum.replay.exchange.path import moment_of, next_bar
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
@@ -81,7 +81,7 @@ class SimulatedExchange:
         """Number of orders that are working or on their way to the venue, and of positions on margin.
 
         A host may hold rows back while it is 0, so waiting for the row that begins the nights counts as one more,
-        and so does depth that the book has taken from.
+        and so do depth that the book has taken from and an entry that has ended inside a bar.
         """
         orders = sum(len(self._state.held[k].orders) or 1 for k in self._with_orders)
         return orders + len(self._clearing.watched) + self._carry.awaits_row
@@ -105,6 +105,7 @@ class SimulatedExchange:
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),
+            "spared_losses": round(fsum(each.spared for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
         }
         return {name: fact for name, fact in facts.items() if fact}
@@ -127,7 +128,7 @@ class SimulatedExchange:
         due, bounds = self._clearing.watched.get(index, _UNWATCHED)
         if due < wake_at:  # no later price may become that of its settlement
             wake_at = self._clearing.costs[index].expires_at + 1
-        if taken := listing.held.taken:  # any quote may release it
+        if needs_row := listing.held.taken or listing.held.withdrawn:
             wake_at = 0
         for order in orders.values():
             if order.ends_at < due and not order.awaits_row:
@@ -138,7 +139,7 @@ class SimulatedExchange:
                 bounds = tightened(bounds, order)
             elif order.active_at < wake_at:
                 wake_at = order.active_at
-        (self._with_orders.add if orders or taken else self._with_orders.discard)(index)
+        (self._with_orders.add if orders or needs_row else self._with_orders.discard)(index)
         self.watch.wake_at[index] = wake_at
         if bounds != listing.bounds:
             listing.bounds = self.watch.bounds[index] = bounds
@@ -274,6 +275,8 @@ class SimulatedExchange:
             release(listing.held, moment)
         before, cost = listing.held.quantity, listing.held.cost
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
+        if listing.held.withdrawn:
+            listing.count_spared(moment)
         if events and self._carry.is_on:
             carried = Holding(self._book.instruments[listing.index], before, cost, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events)
@@ -308,7 +311,11 @@ class SimulatedExchange:
             for order in listing.held.orders.values()
             if order.ends_at + self._latency_ns <= now and not order.awaits_row
         ]
-        events = [listing.expire(order) for _, _, order, listing in sorted(ended)]
+        events: list[Event] = []
+        for _, _, order, listing in sorted(ended):
+            if not order.reducing and (seen := self._tape.read()).source[listing.index] == BAR:
+                listing.note_end(order, *next_bar(seen, listing.index, listing.calendar))
+            events.append(listing.expire(order))
         while self._state.carry_at <= now:
             events += self._carry.charge()
             self._look_ahead()

@@ -140,6 +140,10 @@ class Held(Position, kw_only=True):
     """A bar that its orders meet only once the other cross positions have theirs: a liquidation may come first."""
     unpriced_at: int = 0
     """When other positions were first liquidated while this one's bar was missing; 0 if never."""
+    withdrawn: tuple[Working, ...] = ()
+    """Resting entries that have ended inside the coming bar, which cannot show whether they filled before that."""
+    spared: float = 0.0
+    """What such entries would have lost by the close of a bar that reached them, in the book's currency."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:
         """Book a coming change of the position on the lots. What it closes comes from `entry`, then from the oldest."""

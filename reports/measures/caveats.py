@@ -206,7 +206,12 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
 
 
 def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
-    """Yield a warning for a liquidation that rests on an old price, and for orders that used up all recorded depth."""
+    """Yield a warning wherever the simulated exchange has had to do without market data."""
+    if spared := facts.get("spared_losses"):
+        yield (
+            "Some resting entries ended inside a bar that reached their price, and did not fill. If the price came"
+            f" first, they would have lost {formats.number(spared)} by those bars' closes; use finer data."
+        )
     for name, at in facts.get("liquidated_without", {}).items():
         yield (
             f"The liquidation at {formats.moment(at)} UTC counts {name} at an older price, because it has no bar then."

@@ -76,7 +76,7 @@ def frame_of(rows: Sequence[Row], instruments: tuple[str, ...] = (COIN,)) -> Fra
         instruments,
         np.array([row.kind for row in rows], np.int64),
         np.array([row.instrument for row in rows], np.int64),
-        np.arange(len(rows), dtype=np.int64),
+        np.array([ns(x.occurred_s) - int(x.values[5]) if x.kind == BAR else n for n, x in enumerate(rows)], np.int64),
         occurred_at,
         np.array([row.observed_at for row in rows], np.int64),
         np.array([row.values for row in rows], np.float64).reshape(len(rows), 6),

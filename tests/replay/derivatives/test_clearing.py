@@ -275,3 +275,13 @@ def test_skipping_rows_misses_no_liquidation_of_positions_that_share_their_margi
     assert results[0] == results[1]
     assert events[2].occurred_at == broke_at[0]
     assert looked < 60
+
+
+def test_a_late_rate_finds_its_position_behind_a_burst_of_fills() -> None:
+    exchange = SimulatedExchange(book_with())
+    frame = frame_of([trade(100 + row / 10, 100) for row in range(400)])
+    for row in range(400):
+        send(exchange, order(f"in{row}", "buy", "1"), ns(99.95 + row / 10))
+        exchange.on_row(frame, row)
+    rate = FundingSettled(id="rate", key=COIN, occurred_at=ns(105), observed_at=ns(140), rate=0.01)
+    assert [each.amount for each in exchange.on_funding(rate) if isinstance(each, FundingPaid)] == [51]

@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ANCHOR_BARS
-from quorum.agents.common.records import ANCHOR_BEFORE, BARS, PRICE
+from quorum.agents.common.records import ANCHOR_BEFORE, BARS, PRICE, RETURN
 from quorum.agents.market.agent import Market
 from quorum.agents.state.market import ComparedText
 from quorum.agents.text.disguise import cleaned, folded, skeleton
@@ -193,8 +193,10 @@ def _missing_move(market: Market, event: Event, tokens: list[str]) -> float | No
     """Return the largest price move, in percent, if a text claims a violent move that did not happen, else None."""
     if MOVE_CLAIMS.isdisjoint(tokens):
         return None
-    rows = (market.state.rows[k] for k in market.view.concerned(event.key).values())
-    largest = max((abs(window_move_pct(row)) for row in rows if row[BARS] > ANCHOR_BARS), default=None)
+    rows = [row for k in market.view.concerned(event.key).values() if (row := market.state.rows[k])[BARS] > ANCHOR_BARS]
+    if any(100.0 * abs(row[RETURN]) >= market.book.text.crash_move_pct for row in rows):
+        return None
+    largest = max((abs(window_move_pct(row)) for row in rows), default=None)
     return None if largest is None or largest >= market.book.text.crash_move_pct else largest
 
 

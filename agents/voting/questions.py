@@ -7,6 +7,7 @@ with other limits finds the same recorded answers. `Book.questions_depend_on_tra
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from typing import Literal
@@ -95,10 +96,12 @@ def on_news_published(voting: Voting, event: NewsPublished) -> Iterable[Event]:
 
 def _remember(voting: Voting, event: Event, source: str, text: str) -> None:
     texts = voting.state.questions.texts
-    while texts and (
-        voting.view.has_left_window(texts[0].observed_at, event.observed_at) or len(texts) >= MAX_SEEN_TEXTS
-    ):
+    while texts and voting.view.has_left_window(texts[0].observed_at, event.observed_at):
         texts.pop(0)
+    if len(texts) >= MAX_SEEN_TEXTS:  # a flood about one symbol must not displace the news of another
+        keys = [each.key for each in texts]
+        [(busiest, _)] = Counter(keys).most_common(1)
+        del texts[keys.index(busiest)]
     cut = cleaned(text)[: voting.book.text.max_chars]
     texts.append(SeenText(id=event.id, key=event.key, observed_at=event.observed_at, source=cleaned(source), text=cut))
 

@@ -96,8 +96,8 @@ class TextSettings(Section, frozen=True, kw_only=True):
     max_chars: Annotated[int, within(40, 4_000)] = 400
     """Maximum length of each text in a question, in characters."""
     crash_move_pct: Percent = 0.5
-    """Price move, in percent, that confirms a text's claim of a crash or surge. The text is flagged if prices moved
-    less within `window_min`."""
+    """Price move, in percent, that confirms a text's claim of a crash or surge: in the last bar, or the last 30 to
+    60."""
     dedupe_hours: Hours = 24
     """How long repeats of a text are dropped, in hours."""
     source_weights: Annotated[

@@ -121,6 +121,14 @@ def test_a_flood_of_news_triggers_one_question_a_minute_per_instrument() -> None
     assert asked(scene.send(tweet(3, "a boom"))) == [(BTC, "news")]
 
 
+def test_a_flood_about_one_symbol_keeps_the_texts_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorum.agents.voting.questions.MAX_SEEN_TEXTS", 3)
+    scene, quiet = scene_of(BTC, ETH), tweet(1, "a win", key="ETH")
+    flood = [tweet(2, f"a {word}", i) for i, word in enumerate(("rally", "boom", "gain", "loss"))]
+    scene.send(quiet, *flood)
+    assert [each.id for each in scene.desk.view.voting.questions.texts] == [quiet.id, flood[2].id, flood[3].id]
+
+
 def test_news_without_a_question_starts_no_cooldown() -> None:
     scene = scene_of()
     assert asked(scene.send(tweet(1, "a rally"))) == [], "nothing has traded yet"

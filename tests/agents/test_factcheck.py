@@ -178,6 +178,12 @@ def test_a_claimed_price_move_that_happened_is_vetted(move: float) -> None:
     assert fate(priced(move), tweet(46, "BTC has crashed")) == "vetted"
 
 
+def test_a_crash_counts_although_it_only_undoes_an_earlier_rise() -> None:
+    scene = priced(5.0)
+    scene.market([100.0], 46)
+    assert fate(scene, tweet(47, "BTC has crashed")) == "vetted"
+
+
 def test_a_claim_is_checked_against_the_instruments_it_concerns() -> None:
     scene = priced(5.0)
     assert fate(scene, tweet(46, "ETH has crashed", 1, key="ETH")) == "no_price_move"

@@ -52,6 +52,7 @@ from quorum.schemas.events.execution import (
     OrderFilled,
     OrderRejected,
     ReleaseRequested,
+    Side,
     forced_by,
 )
 from quorum.schemas.events.lifecycle import BookChanged
@@ -170,7 +171,7 @@ def on_consensus_reached(orders: Orders, event: ConsensusReached) -> list[Event]
     keeps = orders.book.strategy.mode == "advisory" or orders.book.has_portfolio
     if not keeps or event.action == "HOLD" or orders.view.is_manual(k := orders.index_of[event.instrument]):
         return []
-    side = OTHER["buy" if event.action == "BUY" else "sell"]
+    side: Side = "sell" if event.action == "BUY" else "buy"
     return [answer for each in orders.listings[k] for answer in orders.cancel_entries(event, "vetoed", each, side)]
 
 

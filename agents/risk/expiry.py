@@ -20,7 +20,9 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     """Constrain the futures whose time has come, and note their positions for the roll."""
     view, state, now = risk.view, risk.state.expiry, event.observed_at
     closes_at, before = {each.id: each.closes_at for each in risk.book.instruments if each.expiry}, state.expiring
-    state.expiring = [name for name, at in closes_at.items() if at <= now]
+    state.expiring = [
+        name for name, at in closes_at.items() if at <= now or (name in before and _has_rolled(risk, name))
+    ]
     if state.expiring != before:
         state.rolls = {name: roll for name, roll in state.rolls.items() if name in state.expiring}
         for name in state.expiring:
@@ -38,6 +40,12 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     waits = (risk.book.instruments[risk.index_of[name]].expires_at for name, x in state.rolls.items() if not x.quantity)
     state.due = min((at for at in (*closes_at.values(), *waits) if at > now), default=NEVER)
     return ()
+
+
+def _has_rolled(risk: Risk, name: str) -> bool:
+    """Return whether the next contract is held. New settings then do not bring the old one back."""
+    successor = risk.book.instruments[risk.index_of[name]].roll_to
+    return bool(successor and risk.view.largest_quantity(risk.index_of[successor]))
 
 
 def on_order_filled(risk: Risk, event: OrderFilled) -> Iterable[Event]:

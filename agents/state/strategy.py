@@ -156,6 +156,8 @@ class RungTrade(msgspec.Struct, gc=False):
     has_filled: bool = False
     was_recalled: bool = False
     """Whether the book has canceled it, or its time has run out."""
+    may_add: bool = True
+    """For the entry that opens a position: False once an add was refused for good."""
 
 
 class Ladder(msgspec.Struct, gc=False):
@@ -172,6 +174,8 @@ class Ladder(msgspec.Struct, gc=False):
     """The stop and the target that it has last set on this side."""
     new_levels: Wanted | None = None
     """Those of them that the open position has not been given yet."""
+    first_side: int = 0
+    """If the rule has asked for entries on both sides, the one that it named first. Locking that side locks both."""
     has_warned: bool = False
     """Whether an alert has said that the stop of a waiting rung does not protect the position."""
     awaits_fills: bool = False

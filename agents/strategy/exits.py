@@ -256,9 +256,13 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
     """Add no more to a position once an add was refused for good, for instance by a person."""
-    if event.adds and (position := strategy.state.exits.positions.get(event.instrument)):
-        is_level = event.limit in ("stop_price", "target_price")  # the next add may have another price
-        position.may_add &= is_level or proposed_again(event.reason) is not When.NEW_SIGNAL
+    is_level = event.limit in ("stop_price", "target_price")  # the next add may have another price
+    if event.adds and not is_level and proposed_again(event.reason) is When.NEW_SIGNAL:
+        if position := strategy.state.exits.positions.get(event.instrument):
+            position.may_add = False
+        else:  # the first entry has not filled yet
+            for trade in strategy.state.ladders.of[strategy.lead_of[event.key]].trades.values():
+                trade.may_add = False
     return ()
 
 
@@ -338,6 +342,7 @@ def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> ManagedPosit
         trail_pct=trail_pct,
         target_price=entry.trigger_of("target"),
         fraction=0.0 if trade else 1.0,
+        may_add=not trade or trade.may_add,
     )
 
 

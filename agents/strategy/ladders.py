@@ -69,9 +69,11 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     side = position.side if position and stays else sides[0] if sides else 0
     position = position if position and position.side == side else None
     if side != strategy.answers.sides[k]:
-        ladder.rungs, ladder.levels, ladder.new_levels = [], None, None
+        ladder.rungs, ladder.levels, ladder.new_levels, ladder.first_side = [], None, None, 0
     if not side:
         return 0.0
+    if not position:
+        ladder.first_side = side if -side in sides else 0
     rungs = [Rung(want, printable(why) if why else "", sign(want.position) or side) for want, why in wants]
     fraction = position.fraction if position else 0.0
     _orient(rungs, fraction, strategy.view.price(k))
@@ -359,7 +361,7 @@ def _increase(
         return replace(strategy.proposal(k, side, reason, rung.want), either_side=True)
     if position:
         shared, fraction = levels_of(position), position.fraction
-    elif any(map(view.portfolio.quantity, view.listings[k])):
+    elif any(map(view.portfolio.quantity, view.listings[k])) or (opening and not opening.may_add):
         return None
     elif first and opening:
         shared, fraction = opening.levels or Wanted(0.0), first.fraction
@@ -399,8 +401,7 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
     rung.trade, rung.is_done, earlier = event.id, False, None if event.either_side else ladder.levels
     if strategy.resumes_ladder(k, side):  # it is no rung's trade, so all of them wait for it
         trade.change, trade.rests, rung.trade = event.fraction or 1.0, False, ""
-        for each in ladder.rungs:
-            each.is_done = each.side == side and each.increases and not (each.rests and each.fraction > trade.change)
+        _mark_rolled(ladder, trade)
     if not event.either_side:
         ladder.new_levels = None  # the entry has them
     if earlier or event.either_side or len(ladder.rungs) > 1:
@@ -411,14 +412,24 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
     return ()
 
 
+def _mark_rolled(ladder: Ladder, roll: RungTrade) -> None:
+    """Count the rungs that a roll's entry stands for as done."""
+    for rung in ladder.rungs:
+        rung.is_done = rung.side == roll.side and rung.increases and not (rung.rests and rung.fraction > roll.change)
+
+
 def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
     """Note a trade's quantity. The exit of a reversal has the same proposal as its entry."""
-    ladder = strategy.state.ladders.of[strategy.lead_of[event.instrument]]
+    k = strategy.lead_of[event.instrument]
+    ladder = strategy.state.ladders.of[k]
     trade = ladder.trades.get(event.proposal)
     if trade and event.reduce_only == (trade.change < 0.0):
         trade.left, ladder.trades[event.id] = event.quantity, ladder.trades.pop(event.proposal)
         if rung := ladder.rung_of(event.proposal):
             rung.trade, rung.sized = event.id, (trade.change, event.quantity) if event.adds_to and rung.rests else None
+        elif strategy.resumes_ladder(k, trade.side) and any(x.limit == "max_order_notional" for x in event.clamps):
+            trade.change *= float(event.quantity) / abs(float(strategy.state.signals[k].rolled))
+            _mark_rolled(ladder, trade)  # the other rungs get orders of their own again
     return on_progress(strategy, event)
 
 

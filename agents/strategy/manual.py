@@ -14,8 +14,8 @@ from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import ATR, BARS, PRICE
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
+from quorum.agents.strategy import rolls, rule
 from quorum.agents.strategy.agent import Strategy
-from quorum.agents.strategy.gap import next_side
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
@@ -64,8 +64,13 @@ def _objection(strategy: Strategy, event: TradeRequested) -> str:
         return TOO_OLD
     if not strategy.view.price(k):
         return f"the book has no price of {event.instrument} yet; check its feed"
-    if event.target != "flat":
-        return _entry_objection(strategy, event, k)
+    return _exit_objection(strategy, event, k) if event.target == "flat" else _entry_objection(strategy, event, k)
+
+
+def _exit_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
+    roll, successor = strategy.view.risk.expiry.rolls.get(event.instrument), strategy.book.instruments[k].roll_to
+    if roll and roll.quantity and successor and not (roll.is_manual or strategy.view.orders.sides[k]):
+        return f"the position is already being closed, to be rolled into {successor}; pause the book to stay flat"
     has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
     return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
 
@@ -79,7 +84,7 @@ def _entry_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
         setting = "closing" if instrument.closing else "traded: false"
         return f"{event.instrument} is {f'set to `{setting}`' if instrument.kept_flat else 'delisted'}"
     if strategy.view.orders.sides[k] == SIDE_OF[event.target]:
-        return f"the book is already {event.target} and cannot add to a position; request `flat` first"
+        return f"the book is already {event.target}, or has such an entry, and cannot add; request `flat` first"
     if not event.stop_price and not settings.stop_atr:
         return "a manual position needs a stop; give a stop price, or set `strategy.stop_atr`"
     if missing > 0 and (settings.stop_atr or settings.target_atr):
@@ -114,11 +119,12 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
 
 def on_progress(strategy: Strategy, event: Event) -> Iterable[Event]:
     """End a manual trade once it has neither a position nor a working entry or exit."""
+    answers: list[Event] = []
     for instrument, (_, side) in list(strategy.state.manual.items()):
         k = strategy.index_of[instrument]
         if not strategy.view.orders.in_flight(k) and not (side and strategy.view.open_on(k, side)):
-            _end(strategy, instrument)
-    return ()
+            answers += _end_signal(strategy, event, k, _end(strategy, instrument))
+    return answers
 
 
 def adapt(strategy: Strategy, before: Book) -> None:
@@ -129,11 +135,23 @@ def adapt(strategy: Strategy, before: Book) -> None:
         _end(strategy, instrument)
 
 
-def _end(strategy: Strategy, instrument: str) -> None:
-    """Trade the instrument again. The side that the strategy wants now is locked, so an entry needs a new signal."""
+def _end(strategy: Strategy, instrument: str) -> int:
+    """Trade the instrument again. Lock and return the side that the strategy would enter now; 0 if there is none."""
     del strategy.state.manual[instrument]
-    k = strategy.index_of[instrument]
-    strategy.view.changed.add(k)
-    expected, side, _ = next_side(strategy, k, strategy.view.orders.sides[k])
-    if side and not expected:
+    k, view = strategy.index_of[instrument], strategy.view
+    view.changed.add(k)
+    side = 0 if view.orders.sides[k] else strategy.target(k).nearest(0)
+    if side:
         strategy.lock(k, side)
+        if (successor := strategy.book.instruments[k].roll_to) and view.risk.constraint("expiry", instrument):
+            strategy.lock(strategy.index_of[successor], side)
+    return side
+
+
+def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Event]:
+    """Tell a rule that waits for no vote that its trade is over. One that returns `last` would never signal again."""
+    if not (side and strategy.runner and strategy.book.strategy.mode == "advisory"):
+        return []
+    why = "after a manual trade, it must return something else before it enters again"
+    ended = rule.end(strategy, cause, k, why, strategy.state.ladders.of[k].first_side or side)
+    return [ended, *rolls.end_signals(strategy, cause, k)]

@@ -7,12 +7,12 @@ the old contract is ended in the new one too.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from quorum.agents.common.money import ZERO, divide, magnitude, multiply
 from quorum.agents.common.position import sign
 from quorum.agents.state.risk import Roll
-from quorum.agents.strategy import model, rule
+from quorum.agents.strategy import ladders, model, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.gap import Size, close_gap, close_gaps
 from quorum.schemas.base import Event
@@ -35,14 +35,31 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
 def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Event]:
     """Pass on the exit of a rule that reads its position. Any other rule finds its exit in each contract by itself."""
     reads_position = strategy.runner and strategy.runner.graph.position is not None
-    return _end_signals(strategy, event, strategy.index_of[event.key]) if reads_position and not event.position else ()
+    return end_signals(strategy, event, strategy.index_of[event.key]) if reads_position and not event.position else ()
 
 
-def _end_signals(strategy: Strategy, cause: Event, old: int, stopped: int = 0) -> list[Event]:
-    """End what the rule or the model wants of the contracts that wait behind this one."""
-    end, answers, k = rule.hand_over if strategy.runner else model.hand_over, list[Event](), old
+def _waiting(strategy: Strategy, k: int) -> Iterator[int]:
+    """Yield the contracts that follow this one and are not traded yet."""
     while (name := strategy.book.instruments[k].roll_to) and strategy.view.risk.constraint("roll", name):
-        k = strategy.index_of[name]
+        yield (k := strategy.index_of[name])
+
+
+def _take_side(strategy: Strategy, event: PositionChanged, old: int) -> list[Event]:
+    """Of two stop entries, let the one that has filled decide the side of the waiting contracts too."""
+    side, answers = sign(event.quantity), list[Event]()
+    for k in () if strategy.view.is_manual(old) else _waiting(strategy, old):
+        ladder = strategy.state.ladders.of[k]
+        if ladder.first(-side) and (first := ladder.first(side)):
+            ladders.keep_side(ladder, first)
+            if strategy.answers.sides[k] == -side:
+                answers.append(strategy.turn(event, k, first.want.position, f"that entry has filled in {event.key}"))
+    return answers
+
+
+def end_signals(strategy: Strategy, cause: Event, old: int, stopped: int = 0) -> list[Event]:
+    """End what the rule or the model wants of the contracts that wait behind this one."""
+    end, answers = rule.hand_over if strategy.runner else model.hand_over, list[Event]()
+    for k in _waiting(strategy, old):
         answers += end(strategy, cause, old, k, stopped) if strategy.answers.sides[k] else ()
     return answers
 
@@ -53,12 +70,13 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     old, roll = strategy.book.instruments[index], view.risk.expiry.rolls.get(event.key)
     if event.quantity:
         strategy.state.signals[index].rolled = ZERO
-    if event.quantity or not old.roll_to:
+        return _take_side(strategy, event, index)
+    if not old.roll_to:
         return ()
     if roll is None or not roll.quantity:
         order = view.orders.known(event.order)
         has_ended = order and (order.protects or order.exit_kind) and strategy.answers.sides[index] == 0
-        return _end_signals(strategy, event, index) if has_ended else ()
+        return end_signals(strategy, event, index) if has_ended else ()
     k, side = strategy.index_of[old.roll_to], sign(roll.quantity)
     signal, closed = strategy.state.signals[k], min(roll.closed, magnitude(roll.quantity))
     quantity = divide(multiply(closed, old.multiplier), strategy.book.instruments[k].multiplier)
@@ -76,10 +94,10 @@ def _hand_over(strategy: Strategy, cause: Event, name: str, refused: Roll | None
     old = strategy.index_of[name]
     if (new := strategy.index_of.get(strategy.book.instruments[old].roll_to or "")) is None:
         return ()
-    side = sign(refused.quantity) if refused else 0
+    side = sign(refused.quantity) if refused and not refused.is_manual else 0
     stopped = side if refused and refused.is_stopped else 0
     if side and strategy.answers.sides[new] == side:
-        return _end_signals(strategy, cause, old, stopped)
+        return end_signals(strategy, cause, old, stopped)
     if locked := strategy.state.signals[old].locked or stopped:
         strategy.lock(new, locked)
     return ()

@@ -66,7 +66,7 @@ def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted 
         wants = [(Wanted(answer.last), "")]
     if not strategy.shortable[k] and any(want.position < 0.0 for want, _ in wants):
         if all(want.position <= 0.0 for want, _ in wants):
-            return _end(strategy, cause, k, NOT_SHORTABLE, locked=-1)  # no stop or target would ever end it
+            return end(strategy, cause, k, NOT_SHORTABLE, locked=-1)  # no stop or target would ever end it
         wants, notes = [each for each in wants if each[0].position > 0.0], [NOT_SHORTABLE]
     ladder.last = answer.last
     position = ladders.restate(strategy, k, wants)
@@ -131,8 +131,8 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
         _limit_time(strategy, event, k, against.want.minutes)
         return (strategy.turn(event, k, against.want.position, "its stop entry reverses the position"),)
     if order.exit_kind == "limit_exit":
-        return (_end(strategy, event, k, orders.closed_by(event.order), locked=0),)
-    return (_end(strategy, event, k, orders.closed_by(event.order)),) if orders.side_protected_by(event.order) else ()
+        return (end(strategy, event, k, orders.closed_by(event.order), locked=0),)
+    return (end(strategy, event, k, orders.closed_by(event.order)),) if orders.side_protected_by(event.order) else ()
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
@@ -141,7 +141,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     if not (side := strategy.state.rule.sides[k]) or not ends_signal(event):
         return ()
     locked = None if event.reason in _NEW_WITH_EACH_BAR else side
-    return (_end(strategy, event, k, f"its entry was rejected: {event.reason}", locked),)
+    return (end(strategy, event, k, f"its entry was rejected: {event.reason}", locked),)
 
 
 def on_overdue(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
@@ -156,7 +156,7 @@ def on_joined(strategy: Strategy, event: Event) -> Iterable[Event]:
     """Forget what the rule wanted of an instrument before it left the universe."""
     changed = map(strategy.index_of.__getitem__, strategy.view.risk.universe.changed)
     back = [k for k in changed if strategy.state.rule.sides[k] and strategy.view.is_member(k)]
-    return [_end(strategy, event, k, "the instrument has joined the universe again", locked=0) for k in back]
+    return [end(strategy, event, k, "the instrument has joined the universe again", locked=0) for k in back]
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
@@ -164,9 +164,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     if event.observed_at < strategy.state.rule.due:
         return ()
     ended = [k for k, at in enumerate(strategy.state.rule.ends_at) if at <= event.observed_at]
-    return [
-        _end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)
-    ]
+    return [end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)]
 
 
 def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
@@ -177,10 +175,10 @@ def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int
     runner = _runner(strategy)
     last = Wanted(*runner.rewind()[0][old, runner.graph.offsets[-2] :].tolist())
     locked = int(last.locked) or (0 if runner.graph.reenters else stopped)
-    return (_end(strategy, cause, new, "its trade has ended in the last contract", locked),)
+    return (end(strategy, cause, new, "its trade has ended in the last contract", locked),)
 
 
-def _end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
+def end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
     """Make the rule want nothing. Unless `locked` is given, its side is locked if it does not re-enter."""
     runner = _runner(strategy)
     if locked is None:

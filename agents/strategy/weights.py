@@ -36,7 +36,7 @@ from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.bars import DONE_UNTIL
 from quorum.agents.series.evaluate import described
 from quorum.agents.series.loading import printable
-from quorum.agents.series.portfolio import Allocation, Day
+from quorum.agents.series.portfolio import ROUNDING, Allocation, Day
 from quorum.agents.state.view import View
 from quorum.agents.state.voting import voting_setup
 from quorum.agents.strategy.agent import Strategy
@@ -282,8 +282,11 @@ def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tu
     A reversal enters beside its exit, as a rule's does, but not once the venue has refused that exit.
     """
     state, view = strategy.state.weights, strategy.view
+    most = float(view.risk.exact["max_position_pct"]) / 100
+    largest = max((abs(state.weights[key]) for key in state.goals), default=0.0)
+    scale = most / largest if largest > most * ROUNDING else 1.0  # the limit was lowered after the weights were judged
     for key, goal in sorted(state.goals.items()):
-        k, weight = strategy.index_of[key], state.weights[key]
+        k, weight = strategy.index_of[key], state.weights[key] * scale
         side, orders = sign(weight), view.orders.in_flight(k)
         held = view.open_on(k, side)
         stays_against = view.orders.sides[k] == -side and key not in state.reducing and not view.is_manual(k)
@@ -362,8 +365,13 @@ def _propose(strategy: Strategy, k: int, cause: Event, weight: float, size: Size
 
 
 def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
-    """Settle for what the limits have left of an increase. Only what exceeds the largest order follows later."""
-    goals = strategy.state.weights.goals
+    """Settle for what the limits have left of an increase. Only what exceeds the largest order follows later.
+
+    A manual trade ends what is left to do in its instrument.
+    """
+    state, goals = strategy.state.weights, strategy.state.weights.goals
+    for plan in (goals, state.unchecked, state.unreduced) if event.request else ():
+        plan.pop(event.key, None)
     if event.clamps and event.key in goals and event.clamps[-1].limit != "max_order_notional":
         goals[event.key] = add(event.adds_to or ZERO, event.quantity)
     return ()

@@ -18,7 +18,7 @@ from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
 from quorum.streams.ops.outcome import Outcome
 from tests.agents.answers import canceled, filled
-from tests.agents.builders import BTC, ETH, at, backlog, bar, confirm, decline, kill, make_input, pause, rules
+from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, confirm, decline, kill, make_input, pause, rules
 from tests.agents.scene import Scene, all_of, cancels, kinds, only
 from tests.agents.trading import RISING, fill_all, orders_in, risk_scene, scene_of, targets, working
 from tests.strategies.rules import rule_book, rule_file
@@ -218,3 +218,32 @@ def test_the_operator_reads_what_risk_decided() -> None:
         (request(1, "long"), "buy 50 to open, cut by max_position_pct (request "),  # also rejects the waiting one
     ):
         assert expected in Outcome(seq=1, taken_seq=1).with_decisions(command, scene.send(command)).sentence(command, 0)
+
+
+@pytest.mark.parametrize("wants", ["LONG", "[Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])
+def test_a_rule_that_returns_last_enters_again_with_its_next_signal(wants: str) -> None:
+    code = rule_file(f"return last or ({wants} if bar.close == 100 else FLAT)")
+    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    orders = all_of(OrderRequested, scene.market([100.0]) + scene.send(request(1, "flat")))
+    assert targets(scene.send(*map(canceled, orders)) + scene.market([100.0, 100.0, 101.0], 2)) == []
+    assert targets(scene.market([100.0], 5))[0] == "long"
+
+
+def test_an_add_that_is_declined_before_the_first_fill_is_the_last() -> None:
+    code = rule_file("return last or [Want(0.25), Want(0.5, limit=99), Want(1, limit=98)]")
+    scene = Scene(rule_book(code, risk={"order_pct": 10, "confirm_above_notional": 3000}), REPLAY)
+    opening = scene.market([100.0])
+    scene.send(decline(1, only(ConfirmationRequested, opening).id))
+    fill_all(scene, opening)
+    scene.send(clock(1.5), bar(2, 100.0), bar(3, 100.0))
+    assert len(all_of(ConfirmationRequested, scene.emitted)) == 1
+
+
+@pytest.mark.parametrize("side", ["buy", "sell"])
+def test_closing_either_side_of_a_breakout_does_not_arm_it_again(side: str) -> None:
+    code = rule_file("return last or [Want(LONG, trigger=101), Want(SHORT, trigger=99)]")
+    scene = Scene(rule_book(code, risk={"manual_trades": True}), REPLAY)
+    lost, won = sorted(all_of(OrderRequested, scene.market([100.0])), key=lambda each: each.side == side)
+    scene.send(filled(won, 100), clock(1.5), canceled(lost, minutes=1.5))
+    fill_all(scene, scene.send(request(1.6, "flat")))
+    assert targets(scene.market([100.0] * 3, 2)) == []

@@ -8,6 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from quorum.agents.running import continued
+from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import LIQUIDATION, OrderRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -15,12 +17,14 @@ from tests.agents.answers import accepted, canceled, filled, vote
 from tests.agents.builders import bar, clock, make_book, minutes_of
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_derivatives import FAR, NEAR, future
+from tests.agents.test_manual import refusal, request
 from tests.agents.trading import LOOSE_LIMITS, orders_in
 
 
 class Rolling(Scene):
     def __init__(self, **sections: Any) -> None:
         strategy, risk = {"stop_atr": 5, "bias_ttl_min": 1000}, LOOSE_LIMITS | {"max_price_age_s": 10**5}
+        risk |= {"manual_trades": True}
         contracts = [future(NEAR, 30, roll_to=FAR), future(FAR, 900)]
         super().__init__(make_book(contracts, strategy=strategy, risk=risk, **sections))
         self.send(clock(0), *(bar(minute, 100.0, 101.0, 99.0, key) for minute in range(1, 6) for key in (NEAR, FAR)))
@@ -90,3 +94,25 @@ def test_the_next_contract_waits_for_the_end_of_an_entry_in_the_old_one(is_answe
     assert not rolled(book.send(clock(book.due), vote(book.due, "BUY", FAR)))
     at = book.due if is_answered else minutes_of(book.desk.book.instruments[0].expires_at)
     assert rolled(book.send(canceled(entry, minutes=at) if is_answered else clock(at), bar(at + 1, 100.0, key=FAR)))
+
+
+def test_a_manual_exit_that_outlasts_the_roll_keeps_the_next_contract_flat() -> None:
+    book = Rolling()
+    order = only(OrderRequested, book.send(vote(6, "BUY", FAR), request(book.due - 0.01, "flat", instrument=NEAR)))
+    assert not rolled(book.send(clock(book.due), filled(order, 100, minutes=book.due), bar(book.due + 1, 100, key=FAR)))
+    assert rolled(book.send(vote(book.due + 1, "BUY", FAR)))
+
+
+def test_a_manual_exit_during_a_roll_is_told_of_the_next_contract() -> None:
+    book = Rolling()
+    book.begin()
+    assert FAR in refusal(book, request(book.due, "flat", instrument=NEAR))
+
+
+def test_a_later_time_for_the_roll_does_not_add_the_old_contract_to_the_new() -> None:
+    book = Rolling()
+    book.send(filled(orders_in(book.send(filled(book.begin(), 100)))["entry"], 100))
+    near, far = book.desk.book.instruments
+    later = replace(book.desk.book, instruments=(replace(near, expiry=future(NEAR, 500)["expiry"]), far))
+    desk = continued(book.desk, later, NO_CODE)
+    assert not all_of(OrderRequested, [*desk.apply(clock(book.due + 1)), *desk.apply(bar(book.due + 2, 100, key=NEAR))])

@@ -20,6 +20,7 @@ from quorum.strategies.load import load
 from tests.agents.answers import canceled, expired, filled, rejected, vote
 from tests.agents.builders import BTC, ETH, bar, clock, confirm, decline, kill, make_input, pause, resume, rules
 from tests.agents.scene import Scene, all_of, cancels, only
+from tests.agents.test_manual import request
 from tests.agents.trading import fill_all
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
@@ -215,6 +216,22 @@ def test_new_weights_void_a_question_about_the_old_ones() -> None:
     scene = scene_of(body, "prices=across(close)", 'every="bar"', risk=risk)
     asked = only(ConfirmationRequested, step(scene, 1))
     assert orders(step(scene, 2, 99) + scene.send(confirm(2.1, asked.id))) == []
+
+
+def test_a_lowered_limit_keeps_the_proportions_of_what_is_left_to_buy() -> None:
+    scene = scene_of()
+    entries = all_of(OrderRequested, step(scene, 1))
+    scene.send(rules(1, max_position_pct=30), *map(canceled, entries))
+    entries = all_of(OrderRequested, step(scene, 2))
+    assert orders(entries) == ["buy 300 BTC", "buy 200 ETH"]
+    scene.send(rules(2, max_position_pct=100), *map(canceled, entries))
+    assert orders(step(scene, 3)) == BOUGHT
+
+
+def test_an_entry_that_was_ended_by_hand_waits_for_new_weights() -> None:
+    scene = scene_of('return {"BTC": 0.5}', risk={"manual_trades": True})
+    scene.send(*map(canceled, all_of(OrderRequested, step(scene, 1) + scene.send(request(1, "flat")))))
+    assert orders(step(scene, 2) + step(scene, 3)) == []
 
 
 def test_a_pause_only_postpones_the_increases() -> None:

@@ -102,6 +102,19 @@ def test_a_ladder_goes_on_in_the_next_contract_from_where_it_was(
     assert [each.side for each in logged(tmp_path, "journal", OrderFilled) if each.key == NEW] == ["buy"]
 
 
+def test_the_second_of_two_stop_entries_is_rolled_too(tmp_path: Path) -> None:
+    wants = "[Want(-1, trigger=50), Want(1, trigger=100.5)] if hour == 3 else last"
+    (_, old), new = bought(tmp_path, RULE.format(wants=wants, reenters=True), 90)
+    assert new == (NEW, old)
+
+
+def test_a_rung_adds_what_one_order_cannot_roll(tmp_path: Path) -> None:
+    source = RULE.format(wants="[Want(0.5), Want(1, limit=100.5)] if hour == 3 else last", reenters=True)
+    found = bought(tmp_path, source, 100, risk={"order_pct": 10, "max_order_notional": 6000})
+    old, new = (sum(quantity for name, quantity in found if name == each) for each in (OLD, NEW))
+    assert old == pytest.approx(new, abs=1) == 99
+
+
 def test_a_liquidation_without_the_bar_of_its_hedge_is_said_beside_the_result(tmp_path: Path) -> None:
     import_bars(tmp_path, OLD, HOURS, [100.0] * 17 + [70.0] * 13)
     import_bars(tmp_path, NEW, HOURS[:17] + HOURS[18:], [100.0] * 17 + [70.0] * 12)

@@ -39,6 +39,8 @@ class Question(msgspec.Struct):
     deadline_at: int
     answers: dict[str, tuple[int, float]] = {}
     """By model: the side that it took on time, and the price by then. A slow model gains nothing from what it saw."""
+    unstarted: dict[str, str] = {}
+    """Models that answered at an old price and await the next one, by the verdict's id."""
 
 
 class Round(msgspec.Struct, kw_only=True):

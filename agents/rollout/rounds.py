@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from quorum.agents.common.frame import BAR
+from quorum.agents.common.records import SEEN_INTERVAL_NS, SEEN_KIND
 from quorum.agents.rollout.agent import NEXT, Question, Rollout, Round, Trial
 from quorum.agents.rollout.record import Outcome, TrackRecord, accuracy_of, deterioration, silence
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
@@ -30,16 +32,30 @@ def on_question_asked(rollout: Rollout, event: QuestionAsked) -> Iterable[Event]
 def _add_question(rollout: Rollout, event: QuestionAsked, model: str) -> None:
     """Open a candidate's round, or add a question to one that has just begun."""
     trial, now = rollout.state.trials[model], event.observed_at
+    k = rollout.index_of[event.instrument]
     if not trial.rounds or now >= trial.rounds[-1].deadline_at:
-        horizon, incumbent = rollout.book.rollout.horizon_min * NS_PER_MIN, rollout.incumbent(model)
-        weight, trial.asked_at = min(1.0, (now - trial.asked_at) / horizon), now
+        weight, trial.asked_at = min(1.0, rollout.view.clocks[k].age(trial.asked_at, now) / _horizon(rollout, k)), now
         trial.rounds.append(
-            Round(incumbent=incumbent, deadline_at=event.deadline_at, ends_at=now + horizon, weight=weight)
+            Round(incumbent=rollout.incumbent(model), deadline_at=event.deadline_at, ends_at=now, weight=weight)
         )
     last = trial.rounds[-1]
+    last.ends_at = max(last.ends_at, _horizon_end(rollout, k, trial.asked_at))
     last.questions[event.question] = Question(event.instrument, event.deadline_at)
     last.due = max(last.due, event.deadline_at)
     rollout.reset_due()
+
+
+def _horizon(rollout: Rollout, k: int) -> int:
+    """Return the horizon in ns. It is at least one of the feed's bars, since no shorter move can be seen."""
+    seen = rollout.view.market.seen
+    bar_ns: int = seen.item(k, SEEN_INTERVAL_NS) if seen.item(k, SEEN_KIND) == BAR else 0
+    return max(rollout.book.rollout.horizon_min * NS_PER_MIN, bar_ns)
+
+
+def _horizon_end(rollout: Rollout, k: int, start: int) -> int:
+    """Return when a horizon is measured. One that ends with a session waits for the next, as a live bar comes late."""
+    end = rollout.view.clocks[k].after(start, _horizon(rollout, k))
+    return calendar.opens_at(end) if (calendar := rollout.view.calendars[k]) else end
 
 
 def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:
@@ -58,6 +74,8 @@ def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:
             is_stale = view.price_age(k, event.observed_at) > view.book.risk.max_price_age_s * NS_PER_S
             side = 0 if is_stale else SIDES[view.voting.consensus.counted(event, view.book)[0]]
             question.answers[event.model] = side, view.price(k)
+            if side and view.is_behind(k, event.observed_at):
+                question.unstarted[event.id] = event.model
             asked.due = max(asked.due, asked.ends_at if side else 0)
     rollout.reset_due()
     return ()
@@ -75,12 +93,26 @@ def on_action_applied(rollout: Rollout, event: ActionApplied) -> Iterable[Event]
 def on_clock_ticked(rollout: Rollout, event: ClockTicked) -> list[Event]:
     """Close the rounds that are over, and act on the new records."""
     answers: list[Event] = []
+    _start_answers(rollout)
     if event.observed_at >= rollout.state.due:
         for name, trial in rollout.state.trials.items():
             while trial.rounds and trial.rounds[0].due <= event.observed_at:
                 answers += _close(rollout, event, name, trial, trial.rounds.pop(0))
         rollout.reset_due()
     return answers
+
+
+def _start_answers(rollout: Rollout) -> None:
+    """Measure an answer at an old price from where its prediction starts, for a whole horizon."""
+    rounds = (asked for trial in rollout.state.trials.values() for asked in trial.rounds)
+    waiting = [(asked, each) for asked in rounds for each in asked.questions.values() if each.unstarted]
+    started = {each.id: each for each in rollout.view.voting.outcomes.open if not each.awaits} if waiting else {}
+    for asked, question in waiting:
+        for prediction in [started[each] for each in question.unstarted if each in started]:
+            model = question.unstarted.pop(prediction.id)
+            question.answers[model] = question.answers[model][0], prediction.price
+            asked.due = max(asked.due, _horizon_end(rollout, prediction.index, prediction.started_at))
+            rollout.reset_due()
 
 
 def _close(rollout: Rollout, cause: Event, name: str, trial: Trial, ended: Round) -> Iterator[Event]:
@@ -123,7 +155,8 @@ def _close(rollout: Rollout, cause: Event, name: str, trial: Trial, ended: Round
 def _outcome(rollout: Rollout, question: Question, name: str, incumbent: str) -> Outcome:
     """Return the result of a question at the current price."""
     price = rollout.view.price(rollout.index_of[question.instrument])
-    (side, own), (other_side, other) = (question.answers.get(model, (0, price)) for model in (name, incumbent))
+    answers = {model: each for model, each in question.answers.items() if model not in question.unstarted.values()}
+    (side, own), (other_side, other) = (answers.get(model, (0, price)) for model in (name, incumbent))
     move, other_move = ((price > then) - (price < then) for then in (own, other))
     return Outcome(question.instrument, side, move, other_side * other_move)
 

@@ -45,7 +45,7 @@ def in_use(book: Book) -> dict[str, bool]:
         ("risk.breakers.rates.on_venue_answer",): breakers.uses(["rejected_orders"]),
         ("orders.schedules",): book.execution.style != "market",
         ("memory.trades",): book.keeps_trades,
-        ("rollout.rounds",): book.rollout.candidates,
+        ("rollout.rounds", "voting.outcomes.start"): book.rollout.candidates,
     }
     for module in filter(None, (row.module for row in BREAKERS.values())):
         needs[(f"risk.breakers.{module}",)] = breakers.uses(

@@ -208,7 +208,7 @@ class View:
     def expected_weights(self) -> dict[str, float]:
         """Return the `weights` that the book will have at the last prices, once its rebalance is done.
 
-        An increase that has no order yet does not count while the book is halted, or the next vote would renew it.
+        An increase that a halt or a refusal holds up does not count, or each vote for no change would renew it.
         """
         weights, equity = self.weights(), abs(float(self.equity())) or 1.0
         for k in sorted(self.orders.busy):
@@ -221,9 +221,9 @@ class View:
         for key in (*plan.unchecked, *plan.unreduced, *plan.goals):
             k, planned = self.index_of[key], plan.weights.get(key, 0.0)
             is_sent = ZERO < plan.goals.get(key, ZERO) <= self.open_on(k, sign(planned))
-            halts = (x for x in self.constraints_on(k) if x.source in ("operator", "breaker") and x.effect != "none")
-            if plan.has_expired or any(halts):
-                planned = sorted((0.0, planned, weights.get(key, 0.0)))[1]
+            sources = {each.source for each in self.constraints_on(k) if each.effect != "none"}
+            if plan.has_expired or sources & {"operator", "breaker", "refusal"}:
+                planned = sorted((0.0, planned, weights.get(key, 0.0)))[1]  # only the part that reduces
             if not (is_sent or self.is_manual(k)):
                 weights[key] = planned
         return weights
@@ -253,6 +253,10 @@ class View:
     def price_age(self, index: int, now: int) -> int:
         """Return the trading time since an instrument's last price occurred, in ns."""
         return self.clocks[index].age(self.priced_at(index), now)
+
+    def is_behind(self, index: int, now: int) -> bool:
+        """Return whether the last price is over a minute old, so that news may have moved the market since."""
+        return now - self.priced_at(index) > NS_PER_MIN
 
     def flat_span(self, index: int, now: int) -> tuple[int, int]:
         """Return the present or next time span in which `flat_before_close_min` applies; NEVER if there is none.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Self
+from typing import Literal, Self
 
 import msgspec
 import numpy as np
@@ -158,7 +158,11 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     confidence: float
     made_at: int
     price: float
-    """Price of the instrument when the prediction became known."""
+    """Price from which it is measured: the last one or, if that was stale, the next."""
+    awaits: Literal["", "open", "close"] = ""
+    """Which price of the next row that will be; empty once it is known."""
+    started_at: int = 0
+    """When that next price occurred, in ns; for an open, `made_at`."""
     regime: Regime | None = None
     """None unless the book has asked voters ever since the prediction."""
     extremes: tuple[float, float] | None = None

@@ -103,7 +103,7 @@ class Voting(Agent[VotingState]):
             if self.measured and prediction.extremes:
                 self.excursions.track(prediction, *prediction.extremes)
             else:
-                prediction.regime = prediction.extremes = None
+                prediction.regime, prediction.extremes, prediction.awaits = None, None, ""
 
 
 def next_deadline(questions: Iterable[OpenQuestion | QuestionAsked], known: int = 0) -> int:

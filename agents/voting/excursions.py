@@ -1,4 +1,4 @@
-"""Tracks the highest and lowest price since each open prediction.
+"""Tracks the first, highest and lowest price since each open prediction.
 
 A market event counts if it follows the prediction in the journal and did not occur before it. A bar that began before
 the prediction counts with its close only: its high and low may be older.
@@ -73,6 +73,8 @@ class Excursions:
         """Time of the prediction, by instrument and slot. Slot 0 holds no prediction, but the latest of these times."""
         self._ranges = np.full((instruments, 1, 2), (-inf, inf))
         """High and low, by instrument and slot."""
+        self.unstarted: dict[int, list[Prediction]] = {}
+        """The predictions that await their first price, by instrument."""
 
     def track(self, prediction: Prediction, high: float, low: float) -> None:
         """Track a prediction from the next row on."""
@@ -86,6 +88,8 @@ class Excursions:
         n = self._slots[prediction.number] = self._free[k].pop()
         self._made_at[k, 0] = max(self._made_at.item(k, 0), made_at)
         self._made_at[k, n], self._ranges[k, n, 0], self._ranges[k, n, 1] = made_at, high, low
+        if prediction.awaits:
+            self.unstarted.setdefault(k, []).append(prediction)
 
     def range_of(self, prediction: Prediction) -> tuple[float, float]:
         """Return the high and the low since a prediction, as of the last `read`."""
@@ -114,5 +118,26 @@ class Excursions:
         """Widen the ranges by the unread rows."""
         frame = self._frame
         if frame is not None and self._slots and self._lo < self._hi:
+            for k in [*self.unstarted]:
+                rows = self._lo + np.flatnonzero(frame.instrument[self._lo : self._hi] == k)
+                if waiting := [each for each in self.unstarted.pop(k) if not self._start(each, frame, rows)]:
+                    self.unstarted[k] = waiting
             self._read_rows.call(frame.columns, self._lo, self._hi, self._made_at, self._ranges)
         self._lo = self._hi
+
+    def _start(self, prediction: Prediction, frame: Frame, rows: Ints) -> bool:
+        """Give a prediction its first price, and return whether one of these rows has it."""
+        for row in rows:
+            kind, at = frame.kind.item(row), frame.occurred_at.item(row)
+            began, high, low, price = reach.plain(kind, at, frame.values, row)
+            if at < prediction.made_at:
+                continue
+            if kind == BAR and (prediction.awaits == "open" or began >= prediction.made_at):
+                price, at = frame.values[row, 0], prediction.made_at
+            else:
+                high = low = price
+            price = float(price) if price > 0.0 else prediction.price  # no return is measured from below zero
+            prediction.price, prediction.started_at, prediction.awaits = price, at, ""
+            self._ranges[prediction.index, self._slots[prediction.number]] = high, low
+            return True
+        return False

@@ -2,6 +2,9 @@
 
 A prediction is measured at the first boundary of the asking interval after its horizon, when the book needs a clock
 tick anyway. HOLD predicts nothing.
+
+It starts at the last price only if that is fresh. Otherwise the voter may have read how the price has moved since, so
+it starts at the first price that an order could get: the next open, or the close of a bar that has begun.
 """
 
 from __future__ import annotations
@@ -51,10 +54,19 @@ def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterab
     )
     if voting.measured:
         prediction.regime = REGIMES[voting.regime_index.call(market.rows, index)]
+        if voting.view.is_behind(index, now):
+            prediction.awaits = "close" if voting.view.price_age(index, now) else "open"
         voting.excursions.track(prediction, price, price)
     heappush(state.open, prediction)
     state.noted += 1
     state.due = state.open[0].until
+    return ()
+
+
+def start(voting: Voting, event: ClockTicked) -> Iterable[Event]:
+    """Start the predictions whose first price has come, so that the handlers of this tick see it."""
+    if voting.excursions.unstarted:
+        voting.excursions.read()
     return ()
 
 
@@ -76,7 +88,8 @@ def _over(voting: Voting, now: int) -> list[Prediction]:
     over: list[Prediction] = []
     while state.open and state.open[0].until <= now:
         prediction = state.open[0]
-        if voting.view.market.seen.item(prediction.index, SEEN_AT) > prediction.made_at:
+        has_run = not prediction.awaits and voting.view.priced_at(prediction.index) > prediction.started_at
+        if has_run and voting.view.market.seen.item(prediction.index, SEEN_AT) > prediction.made_at:
             over.append(heappop(state.open))
         else:
             prediction.until = _boundary(voting, now + 1)

@@ -24,7 +24,8 @@ class RolloutSettings(Section, frozen=True, kw_only=True):
     candidates: Annotated[tuple[Candidate, ...], Meta(max_length=16)] = ()
     """Models on trial, oldest first. If several may replace the same voter, the last one votes."""
     horizon_min: Annotated[int, within(1, 10_080)] = 60
-    """Time after which a BUY or SELL is measured, in minutes, whatever horizon the model names."""
+    """Trading time after which a BUY or SELL is measured, in minutes, whatever horizon the model names. At
+    least one bar."""
     min_accuracy: Annotated[float, within(0.5, 0.99)] = 0.5
     """Accuracy that a candidate's whole confidence interval must exceed for a promotion."""
     min_outcomes: Count = 50

@@ -30,7 +30,7 @@ def asked_scene(bias_ttl_min: int = 60, models: int = 1) -> tuple[Scene, Verdict
         strategy={"bias_ttl_min": bias_ttl_min},
     )
     scene = Scene(book)
-    scene.send(clock(0), bar(9, 100.0))
+    scene.send(clock(0), bar(10, 100.0, 200.0, 10.0))
     return scene, all_of(VerdictRequested, scene.send(clock(10)))[0]
 
 
@@ -106,6 +106,19 @@ def test_measurement_waits_for_a_price_after_the_prediction() -> None:
     assert only(OutcomeMeasured, scene.send(clock(50))).correct
 
 
+@pytest.mark.parametrize(
+    ("first", "start"),
+    [(bar(15, 125.0, interval_s=300), 125), (bar(15, 125.0, low=80.0, open=80.0), 80), (trade(15, 125.0, 1), 125)],
+    ids=["inside a bar", "before a bar", "before a trade"],
+)
+def test_a_prediction_at_an_old_price_starts_at_the_first_that_could_be_traded(first: Event, start: int) -> None:
+    scene, request = asked_scene(models=2)
+    for event in verdict(request, "BUY", 14, horizon_ms=1), first, bar(19, 110.0):
+        scene.send(event)
+        scene.restart()
+    assert only(OutcomeMeasured, scene.send(clock(20))).return_pct == pytest.approx(100 * (110 / start - 1))
+
+
 def test_a_late_verdict_is_measured_too() -> None:
     scene, request = asked_scene(models=2)
     scene.send(clock(12), verdict(request, "BUY", 13, horizon_ms=1), bar(14, 101.0))
@@ -170,7 +183,7 @@ def test_excursions_count_only_prices_after_the_prediction(
     action: str, market: list[Event], rise: float, fall: float
 ) -> None:
     scene, request = asked_scene(models=2)
-    scene.send(bar(10, 100.0, 200.0, 10.0), verdict(request, action, 11, horizon_ms=MINUTE_MS), *market)
+    scene.send(verdict(request, action, 11, horizon_ms=MINUTE_MS), *market)
     scene.desk.restore(scene.snapshot())
     outcome = only(OutcomeMeasured, scene.send(bar(19, 100.0), clock(20)))
     assert (outcome.best_pct, outcome.worst_pct) == pytest.approx((rise, -fall) if action == "BUY" else (fall, -rise))
@@ -191,7 +204,7 @@ def test_excursions_follow_their_instrument_but_not_across_a_gap(models: int, be
 def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorum.agents.common.scorecards.MAX_AT_ONCE", 1)
     scene, request = asked_scene(models=2)
-    week, cards = 7 * 1440, []
+    week, cards, last = 7 * 1440, [], 100
     for minute, model, price in (
         (11, "a", 150),
         (21, "a", 120),
@@ -200,6 +213,6 @@ def test_scorecards_beyond_the_limit_follow_with_the_next_outcome(monkeypatch: p
         (week + 11, "c", 1),
     ):
         answer = verdict(request, "BUY", minute, id=f"v{minute}", model=model, confidence=0.75, horizon_ms=1)
-        emitted = scene.send(answer, bar(minute + 2, price), clock(minute + 9))
+        emitted, last = scene.send(bar(minute, last), answer, bar(minute + 2, price), clock(minute + 9)), price
         cards.append([(e.model, e.accuracy, e.profit_factor, e.brier) for e in all_of(PredictionsScored, emitted)])
     assert cards == [[], [], [], [("a", 0.5, pytest.approx(50 / 20), 0.3125)], [("b", 1.0, None, 0.0625)]]

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_160,
+    "agents": 26_290,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_860,
@@ -15,15 +15,15 @@ BUDGETS = {
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_530,
-    "reports": 9_850,
+    "replay": 8_630,
+    "reports": 9_860,
     "research": 9_190,
     "schemas": 7_170,
     "storage": 5_290,
     "strategies": 2_730,
     "streams": 18_930,
     "testkit": 6_520,
-    "tests": 104_590,
+    "tests": 104_760,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

@@ -33,7 +33,7 @@ def test_excursions_equal_a_naive_recomputation(run: Path) -> None:
     assert {outcome.regime for outcome in outcomes} == {"calm", "trending", "turbulent"}
     for outcome in outcomes:
         own = MARKET.instrument == IDS.index(outcome.instrument)
-        expected = naive_excursion(outcome, MARKET.number[own] + NS_PER_MIN, MARKET.values[own, 1:4])
+        expected = naive_excursion(outcome, MARKET.number[own] + NS_PER_MIN, MARKET.values[own, :4])
         assert (outcome.best_pct, outcome.worst_pct) == expected
 
 

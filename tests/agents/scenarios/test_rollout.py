@@ -274,8 +274,19 @@ def test_an_answer_at_a_stale_price_is_no_outcome(age_min: int, outcomes: int) -
     session.send(bar(0, 100.0))
     for request in all_of(VerdictRequested, session.send(clock(age_min))):
         session.send(verdict(request, "BUY", age_min))
-    session.send(bar(2 * STEP, 101.0))
+    session.send(bar(2 * STEP, 101.0, low=100.0, open=100.0))
     assert only(CandidateScored, session.send(clock(2 * STEP))).performance.outcomes == outcomes
+
+
+def test_a_candidate_gets_no_credit_for_the_bar_in_which_it_answers() -> None:
+    session = Session(book_of())
+    session.send(bar(0, 100.0))
+    for request in all_of(VerdictRequested, session.send(clock(5))):
+        session.send(verdict(request, "BUY", 5))
+    for event in bar(6, 120.0, interval_s=360), clock(5 + STEP), bar(6 + STEP, 110.0):
+        session.send(event)
+    scored = all_of(CandidateScored, session.send(clock(6 + STEP)))[0].performance
+    assert (scored.outcomes, scored.accuracy) == (1, 0)
 
 
 @pytest.mark.slow

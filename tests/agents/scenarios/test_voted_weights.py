@@ -140,6 +140,12 @@ def test_a_split_vote_keeps_an_increase_that_waits_for_the_last_one() -> None:
     assert orders(scene.emitted) == ["buy 200 BTC", "buy 400 BTC"]
 
 
+def test_split_votes_do_not_renew_a_refused_increase() -> None:
+    scene = scene_of()
+    scene.send(*map(rejected, all_of(OrderRequested, voted(scene, 1, {BTC: 0.5}, {BTC: 0.5}))))
+    assert not [each for minute in range(2, 20) for each in orders(voted(scene, minute, {}, {BTC: 1.0}))]
+
+
 def test_a_position_that_cannot_be_cut_to_its_limit_sells_no_other() -> None:
     scene, quarters = scene_of(risk={"max_position_pct": 25}), {BTC: 0.25, ETH: 0.25}
     fill_all(scene, voted(scene, 1, quarters, quarters))

@@ -62,3 +62,8 @@ class OpenTrade(msgspec.Struct, kw_only=True, gc=False):
 def sign(value: Decimal | float) -> int:
     """Return 1 for a long position, -1 for a short one, else 0."""
     return 1 if value > 0 else -1 if value < 0 else 0
+
+
+def without_increase(held: float, wanted: float) -> float:
+    """Return how near to a wanted weight a position comes by reductions alone."""
+    return sorted((0.0, held, wanted))[1]

@@ -21,7 +21,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     view, state, now = risk.view, risk.state.expiry, event.observed_at
     closes_at, before = {each.id: each.closes_at for each in risk.book.instruments if each.expiry}, state.expiring
     state.expiring = [
-        name for name, at in closes_at.items() if at <= now or (name in before and _has_rolled(risk, name))
+        name for name, at in closes_at.items() if at <= now or (name in before and _holds_successor(risk, name))
     ]
     if state.expiring != before:
         state.rolls = {name: roll for name, roll in state.rolls.items() if name in state.expiring}
@@ -42,7 +42,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
     return ()
 
 
-def _has_rolled(risk: Risk, name: str) -> bool:
+def _holds_successor(risk: Risk, name: str) -> bool:
     """Return whether the next contract is held. New settings then do not bring the old one back."""
     successor = risk.book.instruments[risk.index_of[name]].roll_to
     return bool(successor and risk.view.largest_quantity(risk.index_of[successor]))

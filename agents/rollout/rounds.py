@@ -74,7 +74,7 @@ def on_verdict(rollout: Rollout, event: VerdictGiven) -> Iterable[Event]:
             is_stale = view.price_age(k, event.observed_at) > view.book.risk.max_price_age_s * NS_PER_S
             side = 0 if is_stale else SIDES[view.voting.consensus.counted(event, view.book)[0]]
             question.answers[event.model] = side, view.price(k)
-            if side and view.is_behind(k, event.observed_at):
+            if side and view.has_old_price(k, event.observed_at):
                 question.unstarted[event.id] = event.model
             asked.due = max(asked.due, asked.ends_at if side else 0)
     rollout.reset_due()
@@ -103,7 +103,7 @@ def on_clock_ticked(rollout: Rollout, event: ClockTicked) -> list[Event]:
 
 
 def _start_answers(rollout: Rollout) -> None:
-    """Measure an answer at an old price from where its prediction starts, for a whole horizon."""
+    """Start the answers that came at an old price from the next one, and extend their rounds to a whole horizon."""
     rounds = (asked for trial in rollout.state.trials.values() for asked in trial.rounds)
     waiting = [(asked, each) for asked in rounds for each in asked.questions.values() if each.unstarted]
     started = {each.id: each for each in rollout.view.voting.outcomes.open if not each.awaits} if waiting else {}

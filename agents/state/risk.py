@@ -164,7 +164,7 @@ class Roll(msgspec.Struct):
     is_stopped: bool = False
     """Whether its stop or target has traded since."""
     fraction: float = 0.0
-    """Part of a full position that the rule had got; 0 in a book that does not follow that."""
+    """Fraction of a full position that was held before the roll; 0 if the book does not track it."""
 
 
 class ExpiryState(Timed, kw_only=True):

@@ -15,7 +15,7 @@ from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
 from quorum.agents.common.order import SIGN, Order
-from quorum.agents.common.position import sign
+from quorum.agents.common.position import sign, without_increase
 from quorum.agents.common.rates import Rates, converted
 from quorum.agents.common.records import BARS, PRICE, SEEN_OCCURRED_AT
 from quorum.agents.common.snapshot import NEVER, State
@@ -223,7 +223,7 @@ class View:
             is_sent = ZERO < plan.goals.get(key, ZERO) <= self.open_on(k, sign(planned))
             sources = {each.source for each in self.constraints_on(k) if each.effect != "none"}
             if plan.has_expired or sources & {"operator", "breaker", "refusal"}:
-                planned = sorted((0.0, planned, weights.get(key, 0.0)))[1]  # only the part that reduces
+                planned = without_increase(weights.get(key, 0.0), planned)
             if not (is_sent or self.is_manual(k)):
                 weights[key] = planned
         return weights
@@ -254,7 +254,7 @@ class View:
         """Return the trading time since an instrument's last price occurred, in ns."""
         return self.clocks[index].age(self.priced_at(index), now)
 
-    def is_behind(self, index: int, now: int) -> bool:
+    def has_old_price(self, index: int, now: int) -> bool:
         """Return whether the last price is over a minute old, so that news may have moved the market since."""
         return now - self.priced_at(index) > NS_PER_MIN
 

@@ -160,9 +160,11 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     price: float
     """Price from which it is measured: the last one or, if that was stale, the next."""
     awaits: Literal["", "open", "close"] = ""
-    """Which price of the next row that will be; empty once it is known."""
+    """Whether it starts at the next open or the next close; empty once it has started."""
     started_at: int = 0
     """When that next price occurred, in ns; for an open, `made_at`."""
+    horizon_ns: int = 0
+    """Trading time for which it runs from then."""
     regime: Regime | None = None
     """None unless the book has asked voters ever since the prediction."""
     extremes: tuple[float, float] | None = None

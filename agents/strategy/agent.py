@@ -155,7 +155,7 @@ class Strategy(Agent[StrategyState]):
         return terms._replace(position=side * fraction, limit=0.0, trigger=0.0)
 
     def resumes_ladder(self, k: int, side: int) -> bool:
-        """Return whether an entry rolls a ladder. It takes at the market what the old contract's rungs have got."""
+        """Return whether an entry rolls a ladder. One market order then reopens what its rungs had filled."""
         rolled = self.state.signals[k].rolled
         return bool(rolled) and sign(rolled) == side and any(each.rests for each in self.state.ladders.of[k].rungs)
 

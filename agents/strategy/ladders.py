@@ -399,7 +399,7 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
         return ()
     trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
     rung.trade, rung.is_done, earlier = event.id, False, None if event.either_side else ladder.levels
-    if strategy.resumes_ladder(k, side):  # it is no rung's trade, so all of them wait for it
+    if strategy.resumes_ladder(k, side):  # the roll's entry belongs to no rung, and the rungs wait for its fill
         trade.change, trade.rests, rung.trade = event.fraction or 1.0, False, ""
         _mark_rolled(ladder, trade)
     if not event.either_side:

@@ -149,7 +149,7 @@ def _end(strategy: Strategy, instrument: str) -> int:
 
 
 def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Event]:
-    """Tell a rule that waits for no vote that its trade is over. One that returns `last` would never signal again."""
+    """In mode `advisory`, reset the rule after a manual trade. One that returns `last` would never signal again."""
     if not (side and strategy.runner and strategy.book.strategy.mode == "advisory"):
         return []
     why = "after a manual trade, it must return something else before it enters again"

@@ -66,8 +66,8 @@ def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterabl
     return (strategy.fail(event, event.error),)
 
 
-def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
-    """End the model's signal in the `new` contract if its side is locked in the `old` one; see `rule.hand_over`."""
+def end_in_successor(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
+    """End the model's signal in the `new` contract if its side is locked in the `old` one."""
     state = strategy.state.model
     if (locked := state.answers[old].locked or stopped) != state.sides[new]:
         return ()

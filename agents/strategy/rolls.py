@@ -58,7 +58,7 @@ def _take_side(strategy: Strategy, event: PositionChanged, old: int) -> list[Eve
 
 def end_signals(strategy: Strategy, cause: Event, old: int, stopped: int = 0) -> list[Event]:
     """End what the rule or the model wants of the contracts that wait behind this one."""
-    end, answers = rule.hand_over if strategy.runner else model.hand_over, list[Event]()
+    end, answers = rule.end_in_successor if strategy.runner else model.end_in_successor, list[Event]()
     for k in _waiting(strategy, old):
         answers += end(strategy, cause, old, k, stopped) if strategy.answers.sides[k] else ()
     return answers

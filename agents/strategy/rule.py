@@ -167,7 +167,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     return [end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)]
 
 
-def hand_over(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
+def end_in_successor(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
     """End the rule's signal in the `new` contract. A side that is locked in the `old` one is locked there too.
 
     `stopped` is the side of a position whose stop or target has traded during its roll, or 0.

@@ -283,7 +283,7 @@ def _increases(strategy: Strategy, equity: Callable[[], Decimal]) -> Iterator[tu
     """
     state, view = strategy.state.weights, strategy.view
     most = float(view.risk.exact["max_position_pct"]) / 100
-    largest = max((abs(state.weights[key]) for key in state.goals), default=0.0)
+    largest = max(map(abs, state.weights.values())) if state.goals else 0.0
     scale = most / largest if largest > most * ROUNDING else 1.0  # the limit was lowered after the weights were judged
     for key, goal in sorted(state.goals.items()):
         k, weight = strategy.index_of[key], state.weights[key] * scale

@@ -40,9 +40,10 @@ def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterab
         return ()
     model, horizon_ms = (event.model, event.horizon_ms) if isinstance(event, VerdictGiven) else ("consensus", None)
     horizon_ns = voting.book.strategy.bias_ttl_min * NS_PER_MIN if horizon_ms is None else horizon_ms * NS_PER_MS
+    horizon_ns = min(horizon_ns, MAX_HORIZON_NS)
     now, price = event.observed_at, market.rows.item(index, PRICE)
     prediction = Prediction(
-        until=_boundary(voting, voting.view.clocks[index].after(now, min(horizon_ns, MAX_HORIZON_NS))),
+        until=_boundary(voting, voting.view.clocks[index].after(now, horizon_ns)),
         number=state.noted,
         id=event.id,
         index=index,
@@ -51,10 +52,11 @@ def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterab
         confidence=event.confidence,
         made_at=now,
         price=price,
+        horizon_ns=horizon_ns,
     )
     if voting.measured:
         prediction.regime = REGIMES[voting.regime_index.call(market.rows, index)]
-        if voting.view.is_behind(index, now):
+        if voting.view.has_old_price(index, now):
             prediction.awaits = "close" if voting.view.price_age(index, now) else "open"
         voting.excursions.track(prediction, price, price)
     heappush(state.open, prediction)
@@ -88,11 +90,13 @@ def _over(voting: Voting, now: int) -> list[Prediction]:
     over: list[Prediction] = []
     while state.open and state.open[0].until <= now:
         prediction = state.open[0]
-        has_run = not prediction.awaits and voting.view.priced_at(prediction.index) > prediction.started_at
-        if has_run and voting.view.market.seen.item(prediction.index, SEEN_AT) > prediction.made_at:
+        k, started_at = prediction.index, prediction.started_at
+        ends_at = started_at and voting.view.clocks[k].after(started_at, prediction.horizon_ns)
+        has_run = not prediction.awaits and ends_at <= now and voting.view.priced_at(k) > started_at
+        if has_run and voting.view.market.seen.item(k, SEEN_AT) > prediction.made_at:
             over.append(heappop(state.open))
         else:
-            prediction.until = _boundary(voting, now + 1)
+            prediction.until = _boundary(voting, max(now + 1, ends_at))
             heapreplace(state.open, prediction)
     state.due = state.open[0].until if state.open else NEVER
     over.sort(key=attrgetter("number"))

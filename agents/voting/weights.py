@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from math import fsum
 
+from quorum.agents.common.position import without_increase
+
 Weights = Mapping[str, float]
 _ALL = 1.0 + 1e-12
 """All of equity, with room for rounding. An answer that keeps some positions may add up to more."""
@@ -26,7 +28,7 @@ def agreed(present: Weights, answers: Sequence[Weights], agree: int) -> dict[str
     """Return the new weight of each key of `present`. `agree` must be over half of the answers, and at most all."""
     wanted = {key: _moved(now, [each.get(key, 0.0) for each in answers], agree) for key, now in present.items()}
     most = min(_moved(_gross(present), list(map(_gross, answers)), agree), _ALL)
-    reduced = {key: sorted((0.0, now, wanted[key]))[1] for key, now in present.items()}
+    reduced = {key: without_increase(now, wanted[key]) for key, now in present.items()}
     room, needed = max(most - _gross(reduced), 0.0), _gross(wanted) - _gross(reduced)
     if needed <= room:
         return wanted

@@ -33,7 +33,7 @@ from quorum.replay.exchange.matching import (
     stays_marketable,
     would_lose,
 )
-from quorum.replay.exchange.path import Leg, beyond, ways
+from quorum.replay.exchange.path import Leg, beyond, next_bar, ways
 from quorum.replay.exchange.state import Lot, Moment, Working
 from quorum.schemas.base import Event, derived_id
 from quorum.schemas.events.actions import ActionApplied
@@ -179,25 +179,36 @@ class Listing:
                 self.await_row(order)
         for order in ended:
             if order.request.id in self.held.orders:
-                self.note_end(order, moment.starts_at, moment.occurred_at)
+                self._note_withdrawn(order, moment.starts_at, moment.occurred_at)
                 events.append(self.expire(order, moment.observed_at))
         return events
 
-    def note_end(self, order: Working, starts_at: int, ends_at: int) -> None:
+    def end_on_time(self, order: Working) -> list[Event]:
+        """End an order whose time is up, unless the open of the coming bar may have filled it."""
+        if is_offer(order) and (seen := self._clearing.tape.read()).source[self.index] == BAR:
+            if order.cancel_reason is None:
+                self.await_row(order)  # when it arrived, the bar of its expiry was not known
+            if order.awaits_row:
+                return []
+            self._note_withdrawn(order, *next_bar(seen, self.index, self.calendar))
+        return [self.expire(order)]
+
+    def _note_withdrawn(self, order: Working, starts_at: int, ends_at: int) -> None:
         """Remember an entry that has rested from the open of the bar between these times until well inside it."""
         is_inside = starts_at + opening_ns(starts_at, ends_at) < order.ends_at < ends_at
         if is_inside and not order.reducing and is_offer(order) and meets_open(order, starts_at, ends_at):
             self.held.withdrawn += (order,)
 
-    def count_spared(self, bar: Moment) -> None:
+    def count_avoided(self, bar: Moment) -> None:
         """Add up what those entries would have lost. A book that cancels on bad news may owe its result to that."""
         withdrawn, self.held.withdrawn = self.held.withdrawn, ()
         for order in withdrawn if bar.kind == BAR else ():
-            _, high, low, close = bar.values[:4]
-            is_below = (order.request.side == "buy") != order.request.is_stop_entry
-            if (low < order.level if is_below else order.level < high) and bar.starts_at < order.ends_at:
-                loss = order.level - close if order.request.side == "buy" else close - order.level
-                self.held.spared += self._in_money(order.open, max(loss, 0.0))
+            first, high, low, close = bar.values[:4]
+            legs = Leg("open", first, first), Leg("inside", first, low), Leg("inside", first, high)
+            hits = [hit for leg in legs if (hit := match(order, bar, leg))]
+            if hits and bar.starts_at < order.ends_at:
+                loss = hits[0].price - close if order.request.side == "buy" else close - hits[0].price
+                self.held.avoided_loss += self._in_money(order.open, max(loss, 0.0))
 
     def trades_before(self, bar: Moment, price: float) -> bool:
         """Return whether an order trades at a bar's open, or on the way from there to another price."""

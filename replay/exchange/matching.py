@@ -72,10 +72,10 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
     A bar fills a market order at its open, or at its close if the order missed the open. An order that arrives
     and ends inside the same bar has therefore not filled, and neither has one that ends with the last bar seen.
 
-    The cancel of a limit order or a stop entry waits for an open at which the order may take, or which follows a break
-    and may gap through it. It also waits for a bar that has ended. Otherwise a loss on one instrument could undo a fill
-    on another, whose bar of the same time is read later. An order that expires with a bar, as a whole second ends,
-    waits for that bar however late it is known.
+    The end of a limit order or a stop entry waits for an open after a break, which may gap through it. A cancel also
+    waits for an open at which the order may take, and for a bar that has ended. Otherwise a loss on one instrument
+    could undo a fill on another, whose bar of the same time is read later. An order that expires with a bar, as a whole
+    second ends, waits for that bar however late it is known.
 
     A stop or target that is replaced inside a bar counts for that whole bar. Its successor sees only the close, so a
     low beyond both would otherwise trigger neither.
@@ -85,10 +85,10 @@ def awaits_row(order: Working, seen: Seen, index: int, calendar: Calendar | None
         return False
     outlasts_bar: bool = order.ends_at >= next_at
     if is_offer(order):
-        if order.cancel_reason is None:
-            return outlasts_bar and not order.ends_at % NS_PER_S
-        may_fill = last_at > seen.last_at.item(index) or (order.may_take and not order.request.post_only)
-        return outlasts_bar or (may_fill and meets_open(order, last_at, next_at))
+        is_canceled, has_break = order.cancel_reason is not None, last_at > seen.last_at.item(index)
+        may_fill = has_break or (is_canceled and order.may_take and not order.request.post_only)
+        ends_with_bar = outlasts_bar and (is_canceled or not order.ends_at % NS_PER_S)
+        return ends_with_bar or (may_fill and meets_open(order, last_at, next_at))
     if not order.triggered:
         return not order.is_dormant and any(
             new.request.replaces == order.request.id and not meets_open(new, last_at, next_at) for new in working

@@ -26,7 +26,7 @@ from quorum.replay.exchange.cross import CrossMargin
 from quorum.replay.exchange.depth import release
 from quorum.replay.exchange.listing import Listing, ending
 from quorum.replay.exchange.matching import Prices, tightened
-from quorum.replay.exchange.path import moment_of, next_bar
+from quorum.replay.exchange.path import moment_of
 from quorum.replay.exchange.state import ExchangeState, Moment, Working, empty_state
 from quorum.schemas.base import NS_PER_MS, Event, derived_id
 from quorum.schemas.book.book import Book, Instrument, VenueSettings
@@ -105,7 +105,7 @@ class SimulatedExchange:
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),
-            "spared_losses": round(fsum(each.spared for each in held.values()), 8),
+            "spared_losses": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
         }
         return {name: fact for name, fact in facts.items() if fact}
@@ -276,7 +276,7 @@ class SimulatedExchange:
         before, cost = listing.held.quantity, listing.held.cost
         events = [] if moment.is_coarse and moment.kind == BAR else listing.pass_row(moment)  # ticks fill, if any
         if listing.held.withdrawn:
-            listing.count_spared(moment)
+            listing.count_avoided(moment)
         if events and self._carry.is_on:
             carried = Holding(self._book.instruments[listing.index], before, cost, exact(moment.price_before))
             events = self._carry.with_corrections(listing.index, carried, events)
@@ -311,11 +311,7 @@ class SimulatedExchange:
             for order in listing.held.orders.values()
             if order.ends_at + self._latency_ns <= now and not order.awaits_row
         ]
-        events: list[Event] = []
-        for _, _, order, listing in sorted(ended):
-            if not order.reducing and (seen := self._tape.read()).source[listing.index] == BAR:
-                listing.note_end(order, *next_bar(seen, listing.index, listing.calendar))
-            events.append(listing.expire(order))
+        events = [event for _, _, order, listing in sorted(ended) for event in listing.end_on_time(order)]
         while self._state.carry_at <= now:
             events += self._carry.charge()
             self._look_ahead()

@@ -142,7 +142,7 @@ class Held(Position, kw_only=True):
     """When other positions were first liquidated while this one's bar was missing; 0 if never."""
     withdrawn: tuple[Working, ...] = ()
     """Resting entries that have ended inside the coming bar, which cannot show whether they filled before that."""
-    spared: float = 0.0
+    avoided_loss: float = 0.0
     """What such entries would have lost by the close of a bar that reached them, in the book's currency."""
 
     def share_out(self, entry: str, change: Decimal, price: Decimal) -> None:

@@ -119,6 +119,12 @@ def test_a_prediction_at_an_old_price_starts_at_the_first_that_could_be_traded(f
     assert only(OutcomeMeasured, scene.send(clock(20))).return_pct == pytest.approx(100 * (110 / start - 1))
 
 
+def test_a_prediction_that_starts_late_gets_its_whole_horizon() -> None:
+    scene, request = asked_scene(models=2)
+    scene.send(verdict(request, "BUY", 14, horizon_ms=5 * MINUTE_MS), trade(18, 100.0, 1), trade(19, 90.0, 2))
+    assert only(OutcomeMeasured, scene.send(clock(20), trade(23, 110.0, 3), clock(30))).correct
+
+
 def test_a_late_verdict_is_measured_too() -> None:
     scene, request = asked_scene(models=2)
     scene.send(clock(12), verdict(request, "BUY", 13, horizon_ms=1), bar(14, 101.0))

@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_290,
+    "agents": 26_310,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_860,
@@ -15,7 +15,7 @@ BUDGETS = {
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_630,
+    "replay": 8_640,
     "reports": 9_860,
     "research": 9_190,
     "schemas": 7_170,
@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_730,
     "streams": 18_930,
     "testkit": 6_520,
-    "tests": 104_760,
+    "tests": 104_770,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

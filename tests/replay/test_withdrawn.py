@@ -16,7 +16,13 @@ CALM = bar(0, "100 100 100 100")
 
 @pytest.mark.parametrize(
     ("ends_s", "prices", "spared"),
-    [(110, "100 100 90 92", 30), (110, "100 100 90 99", 0), (110, "100 100 96 96", 0), (61, "100 100 90 92", 0)],
+    [
+        (110, "100 100 90 92", 30),
+        (110, "100 100 90 99", 0),
+        (110, "100 100 96 96", 0),
+        (61, "100 100 90 92", 0),
+        (110, "90 92 90 92", 0),
+    ],
 )
 @pytest.mark.parametrize("sent_s", [0, 60])
 def test_the_loss_of_an_entry_that_ends_inside_a_bar_is_counted(
@@ -33,8 +39,10 @@ def test_the_loss_of_an_entry_that_ends_inside_a_bar_is_counted(
 
 
 @pytest.mark.parametrize(("sent_s", "count"), [(590, 0), (630, 1)])
-def test_a_cancel_after_the_open_does_not_undo_a_gap_through_the_limit(sent_s: int, count: int) -> None:
+@pytest.mark.parametrize("expires", [False, True])
+def test_an_end_after_the_open_does_not_undo_a_gap_through_the_limit(sent_s: int, count: int, *, expires: bool) -> None:
     hours = replace(HOURS, sessions=("22:14-22:15", "22:24-23:00"))
     book = replace(book_of((Instrument(id=COIN, calendar="x"),)), calendars={"x": hours})
-    events = play(book, [CALM, bar(10, "90 90 80 80")], [(0, order("in", "buy", limit="95")), (sent_s, cancel("in"))])
+    entry = replace(order("in", "buy", limit="95"), expires_at=ns(sent_s) if expires else 0)
+    events = play(book, [CALM, bar(10, "90 90 80 80")], [(0, entry), (900 if expires else sent_s, cancel("in"))])
     assert sum(isinstance(each, OrderFilled) for each in events) == count

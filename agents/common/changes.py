@@ -150,10 +150,7 @@ def _instrument_refusal(before: Instrument, after: Instrument | None, outstandin
     for name in ("currency", "kind", "leverage", "margin_mode", "maintenance_margin_pct", "expiry"):
         if getattr(before, name) != getattr(after, name):
             return f"`{name}` cannot change with {outstanding}; {close_first} change it"
-    sizes = [
-        magnitude(outstanding.quantity),
-        *([before.lot_size] if outstanding.orders else []),
-    ]  # working orders fill in old lots
+    sizes = magnitude(outstanding.quantity), before.lot_size  # a later stop has the quantity of its entry, in old lots
     if before.lot_size != after.lot_size and any(remainder(size, after.lot_size) for size in sizes):
         return f"the lot size cannot become {plain(after.lot_size)} with {outstanding}; {close_first} change it"
     return ""

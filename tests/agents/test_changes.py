@@ -47,6 +47,11 @@ def refusal(held: Outstanding, after: Book) -> str:
             f"the lot size cannot become 0.01 with a position of 0.015; {CLOSE} change it",
         ),
         (
+            Outstanding(Decimal("0.02")),
+            instruments(lot_size="0.01"),
+            f"the lot size cannot become 0.01 with a position of 0.02; {CLOSE} change it",
+        ),
+        (
             Outstanding(Decimal("0.02"), 1),
             instruments(lot_size="0.01"),
             f"the lot size cannot become 0.01 with a position of 0.02 and 1 working order; {CLOSE} change it",
@@ -64,10 +69,6 @@ def test_refuses_to_remove_or_redefine_an_instrument_in_use(held: Outstanding, a
 )
 def test_allows_changes_that_leave_positions_and_orders_valid(fields: dict[str, Any]) -> None:
     assert refusal(Outstanding(Decimal("0.015"), 2), make_book(instruments(**fields))) == ""
-
-
-def test_allows_a_coarser_lot_size_that_divides_the_position() -> None:
-    assert refusal(Outstanding(Decimal("0.02")), make_book(instruments(lot_size="0.01"))) == ""
 
 
 def test_refuses_to_pay_out_more_than_the_free_cash() -> None:

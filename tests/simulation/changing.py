@@ -4,8 +4,8 @@ The checker's risk invariants apply throughout, with the settings in force. Each
 
 - It is refused exactly if it would lose or misstate positions or orders, or pay out more cash than there is. Then
   nothing changes.
-- Otherwise positions, orders and cash stay, except for deposits and withdrawals, working entries, which are canceled,
-  and instruments marked as closing, whose positions are closed.
+- Otherwise positions, orders and cash stay, except for deposits and withdrawals, working entries and limit exits,
+  which are canceled, and instruments marked as closing, whose positions are closed.
 
 After every event, book and checker agree on positions, orders and cash, and no false alert was raised.
 """
@@ -131,11 +131,8 @@ class ChangeChecker(Checker):
             after = now.get(before.id)
             if after is None or after.multiplier != before.multiplier:
                 return f"{before.id} is held or ordered"
-            if held % after.lot_size or (orders and before.lot_size % after.lot_size):
+            if held % after.lot_size or before.lot_size % after.lot_size:
                 return f"{before.id} is held or ordered in other lots"
-            places = zip(self.book.instruments, book.instruments, strict=False)
-            if book.strategy.rule == RULES[-1] and any(old.id != new.id for old, new in places):
-                return "the rule reads instruments by their place"
         return ""
 
     def _on_changed(self, event: BookChanged) -> None:
@@ -346,8 +343,9 @@ class Host:
                 answer.reduce_only and answer.instrument in closing
             ):
                 self.checker.report("traded", answer, answer.instrument, "new settings led to a trade")
-            if isinstance(answer, CancelRequested) and self.checker.orders[answer.order].request.role != "entry":
-                self.checker.report("canceled", answer, answer.instrument, "new settings canceled more than entries")
+            canceled = self.checker.orders[answer.order].request if isinstance(answer, CancelRequested) else None
+            if canceled and canceled.role != "entry" and canceled.exit_kind != "limit_exit":
+                self.checker.report("canceled", answer, answer.key, f"new settings canceled a {canceled.role}")
         self._push(replace(self._input(ClockTicked), observed_at=self._now + NS_PER_S))
 
     def _retire(self) -> None:

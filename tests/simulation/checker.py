@@ -96,6 +96,8 @@ class Checker:
         self.found: list[Violation] = []
         self.bars: dict[tuple[str, int], BarClosed] = {}
         """Bars by instrument and end, as far as they are known: a fill may be journaled before its bar."""
+        self.rule_adds: set[str] = set()
+        """Proposals and approvals of the increases that a rule has asked for, which `max_adds` does not count."""
         self._intents = Intents(book)
         self._freshness = Freshness()
         self._entries = Entries(book)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from quorum.schemas.base import Event
-from quorum.schemas.events.decisions import TradeApproved
+from quorum.schemas.events.decisions import TradeApproved, TradeProposed
 from quorum.schemas.events.execution import PARTIAL_EXITS, CancelRequested, OrderRequested
 
 if TYPE_CHECKING:
@@ -27,7 +27,12 @@ def mismanaged(event: Event, checker: Checker) -> Iterator[str]:
         successors = (each for each in checker.orders.values() if each.request.replaces == event.order)
         if not any(each.request.seq < event.seq and not each.end for each in successors):
             yield "a stop was canceled before the venue had taken its successor"
+    elif isinstance(event, TradeProposed):
+        if event.adds and (code := checker.book.strategy.code) and event.reason.startswith(code.file):
+            checker.rule_adds.add(event.id)
     elif isinstance(event, TradeApproved):
+        if event.proposal in checker.rule_adds:
+            checker.rule_adds.add(event.id)
         yield from _of_approval(event, checker)
 
 
@@ -43,6 +48,7 @@ def _of_approval(event: TradeApproved, checker: Checker) -> Iterator[str]:
     if event.adds_to and (event.adds_to != held or not (has_stop or checker.book.has_portfolio)):
         yield f"an add has no stop, or counts {event.adds_to} where {held} is held or on order"
     resting = (each for each in checker.orders.values() if each.request.key == event.key and each.left)
-    approvals = {each.request.approval for each in resting if each.cancel_at is None} if event.adds_to else ()
-    if checker.book.exits.add_every_atr and len(approvals) > checker.book.exits.max_adds:
+    approvals = {each.request.approval for each in resting if each.cancel_at is None}
+    is_counted = event.adds_to and checker.book.exits.add_every_atr and event.id not in checker.rule_adds
+    if is_counted and len(approvals - checker.rule_adds) > checker.book.exits.max_adds:
         yield "a position has more adds than max_adds"

@@ -29,7 +29,7 @@ from tests.tiers import sampled
 
 pytestmark = pytest.mark.slow
 
-SEEDS = (0, 1, 2, 3, 4, 5, 9, 12)
+SEEDS = (0, 1, 2, 3, 4, 5, 8, 9, 12)
 DECISIONS = (
     TradeProposed,
     TradeApproved,

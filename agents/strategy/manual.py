@@ -14,7 +14,7 @@ from quorum.agents.common.order import SIGN
 from quorum.agents.common.records import ATR, BARS, PRICE
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
-from quorum.agents.strategy import rolls, rule
+from quorum.agents.strategy import model, rolls, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -149,9 +149,14 @@ def _end(strategy: Strategy, instrument: str) -> int:
 
 
 def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Event]:
-    """In mode `advisory`, reset the rule after a manual trade. One that returns `last` would never signal again."""
-    if not (side and strategy.runner and strategy.book.strategy.mode == "advisory"):
+    """In mode `advisory`, reset the rule or the model. A rule that returns `last` would never signal again."""
+    if not strategy.file or strategy.book.strategy.mode != "advisory" or strategy.view.orders.sides[k]:
         return []
     why = "after a manual trade, it must return something else before it enters again"
-    ended = rule.end(strategy, cause, k, why, strategy.state.ladders.of[k].first_side or side)
-    return [ended, *rolls.end_signals(strategy, cause, k)]
+    if not strategy.runner:
+        ended = model.end(strategy, cause, k, why)
+    elif side:
+        ended = (rule.end(strategy, cause, k, why, strategy.state.ladders.of[k].first_side or side),)
+    else:
+        return []
+    return [*ended, *rolls.end_signals(strategy, cause, k)]

@@ -48,6 +48,8 @@ def on_position_predicted(strategy: Strategy, event: PositionPredicted) -> Itera
         )
         alerts = [] if was_warming_up else [strategy.emit(AlertRaised, event, severity="warning", text=text)]
         return [*alerts, *_expire(strategy, event, k)]
+    if state.sides[k] is None and strategy.book.strategy.mode == "advisory":  # the end of an outage is no new signal
+        last.locked = last.locked or strategy.state.signals[k].locked
     if sign(event.position) != last.locked:
         last.locked = 0
     position = 0.0 if last.locked else event.position
@@ -134,7 +136,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     k, side = strategy.lead_of[event.instrument], strategy.view.orders.side_protected_by(event.order)
     if event.quantity or not side or side != sign(strategy.state.model.answers[k].position):
         return ()
-    return _end(strategy, event, k, strategy.view.orders.closed_by(event.order))
+    return end(strategy, event, k, strategy.view.orders.closed_by(event.order))
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
@@ -142,10 +144,11 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     k = strategy.lead_of[event.instrument]
     if not strategy.state.model.sides[k] or not ends_signal(event):
         return ()
-    return _end(strategy, event, k, f"its entry was rejected: {event.reason}")
+    return end(strategy, event, k, f"its entry was rejected: {event.reason}")
 
 
-def _end(strategy: Strategy, cause: Event, k: int, why: str) -> Iterable[Event]:
+def end(strategy: Strategy, cause: Event, k: int, why: str) -> Iterable[Event]:
+    """Make the model want nothing until it answers another side, even if it is silent now."""
     last = strategy.state.model.answers[k]
-    last.locked = sign(last.position)
+    last.locked = sign(last.position) or last.locked
     return (_turn(strategy, cause, k, 0.0, why),) if strategy.state.model.sides[k] else ()

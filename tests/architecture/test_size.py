@@ -23,7 +23,7 @@ BUDGETS = {
     "strategies": 2_730,
     "streams": 18_930,
     "testkit": 6_520,
-    "tests": 104_770,
+    "tests": 104_800,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

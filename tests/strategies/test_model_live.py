@@ -15,13 +15,16 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import BookError, RefusedError
-from quorum.schemas.events.control import BookChangeRequested, BookPaused, BookResumed, ClockTicked
+from quorum.schemas.events.control import BookChangeRequested, BookPaused, BookResumed, ClockTicked, TradeRequested
+from quorum.schemas.events.execution import OrderRequested
 from quorum.storage.archive.history import histories
 from quorum.storage.book.files import load_book, trust_books
 from quorum.strategies.model.define import for_topic
 from quorum.strategies.model.predictor import LivePredictor
 from quorum.streams.journal.intake import _check_settings
 from quorum.streams.ops.changes import change_request
+from tests.agents.answers import filled
+from tests.agents.scene import all_of
 from tests.cli.commands import EXAMPLES
 from tests.strategies.models import first_rows, write_model
 
@@ -37,8 +40,11 @@ def predictor_for(book: Book) -> LivePredictor:
 class Live:
     """A desk that may run no code, and restarts from a snapshot before each entry. Methods return event types."""
 
-    def __init__(self, folder: Path, answer: str = "size + 0 * strength", feature: str = "close") -> None:
-        self.book = load_book(write_model(folder, answer, feature))
+    def __init__(
+        self, folder: Path, answer: str = "size + 0 * strength", feature: str = "close", **settings: Any
+    ) -> None:
+        self.book = load_book(write_model(folder, answer, feature, **settings))
+        self.orders: list[OrderRequested] = []
         trust_books([self.book])
         self.predictor, self.running = predictor_for(self.book), RunningBook("dip")
         self.frame, self.row, self.seq = first_rows(self.book, 50), 0, 0
@@ -50,7 +56,12 @@ class Live:
         self.running.restore(self.running.snapshot())
         entry = replace(decode(encode(event)), book="dip", seq=self.seq, observed_at=self.now)
         self.predictor.read([entry, entry])  # a repeated entry counts once
-        return [type(each).__name__ for each in self.running.process([entry])]
+        emitted = [*self.running.process([entry])]
+        self.orders += all_of(OrderRequested, emitted)
+        return [type(each).__name__ for each in emitted]
+
+    def fill(self) -> None:
+        self.journal(filled(self.orders[-1], self.frame.values.item(self.row - 1, 3)))
 
     def command(self, kind: Any, **fields: str) -> list[str]:
         at = self.now
@@ -92,6 +103,19 @@ def test_a_delayed_entry_waits_for_a_silent_model_which_raises_one_alert(tmp_pat
     assert ORDER not in live.command(BookResumed)
     assert live.bars(6) == [ALERT]
     assert ORDER in live.answer()
+
+
+@pytest.mark.parametrize("silent_bars", [0, 4])
+@pytest.mark.parametrize("by_hand", [True, False])
+def test_the_end_of_an_outage_is_no_signal_to_enter_again(tmp_path: Path, silent_bars: int, by_hand: bool) -> None:
+    live = Live(tmp_path, risk={"manual_trades": True}, exits={"max_hold_min": 99 if by_hand else silent_bars + 1})
+    assert ORDER in live.bars() + live.answer()
+    live.fill()
+    live.bars(silent_bars)
+    key = live.book.instruments[0].id
+    assert ORDER in (live.command(TradeRequested, instrument=key, target="flat") if by_hand else live.bars())
+    live.fill()
+    assert "TradeProposed" not in live.bars(4) + live.answer() + live.bars() + live.answer()
 
 
 def test_a_model_that_never_starts_raises_an_alert(tmp_path: Path) -> None:

@@ -52,12 +52,12 @@ def on_opinion(voting: Voting, event: VerdictGiven | ConsensusReached) -> Iterab
         confidence=event.confidence,
         made_at=now,
         price=price,
-        horizon_ns=horizon_ns,
     )
     if voting.measured:
         prediction.regime = REGIMES[voting.regime_index.call(market.rows, index)]
         if voting.view.has_old_price(index, now):
             prediction.awaits = "close" if voting.view.price_age(index, now) else "open"
+            prediction.horizon_ns = horizon_ns
         voting.excursions.track(prediction, price, price)
     heappush(state.open, prediction)
     state.noted += 1

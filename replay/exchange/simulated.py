@@ -105,7 +105,7 @@ class SimulatedExchange:
         held = dict(zip(self._state.instruments, self._state.held, strict=True))
         facts = {
             "beyond_depth": sum(each.beyond_depth for each in held.values()),
-            "spared_losses": round(fsum(each.avoided_loss for each in held.values()), 8),
+            "avoided_loss": round(fsum(each.avoided_loss for each in held.values()), 8),
             "liquidated_without": {name: each.unpriced_at for name, each in held.items() if each.unpriced_at},
         }
         return {name: fact for name, fact in facts.items() if fact}

@@ -207,10 +207,10 @@ def of_series(ended: Mapping[str, int]) -> Iterator[str]:
 
 def of_exchange(facts: Mapping[str, Any]) -> Iterator[str]:
     """Yield a warning wherever the simulated exchange has had to do without market data."""
-    if spared := facts.get("spared_losses"):
+    if avoided := facts.get("avoided_loss"):
         yield (
             "Some resting entries ended inside a bar that reached their price, and did not fill. If the price came"
-            f" first, they would have lost {formats.number(spared)} by those bars' closes; use finer data."
+            f" first, they would have lost {formats.number(avoided)} by those bars' closes; use finer data."
         )
     for name, at in facts.get("liquidated_without", {}).items():
         yield (

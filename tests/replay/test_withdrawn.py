@@ -15,7 +15,7 @@ CALM = bar(0, "100 100 100 100")
 
 
 @pytest.mark.parametrize(
-    ("ends_s", "prices", "spared"),
+    ("ends_s", "prices", "avoided"),
     [
         (110, "100 100 90 92", 30),
         (110, "100 100 90 99", 0),
@@ -26,16 +26,16 @@ CALM = bar(0, "100 100 100 100")
 )
 @pytest.mark.parametrize("sent_s", [0, 60])
 def test_the_loss_of_an_entry_that_ends_inside_a_bar_is_counted(
-    sent_s: int, ends_s: int, prices: str, spared: int
+    sent_s: int, ends_s: int, prices: str, avoided: int
 ) -> None:
     exchange, frame = SimulatedExchange(book_of()), frame_of([CALM, bar(1, prices)])
     send(exchange, replace(order("in", "buy", "10", limit="95"), expires_at=ns(ends_s)), ns(sent_s))
     exchange.on_row(frame, 0)
     settle(exchange, ns(120))
     exchange.restore(exchange.snapshot())
-    assert exchange.next_touch(frame, 1, 2) == 1 or not spared
+    assert exchange.next_touch(frame, 1, 2) == 1 or not avoided
     assert not [each for each in exchange.on_row(frame, 1) if isinstance(each, OrderFilled)]
-    assert exchange.lacking_data.get("spared_losses", 0) == spared
+    assert exchange.lacking_data.get("avoided_loss", 0) == avoided
 
 
 @pytest.mark.parametrize(("sent_s", "count"), [(590, 0), (630, 1)])

@@ -63,6 +63,8 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     ladder, position = strategy.state.ladders.of[k], _position(strategy, k)
     strategy.view.changed.update(strategy.listings[k])
     ladder.awaits_fills = False  # a bar comes after its fills
+    if len(wants) > 1 and (rolling := _rolling_side(strategy, k)) in {sign(want.position) for want, _ in wants}:
+        wants = [each for each in wants if each[0].position * rolling >= 0.0]  # the old contract has chosen the side
     directed = [want for want, _ in wants if want.position or not want.limit]  # all but limit exits
     sides = [sign(want.position) for want in directed]
     stays = position and (position.side in sides or all(want.trigger for want in directed))
@@ -88,6 +90,15 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     return next(
         (each.want.position for each in rungs if each.want.position * side > 0.0), side * min(fraction or 1.0, 1.0)
     )
+
+
+def _rolling_side(strategy: Strategy, k: int) -> int:
+    """Return the side of a position that is being rolled into an instrument, or 0."""
+    view = strategy.view
+    for name, roll in view.risk.expiry.rolls.items():
+        if view.book.instruments[view.index_of[name]].roll_to == view.instruments[k] and not roll.is_manual:
+            return sign(roll.quantity)
+    return sign(strategy.state.signals[k].rolled)
 
 
 def _orient(rungs: list[Rung], fraction: float, price: float) -> None:

@@ -28,7 +28,8 @@ def on_time(strategy: Strategy, event: ClockTicked | BookChanged) -> list[Event]
     new = [each.instrument for each in strategy.view.risk.set_by("expiry") if each.since == event.observed_at]
     rolls, answers = strategy.view.risk.expiry.rolls, close_gaps(strategy, new, event)
     for name in new:
-        answers += () if name in rolls and rolls[name].quantity else _hand_over(strategy, event, name)
+        is_held = name in rolls and rolls[name].quantity
+        answers += _take_side(strategy, event, name, rolls[name]) if is_held else _hand_over(strategy, event, name)
     return answers
 
 
@@ -44,16 +45,17 @@ def _waiting(strategy: Strategy, k: int) -> Iterator[int]:
         yield (k := strategy.index_of[name])
 
 
-def _take_side(strategy: Strategy, event: PositionChanged, old: int) -> list[Event]:
-    """Of two stop entries, let the one that has filled decide the side of the waiting contracts too."""
-    side, answers = sign(event.quantity), list[Event]()
-    for k in () if strategy.view.is_manual(old) else _waiting(strategy, old):
-        ladder = strategy.state.ladders.of[k]
-        if ladder.first(-side) and (first := ladder.first(side)):
-            ladders.keep_side(ladder, first)
-            if strategy.answers.sides[k] == -side:
-                answers.append(strategy.turn(event, k, first.want.position, f"that entry has filled in {event.key}"))
-    return answers
+def _take_side(strategy: Strategy, cause: Event, name: str, roll: Roll) -> Iterable[Event]:
+    """Of two stop entries in the next contract, keep the one that has filled in this one."""
+    side, k = sign(roll.quantity), next(_waiting(strategy, strategy.index_of[name]), None)
+    if k is None or roll.is_manual:
+        return ()
+    ladder = strategy.state.ladders.of[k]
+    if ladder.first(-side) and (first := ladder.first(side)):
+        ladders.keep_side(ladder, first)
+        if strategy.answers.sides[k] == -side:
+            return (strategy.turn(cause, k, first.want.position, f"that stop entry has filled in {name}"),)
+    return ()
 
 
 def end_signals(strategy: Strategy, cause: Event, old: int, stopped: int = 0) -> list[Event]:
@@ -70,8 +72,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     old, roll = strategy.book.instruments[index], view.risk.expiry.rolls.get(event.key)
     if event.quantity:
         strategy.state.signals[index].rolled = ZERO
-        return _take_side(strategy, event, index)
-    if not old.roll_to:
+    if event.quantity or not old.roll_to:
         return ()
     if roll is None or not roll.quantity:
         order = view.orders.known(event.order)

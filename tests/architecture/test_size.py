@@ -7,7 +7,7 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_310,
+    "agents": 26_320,
     "api": 6_070,
     "benchmarks": 8_560,
     "cli": 7_860,

@@ -102,8 +102,9 @@ def test_a_ladder_goes_on_in_the_next_contract_from_where_it_was(
     assert [each.side for each in logged(tmp_path, "journal", OrderFilled) if each.key == NEW] == ["buy"]
 
 
-def test_the_second_of_two_stop_entries_is_rolled_too(tmp_path: Path) -> None:
-    wants = "[Want(-1, trigger=50), Want(1, trigger=100.5)] if hour == 3 else last"
+@pytest.mark.parametrize("when", ["hour == 3", "hour == 3 + 9 * bar.instrument", "not held.side"])
+def test_the_second_of_two_stop_entries_is_rolled_too(tmp_path: Path, when: str) -> None:
+    wants = f"[Want(-1, trigger=50), Want(1, trigger=100.5)] if {when} else last"
     (_, old), new = bought(tmp_path, RULE.format(wants=wants, reenters=True), 90)
     assert new == (NEW, old)
 

@@ -103,7 +103,7 @@ def on_clock_ticked(rollout: Rollout, event: ClockTicked) -> list[Event]:
 
 
 def _start_answers(rollout: Rollout) -> None:
-    """Start the answers that came at an old price from the next one, and extend their rounds to a whole horizon."""
+    """Replace each answer's old price by the next tradable one, and extend its round to a whole horizon."""
     rounds = (asked for trial in rollout.state.trials.values() for asked in trial.rounds)
     waiting = [(asked, each) for asked in rounds for each in asked.questions.values() if each.unstarted]
     started = {each.id: each for each in rollout.view.voting.outcomes.open if not each.awaits} if waiting else {}

@@ -164,7 +164,7 @@ class Prediction(msgspec.Struct, kw_only=True, order=True):
     started_at: int = 0
     """When that next price occurred, in ns; for an open, `made_at`."""
     horizon_ns: int = 0
-    """Trading time for which it runs from then. Both are 0 if it starts at the last price."""
+    """Trading time from `started_at` to its measurement. Both fields are 0 if it starts at the last price."""
     regime: Regime | None = None
     """None unless the book has asked voters ever since the prediction."""
     extremes: tuple[float, float] | None = None

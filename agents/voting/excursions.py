@@ -126,7 +126,7 @@ class Excursions:
         self._lo = self._hi
 
     def _start(self, prediction: Prediction, frame: Frame, rows: Ints) -> bool:
-        """Give a prediction its first price, and return whether one of these rows has it."""
+        """Set a prediction's start price from the first of these rows that follows it. Return False if none does."""
         for row in rows:
             kind, at = frame.kind.item(row), frame.occurred_at.item(row)
             began, high, low, price = reach.plain(kind, at, frame.values, row)

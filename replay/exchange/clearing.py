@@ -102,7 +102,7 @@ class Clearing:
         return levels
 
     def review(self) -> None:
-        """Update `watched`."""
+        """Recompute when each open contract settles, and from which price it may be liquidated."""
         self.watched = {}
         for k, level in self.danger_levels().items():
             instrument, is_long = self.book.instruments[k], self.state.held[k].quantity > ZERO
@@ -246,7 +246,7 @@ class Clearing:
 
 
 def _with_fill(fills: tuple[tuple[int, Decimal], ...], at: int, change: Decimal) -> tuple[tuple[int, Decimal], ...]:
-    """Add a fill to the remembered ones. Without room, those of one second count as one, so a burst displaces few."""
+    """Return the remembered fills with one more. At the limit, fills of one second are merged to keep older ones."""
     if len(fills) >= REMEMBERED_FILLS and (at - 1) // NS_PER_S == (fills[-1][0] - 1) // NS_PER_S:
         return (*fills[:-1], (at, add(fills[-1][1], change)))
     return (*fills[1 - REMEMBERED_FILLS :], (at, change))

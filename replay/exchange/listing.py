@@ -200,7 +200,7 @@ class Listing:
             self.held.withdrawn += (order,)
 
     def count_avoided(self, bar: Moment) -> None:
-        """Add up what those entries would have lost. A book that cancels on bad news may owe its result to that."""
+        """Add to `avoided_loss` what the withdrawn entries would have lost by this bar's close, had they filled."""
         withdrawn, self.held.withdrawn = self.held.withdrawn, ()
         for order in withdrawn if bar.kind == BAR else ():
             first, high, low, close = bar.values[:4]

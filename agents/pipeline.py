@@ -68,7 +68,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "PositionWanted": (constraints, gap, rolls),
     "WeightsWanted": (decisions, constraints.on_room_made, scaling),
     "IncreasesProposed": (scaling,), "PortfolioScaled": (weights, lifecycle.cancel_overruled),
-    "TradeRequested": (manual,), "WriteOffRequested": (lifecycle,),
+    "TradeRequested": (manual,), "UnlockRequested": (manual,), "WriteOffRequested": (lifecycle,),
     "TradeWithdrawn": (manual, decisions, lifecycle),
     "TradeProposed": (trades, custom, decisions, ladders),
     "StopProposed": (widening,), "StopApproved": (exits,),

@@ -8,7 +8,7 @@ refused.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, get_args
 
 import msgspec
@@ -157,6 +157,12 @@ def continued(before: Desk, book: Book, runtime: Runtime) -> Desk:
     desk.restore(before.snapshot())
     desk.adapt(before.book)
     return desk
+
+
+def locked_in(desk: Desk) -> Iterator[str]:
+    """Yield the flat instruments in which the strategy awaits a new signal, unless they must stay flat anyway."""
+    view = desk.view
+    return (view.instruments[k] for k in desk.strategy.locked() if not (view.orders.sides[k] or view.kept_flat_by(k)))
 
 
 def bars_needed_by(desk: Desk, now: int) -> int:

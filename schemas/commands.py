@@ -24,6 +24,7 @@ COMMANDS: dict[str, tuple[type[control.Command], str]] = {
     **OPERATIONS,
     "trade": (control.TradeRequested, "instrument"),
     "withdraw": (control.TradeWithdrawn, "request"),
+    "unlock": (control.UnlockRequested, "instrument"),
     "write-off": (control.WriteOffRequested, "instrument"),
     "review": (lessons.ReviewRequested, ""),
     "retire": (control.BookRetirementRequested, ""),

@@ -219,6 +219,7 @@ TOPICS: tuple[Topic, ...] = (
             control.TextRejected,
             control.KillSwitchPulled,
             control.WriteOffRequested,
+            control.UnlockRequested,
             control.RulesChanged,
             control.RulesProposed,
             control.BookChangeRequested,

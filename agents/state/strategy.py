@@ -92,6 +92,8 @@ class ModelAnswer(msgspec.Struct):
     due: int = NEVER
     """When the answer expires; after that, when to count the missed bars again."""
     is_warming_up: bool = False
+    is_missed: bool = False
+    """Whether an alert has said that the model does not answer."""
 
 
 class ModelState(Answers, kw_only=True):
@@ -347,6 +349,11 @@ class WeightsState(Timed, kw_only=True):
     def expects_room(self) -> bool:
         """Whether a reduction is still to come."""
         return bool(self.reducing or self.unreduced)
+
+    def drop(self, key: str) -> None:
+        """Drop what is left to do in one instrument."""
+        for plan in (self.goals, self.unchecked, self.unreduced):
+            plan.pop(key, None)
 
     def forget(self) -> None:
         """Drop the weights, and all that is left to do."""

@@ -159,11 +159,6 @@ class Strategy(Agent[StrategyState]):
         rolled = self.state.signals[k].rolled
         return bool(rolled) and sign(rolled) == side and any(each.rests for each in self.state.ladders.of[k].rungs)
 
-    def lock(self, k: int, side: int) -> None:
-        """Do not enter this side again before a new signal. 0 lifts the lock."""
-        self.state.signals[k].locked = side
-        self.view.changed.add(k)
-
     def turn(self, cause: Event, k: int, position: float, why: str) -> PositionWanted:
         """Record and announce that the strategy file wants another side."""
         key, side = self.view.instruments[k], sign(position)
@@ -177,6 +172,32 @@ class Strategy(Agent[StrategyState]):
         self.answers.has_failed, self.answers.sides = True, [None] * len(self.view.instruments)
         self.view.changed.update(self.index_of.values())
         return self.emit(RuleFailed, cause, file=self.file, error=error)
+
+    # Locks. A new signal lifts the book's, but a strategy file lifts its own only by returning something else.
+
+    def lock(self, k: int, side: int) -> None:
+        """Do not enter this side again before a new signal. 0 lifts the lock."""
+        self.state.signals[k].locked = side
+        self.view.changed.add(k)
+
+    def locks_of_file(self) -> list[int]:
+        """Return, by instrument, the side that counts as flat if the rule or the model returns it; 0 for none."""
+        if self.runner and not self.portfolio:
+            return self.runner.locked_sides()
+        return [each.locked for each in self.state.model.answers]
+
+    def locked(self) -> list[int]:
+        """Return the instruments in which a lock of either kind forbids a side that the book could otherwise take."""
+        pairs = () if self.portfolio else zip(self.state.signals, self.locks_of_file(), strict=True)
+        sides = (signal.locked or of_file for signal, of_file in pairs)
+        return [k for k, side in enumerate(sides) if side > 0 or (side and self.shortable[k])]
+
+    def unlock(self, k: int) -> None:
+        """Lift both kinds of lock. The next bar may then enter."""
+        self.lock(k, 0)
+        self.state.model.answers[k].locked = 0
+        if self.runner and self.locks_of_file()[k]:
+            self.runner.set_last(k, Wanted(0.0))
 
     # Proposals
 

@@ -20,7 +20,6 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, exact, level_on_tick, plain, subtract, to_step, to_tick
-from quorum.agents.common.order import SIGN
 from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import When, proposed_again, retry_bars
 from quorum.agents.common.sizing import SIDE_OF, expected_fill, passed_level
@@ -158,6 +157,15 @@ def keep_side(ladder: Ladder, first: Rung) -> None:
     """Drop the rungs and the levels of the side that this rung does not open."""
     ladder.rungs = [each for each in ladder.rungs if each.side == first.side]
     ladder.levels, ladder.new_levels = first.want, None
+
+
+def take_side(strategy: Strategy, cause: Event, k: int, side: int, why: str) -> Iterable[Event]:
+    """If the rule has entries on both sides, keep those on this one, and announce it unless it is the rule's side."""
+    ladder = strategy.state.ladders.of[k]
+    if not (ladder.first(-side) and (first := ladder.first(side))):
+        return ()
+    keep_side(ladder, first)
+    return (strategy.turn(cause, k, first.want.position, why),) if strategy.answers.sides[k] == -side else ()
 
 
 def count_bar(strategy: Strategy, k: int) -> None:
@@ -490,11 +498,8 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
     if rung and rung.want.has_levels and not trade.levels:
         _set_levels(ladder, rung.want)
     is_first_fill = order.role == "entry" and not order.adds and order.filled == event.quantity
-    if order.price and is_first_fill and ladder.first(-trade.side) and (first := ladder.first(trade.side)):
-        keep_side(ladder, first)
-        if strategy.answers.sides[k] == -SIGN[order.side]:
-            return (strategy.turn(event, k, first.want.position, "that stop entry has filled first"),)
-    return ()
+    decides = order.price and is_first_fill
+    return take_side(strategy, event, k, trade.side, "that stop entry has filled first") if decides else ()
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:

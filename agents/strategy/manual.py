@@ -1,7 +1,8 @@
 """Turns an operator's requests into proposals, and keeps the strategy from undoing them.
 
 Once risk approves a manual trade, the instrument's target is any side, until the trade's orders have ended and its
-position is closed. The kill switch still closes it. See docs/control.md.
+position is closed. The kill switch still closes it. The side that the strategy would enter then is locked until it has
+a new signal, or an operator unlocks it. See docs/control.md.
 """
 
 from __future__ import annotations
@@ -11,15 +12,17 @@ from collections.abc import Iterable
 from quorum.agents.common.authority import TOO_OLD, is_old
 from quorum.agents.common.levels import FARTHEST, atr_distance, entry_price, nearest_stop
 from quorum.agents.common.order import SIGN
+from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, PRICE
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
-from quorum.agents.strategy import model, rolls, rule
+from quorum.agents.strategy import model, rolls, rule, weights
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
+from quorum.schemas.events.control import TradeRequested, TradeWithdrawn, UnlockRequested
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed
+from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
 
 
@@ -27,7 +30,10 @@ def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Ev
     """Propose the trade with the book's stop and target, or say why the request makes no proposal."""
     if objection := _objection(strategy, event):
         return (strategy.refusal(event, f"nothing was traded for {event.operator}: {objection}"),)
-    row, settings = strategy.view.market.rows[strategy.index_of[event.instrument]], strategy.book.strategy
+    k = strategy.index_of[event.instrument]
+    if event.target == "flat" and not event.needs_confirmation and (coming := _coming_side(strategy, k)):
+        return _stay_out(strategy, event, k, coming)
+    row, settings = strategy.view.market.rows[k], strategy.book.strategy
     price, atr, side = row.item(PRICE), row.item(ATR), SIDE_OF[event.target]
     own = atr_distance(settings.stop_atr, atr, price) if side else None
     stop = nearest_stop(None, event.stop_price or 0.0, own, entry_price(price, event.limit_price, side), side)
@@ -53,6 +59,33 @@ def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Ev
     return (proposal,)
 
 
+def _coming_side(strategy: Strategy, k: int) -> int:
+    """Return the side that the book will enter after a halt, a wait or a roll. 0 if none, or if it is on a side."""
+    view, plan, key = strategy.view, strategy.state.weights, strategy.view.instruments[k]
+    if view.is_manual(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
+        return 0
+    if strategy.portfolio:
+        return sign(plan.weights.get(key, 0.0)) if key in plan.goals or key in plan.unchecked else 0
+    is_current = not (view.risk.constraint("expiry", key) or view.risk.constraint("roll", key))
+    side = strategy.target(k).nearest(0) if is_current else _rolling_side(strategy, k)
+    return 0 if side == strategy.state.signals[k].locked else side
+
+
+def _rolling_side(strategy: Strategy, k: int) -> int:
+    """Return the side of a position that is being closed to be opened in the next contract, or 0."""
+    instrument = strategy.book.instruments[k]
+    roll = strategy.view.risk.expiry.rolls.get(instrument.id)
+    return sign(roll.quantity) if roll and instrument.roll_to and not roll.is_manual else 0
+
+
+def _stay_out(strategy: Strategy, event: TradeRequested, k: int, side: int) -> list[Event]:
+    """Answer a `flat` that has nothing to close as if it had closed that side."""
+    strategy.state.weights.drop(event.instrument)
+    _lock(strategy, k, side)
+    text = f"{event.operator} keeps {event.instrument} flat until the strategy's next signal; no order was needed"
+    return [strategy.emit(AlertRaised, event, severity="info", text=text), *_end_signal(strategy, event, k, side)]
+
+
 def _objection(strategy: Strategy, event: TradeRequested) -> str:
     """Return why a request makes no proposal, or an empty string."""
     k = strategy.index_of.get(event.instrument)
@@ -68,8 +101,8 @@ def _objection(strategy: Strategy, event: TradeRequested) -> str:
 
 
 def _exit_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
-    roll, successor = strategy.view.risk.expiry.rolls.get(event.instrument), strategy.book.instruments[k].roll_to
-    if roll and roll.quantity and successor and not (roll.is_manual or strategy.view.orders.sides[k]):
+    if event.needs_confirmation and _rolling_side(strategy, k) and not strategy.view.orders.sides[k]:
+        successor = strategy.book.instruments[k].roll_to
         return f"the position is already being closed, to be rolled into {successor}; pause the book to stay flat"
     has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
     return "`flat` closes the whole position at the market; leave out quantity and prices" if has_terms else ""
@@ -142,10 +175,16 @@ def _end(strategy: Strategy, instrument: str) -> int:
     view.changed.add(k)
     side = 0 if view.orders.sides[k] else strategy.target(k).nearest(0)
     if side:
-        strategy.lock(k, side)
-        if (successor := strategy.book.instruments[k].roll_to) and view.risk.constraint("expiry", instrument):
-            strategy.lock(strategy.index_of[successor], side)
+        _lock(strategy, k, side)
     return side
+
+
+def _lock(strategy: Strategy, k: int, side: int) -> None:
+    """Lock a side, also in the next contract if this one is expiring."""
+    instrument = strategy.book.instruments[k]
+    strategy.lock(k, side)
+    if instrument.roll_to and strategy.view.risk.constraint("expiry", instrument.id):
+        strategy.lock(strategy.index_of[instrument.roll_to], side)
 
 
 def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Event]:
@@ -160,3 +199,28 @@ def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Eve
     else:
         return []
     return [*ended, *rolls.end_signals(strategy, cause, k)]
+
+
+def on_unlock_requested(strategy: Strategy, event: UnlockRequested) -> Iterable[Event]:
+    """Let the strategy act on its present signal, in this instrument and in the contracts that follow it."""
+    if objection := _unlock_objection(strategy, event):
+        return (strategy.refusal(event, f"nothing was unlocked for {event.operator}: {objection}"),)
+    k = strategy.lead_of[event.instrument]
+    for each in (k, *rolls.successors(strategy, k)):
+        strategy.unlock(each)
+    if strategy.portfolio:
+        weights.compare_again(strategy, event, event.instrument)
+    text = f"{event.operator} lets the strategy enter {event.instrument} again without a new signal"
+    return (strategy.emit(AlertRaised, event, severity="info", text=text),)
+
+
+def _unlock_objection(strategy: Strategy, event: UnlockRequested) -> str:
+    key, k = event.instrument, strategy.lead_of.get(event.instrument)
+    if k is None:
+        return f"the book does not trade {key}; it trades {', '.join(strategy.index_of)}"
+    if is_old(event):  # it could lift the lock of a later stop
+        return TOO_OLD
+    if key in strategy.state.manual:
+        return f"{key} has a manual trade; request `flat` first"
+    is_left_out = strategy.state.weights.weights.get(key) and not strategy.view.orders.sides[k]
+    return "" if is_left_out or k in strategy.locked() else f"no lock keeps the strategy out of {key}"

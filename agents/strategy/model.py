@@ -40,6 +40,15 @@ def on_position_predicted(strategy: Strategy, event: PositionPredicted) -> Itera
         return ()
     last.bar_at = event.occurred_at
     _await(strategy, k, expires_at)
+    was_missed, last.is_missed = last.is_missed, False
+    if was_missed and not any(each.is_missed for each in state.answers):
+        alert = strategy.emit(AlertRaised, event, severity="info", text=f"{strategy.file} answers again")
+        return alert, *_follow(strategy, event, k)
+    return _follow(strategy, event, k)
+
+
+def _follow(strategy: Strategy, event: PositionPredicted, k: int) -> Iterable[Event]:
+    state, last = strategy.state.model, strategy.state.model.answers[k]
     was_warming_up, last.is_warming_up = last.is_warming_up, event.position is None
     if event.position is None:
         text = (
@@ -66,15 +75,6 @@ def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterabl
     for k in range(len(state.sides)):
         _await(strategy, k, NEVER)
     return (strategy.fail(event, event.error),)
-
-
-def end_in_successor(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
-    """End the model's signal in the `new` contract if its side is locked in the `old` one."""
-    state = strategy.state.model
-    if (locked := state.answers[old].locked or stopped) != state.sides[new]:
-        return ()
-    state.answers[new].locked = locked
-    return (_turn(strategy, cause, new, 0.0, "its trade has ended in the last contract"),)
 
 
 def _turn(strategy: Strategy, cause: Event, k: int, position: float, why: str) -> Event:
@@ -107,7 +107,7 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterator[Event]:
             yield from _expire(strategy, event, k)
             last.due = now + strategy.book.features.bar_s * NS_PER_S
             if (missed := strategy.view.market.rows.item(k, BARS) - last.bars) >= MISSED_BARS:
-                last.due = NEVER
+                last.due, last.is_missed = NEVER, True
                 text = (
                     f"{strategy.file} has not answered for {missed:.0f} bars of {strategy.book.instruments[k].id}."
                     " Until it does, it opens and closes nothing, and positions keep their stops; check the gateway"

@@ -39,7 +39,7 @@ def on_position_wanted(strategy: Strategy, event: PositionWanted) -> Iterable[Ev
     return end_signals(strategy, event, strategy.index_of[event.key]) if reads_position and not event.position else ()
 
 
-def _waiting(strategy: Strategy, k: int) -> Iterator[int]:
+def successors(strategy: Strategy, k: int) -> Iterator[int]:
     """Yield the contracts that follow this one and are not traded yet."""
     while (name := strategy.book.instruments[k].roll_to) and strategy.view.risk.constraint("roll", name):
         yield (k := strategy.index_of[name])
@@ -47,22 +47,26 @@ def _waiting(strategy: Strategy, k: int) -> Iterator[int]:
 
 def _take_side(strategy: Strategy, cause: Event, name: str, roll: Roll) -> Iterable[Event]:
     """Of two stop entries in the next contract, keep the one that has filled in this one."""
-    side, k = sign(roll.quantity), next(_waiting(strategy, strategy.index_of[name]), None)
+    k = next(successors(strategy, strategy.index_of[name]), None)
     if k is None or roll.is_manual:
         return ()
-    ladder = strategy.state.ladders.of[k]
-    if ladder.first(-side) and (first := ladder.first(side)):
-        ladders.keep_side(ladder, first)
-        if strategy.answers.sides[k] == -side:
-            return (strategy.turn(cause, k, first.want.position, f"that stop entry has filled in {name}"),)
-    return ()
+    return ladders.take_side(strategy, cause, k, sign(roll.quantity), f"that stop entry has filled in {name}")
 
 
 def end_signals(strategy: Strategy, cause: Event, old: int, stopped: int = 0) -> list[Event]:
-    """End what the rule or the model wants of the contracts that wait behind this one."""
-    end, answers = rule.end_in_successor if strategy.runner else model.end_in_successor, list[Event]()
-    for k in _waiting(strategy, old):
-        answers += end(strategy, cause, old, k, stopped) if strategy.answers.sides[k] else ()
+    """End what the rule or the model wants of the contracts that wait behind this one, and pass on its lock.
+
+    `stopped` is the side of a position whose stop or target has traded during its roll, or 0. A model has no memory, so
+    only a lock can end its signal.
+    """
+    runner, sides, answers = strategy.runner, strategy.answers.sides, list[Event]()
+    why = "its trade has ended in the last contract"
+    for k in filter(sides.__getitem__, successors(strategy, old)):
+        locked = strategy.locks_of_file()[old] or (0 if runner and runner.graph.reenters else stopped)
+        if runner:
+            answers.append(rule.end(strategy, cause, k, why, locked))
+        elif locked == sides[k]:
+            answers += model.end(strategy, cause, k, why)
     return answers
 
 
@@ -112,6 +116,7 @@ def _objection(strategy: Strategy, event: PositionChanged, roll: Roll, k: int) -
         "it was a manual trade; request it again": roll.is_manual,
         "its stop or target was reached first": roll.is_stopped,
         "something else has closed it first": not roll.closed,
+        "an operator has requested `flat`": strategy.state.signals[k].locked == side,
         "the strategy no longer wants it": strategy.target(strategy.index_of[event.key]).nearest(side) != side,
         "that contract has too few bars; check its feed": view.bars(k) < strategy.book.features.atr,
         "the strategy would close that position at once": would_close,

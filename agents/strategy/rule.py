@@ -167,17 +167,6 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
     return [end(strategy, event, k, "its time is up") for k in sorted(ended, key=strategy.view.instruments.__getitem__)]
 
 
-def end_in_successor(strategy: Strategy, cause: Event, old: int, new: int, stopped: int) -> Iterable[Event]:
-    """End the rule's signal in the `new` contract. A side that is locked in the `old` one is locked there too.
-
-    `stopped` is the side of a position whose stop or target has traded during its roll, or 0.
-    """
-    runner = _runner(strategy)
-    last = Wanted(*runner.rewind()[0][old, runner.graph.offsets[-2] :].tolist())
-    locked = int(last.locked) or (0 if runner.graph.reenters else stopped)
-    return (end(strategy, cause, new, "its trade has ended in the last contract", locked),)
-
-
 def end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
     """Make the rule want nothing. Unless `locked` is given, its side is locked if it does not re-enter."""
     runner = _runner(strategy)

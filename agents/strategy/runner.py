@@ -91,6 +91,11 @@ class RuleRunner:
         self.rewind()
         self._shares, self._unsplit = {index_of[key]: n for key, n in shares.items() if key in index_of}, None
 
+    def locked_sides(self) -> list[int]:
+        """Return each instrument's `Wanted.locked`."""
+        sides = self.rewind()[0][:, self.graph.offsets[-2] + Wanted._fields.index("locked")]
+        return [*map(int, sides.tolist())]
+
     def set_last(self, k: int, last: Wanted) -> None:
         """Replace what the rule has last answered for an instrument."""
         self.rewind()[0][k, self.graph.offsets[-2] :] = last

@@ -369,9 +369,9 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
 
     A manual trade ends what is left to do in its instrument.
     """
-    state, goals = strategy.state.weights, strategy.state.weights.goals
-    for plan in (goals, state.unchecked, state.unreduced) if event.request else ():
-        plan.pop(event.key, None)
+    goals = strategy.state.weights.goals
+    if event.request:
+        strategy.state.weights.drop(event.key)
     if event.clamps and event.key in goals and event.clamps[-1].limit != "max_order_notional":
         goals[event.key] = add(event.adds_to or ZERO, event.quantity)
     return ()
@@ -432,6 +432,12 @@ def on_consensus_failed(strategy: Strategy, event: ConsensusFailed) -> Iterable[
     if state.vote and event.observed_at - state.vote.observed_at >= lifetime:
         state.goals, state.has_expired = {}, True
     return ()
+
+
+def compare_again(strategy: Strategy, cause: Event, key: str) -> None:
+    """Bring an instrument back to its last weight."""
+    strategy.state.weights.unchecked[key] = None
+    _tick_soon(strategy, cause)
 
 
 def on_book_resumed(strategy: Strategy, event: BookResumed) -> Iterable[Event]:

@@ -123,9 +123,12 @@ def _limit(text: str) -> tuple[str, float]:
 
 @commands.command("trade")
 def trade(
+    ctx: typer.Context,
     book: BookName,
     instrument: Annotated[str, INSTRUMENT],
-    side: Annotated[Literal["long", "short", "flat"], typer.Argument(metavar="SIDE", help="long, short or flat.")],
+    side: Annotated[
+        Literal["long", "short", "flat", "auto"], typer.Argument(metavar="SIDE", help="long, short, flat or auto.")
+    ],
     *,
     max_quantity: Annotated[
         float | None, typer.Option(help="Open no more than this; default: the book's size.")
@@ -143,8 +146,14 @@ def trade(
     trades again on its next signal after the position is closed. Exit codes: those of `pause`; 0 means approved or
     waiting for confirmation, not filled. `quorum control decline` takes the request back. See docs/control.md.
 
+    `auto` lets the strategy enter again without a new signal, also after a stop.
+
     Example: quorum control trade my BTC/USD@synthetic long --max-quantity 0.1 --stop 41000
     """
+    if side == "auto":
+        refuse_options(ctx, "`auto`", "max_quantity", "limit", "stop", "target")
+        send(command_of("unlock", book, operator, instrument, reason=reason), wait_s)
+        return
     quantity = None if max_quantity is None else Decimal(repr(max_quantity))
     terms = {"max_quantity": quantity, "limit_price": limit, "stop_price": stop, "target_price": target}
     send(command_of("trade", book, operator, instrument, target=side, reason=reason, **terms), wait_s)

@@ -118,9 +118,18 @@ def _notes(overview: Overview, view: BookView, now: int) -> Iterator[Text]:
         yield Text(f"{name} {effect}: {_breaker(breaker, trip.until)}", style=style)
     if waiting := len(view.waiting(now)):
         yield Text(f"{name}: trades waiting for approval: {waiting} (`quorum control pending {name}`)", style="yellow")
+    yield from _left_alone(name, view)
     yield from _news(name, view, now)
     if overview.partial_of(view.book):
         yield Text(f"{name}: only the newest records were read; older positions, breakers and orders are not shown")
+
+
+def _left_alone(name: str, view: BookView) -> Iterator[Text]:
+    if view.manual:
+        yield Text(f"{name}: traded by hand, so the strategy does not exit: {printable(', '.join(view.manual))}")
+    if view.locked:
+        command = f"quorum control trade {name} INSTRUMENT auto"
+        yield Text(f"{name}: locked until a new signal, or `{command}`: {printable(', '.join(view.locked))}")
 
 
 def _losses(view: BookView) -> Iterator[str]:

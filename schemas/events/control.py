@@ -59,6 +59,7 @@ class TradeRequested(Command, frozen=True, kw_only=True):
 
     The answer is an `AlertRaised` whose `refuses` is this id, or a `TradeProposed` and risk's decisions on it, whose
     `request` is this id. A position cannot be added to or closed in part, so `flat` takes no quantity and no prices.
+    A `flat` that has nothing to close, but keeps the strategy from entering, is answered by an `AlertRaised` alone.
     """
 
     instrument: Name
@@ -72,6 +73,16 @@ class TradeRequested(Command, frozen=True, kw_only=True):
     reason: Note = ""
     needs_confirmation: bool = False
     """Nothing changes until a person sends `TradeConfirmed`, however small the trade is."""
+
+
+class UnlockRequested(Command, frozen=True, kw_only=True):
+    """Let the strategy enter an instrument again without a new signal, after a manual trade, a stop or a rejection.
+
+    A portfolio returns to its last weight. The answer is an `AlertRaised`. All limits, breakers and halts still apply.
+    """
+
+    instrument: Name
+    reason: Note = ""
 
 
 class TradeWithdrawn(Command, frozen=True, kw_only=True):

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
 from quorum.schemas.base import Event, derived_event
 from quorum.schemas.errors import StoppedError
 from quorum.schemas.events.notices import Severity
-from quorum.schemas.fields import Amount, Blob, Count, Label, Name, Note, Text, TimeOrZero
+from quorum.schemas.fields import FEW, Amount, Blob, Count, Label, Name, Note, Text, TimeOrZero
 
 
 class AlertRaised(Event, frozen=True, kw_only=True):
@@ -56,6 +58,10 @@ class JournalProcessed(Event, frozen=True, kw_only=True):
     """Sum of the absolute quantities of the book's positions: a checksum for readers of `portfolio`."""
     working_orders: Count = 0
     """Number of the book's orders that have not ended, whether or not `orders` still has them."""
+    manual: Annotated[tuple[Name, ...], FEW] = ()
+    """Instruments that the strategy leaves alone because of a manual trade; at most the first 20."""
+    locked: Annotated[tuple[Name, ...], FEW] = ()
+    """Flat instruments in which it awaits a new signal before it enters a side again; at most the first 20."""
 
 
 class ExecutorReported(Event, frozen=True, kw_only=True):

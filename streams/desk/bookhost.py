@@ -5,13 +5,14 @@ from __future__ import annotations
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b, sha256
+from itertools import islice
 
 import msgspec
 
 from quorum.agents.common.money import plain, total
 from quorum.agents.common.records import BARS
 from quorum.agents.desk import Desk
-from quorum.agents.running import RunningBook, bars_needed_by
+from quorum.agents.running import RunningBook, bars_needed_by, locked_in
 from quorum.agents.series.warmup import is_warm
 from quorum.replay.software import Software, this_software
 from quorum.schemas.base import NS_PER_S, Event, derived_event, derived_id
@@ -31,6 +32,8 @@ from quorum.streams.desk.progress import processed
 
 COMPRESSION = 1
 """zlib's fastest level; snapshots consist mostly of ids."""
+MOST_NAMED = 20
+"""Length of the lists of instruments in a progress record."""
 Repeatable = OrderRequested | CancelRequested | ActionApplied
 """A write-off is not among them: repeated late, it could take another position out of the book."""
 
@@ -227,16 +230,18 @@ class BookHost:
             warm_at=self.warm_at(needed),
             gross_quantity=plain(total(each.copy_abs() for each in held)),
             working_orders=len(desk.view.orders.working) if desk else 0,
+            manual=tuple(desk.view.strategy.manual)[:MOST_NAMED] if desk else (),
+            locked=tuple(islice(locked_in(desk), MOST_NAMED)) if desk else (),
         )
 
     def agrees_with(self, published: JournalProcessed) -> bool:
         """Return whether this book has emitted the same events as the desk that reported some progress.
 
-        Estimates are left out, because they depend on when they were made. So are the checksums, which may be absent.
+        Estimates are left out, because they depend on when they were made. So is the state, which may be absent.
         """
-        own = msgspec.structs.replace(self.processed(), bars_needed=published.bars_needed, warm_at=published.warm_at)
-        checksums = {"gross_quantity": published.gross_quantity, "working_orders": published.working_orders}
-        return msgspec.structs.replace(own, **checksums) == published
+        ignored = "bars_needed", "warm_at", "gross_quantity", "working_orders", "manual", "locked"
+        own = msgspec.structs.replace(self.processed(), **{name: getattr(published, name) for name in ignored})
+        return own == published
 
     def takeover_error(self, published: JournalProcessed) -> StoppedError:
         """Return the error for a book that this software cannot continue, because it decides differently."""

@@ -80,6 +80,9 @@ class BookView(msgspec.Struct, kw_only=True):
     """The desk's checksum of its positions at that entry."""
     desk_orders: int = 0
     """Number of its working orders at that entry."""
+    manual: tuple[str, ...] = ()
+    locked: tuple[str, ...] = ()
+    """Instruments that its strategy leaves to an operator, and those in which it awaits a new signal."""
     position_seq: int = 0
     """Journal entry of the newest change of a position."""
     journal_seq: int | None = None

@@ -114,5 +114,7 @@ class Outcome(msgspec.Struct, frozen=True):
             return "nothing changes until an operator agrees"
         if isinstance(event, TradeWithdrawn):
             return "in effect; an entry may still fill until the venue has canceled it"
+        if isinstance(event, TradeRequested) and not self.decided and event.target == "flat":
+            return "needed no order; the strategy stays out until its next signal"
         effect = self.decided or "in effect"
         return f"{effect} (request {event.id})" if isinstance(event, TradeRequested) else effect

@@ -163,6 +163,7 @@ class Overview:
     def on_journal_processed(self, view: BookView, event: JournalProcessed) -> None:
         view.seq, view.entry_at = event.seq, event.observed_at
         view.bars_needed, view.warm_at = event.bars_needed, event.warm_at
+        view.manual, view.locked = event.manual, event.locked
         view.gross_quantity, view.desk_orders = event.gross_quantity, event.working_orders
 
     def on_position_changed(self, view: BookView, event: PositionChanged) -> None:

@@ -50,6 +50,8 @@ def _book(overview: Overview, view: BookView, now: int) -> dict[str, object]:
         "cash": None if projection.cash is None else str(projection.cash),
         "positions": {name: str(held.quantity) for name, held in sorted(projection.positions.items())},
         "positions_known": view.knows_positions,
+        "manual": view.manual,
+        "locked": view.locked,
         "breakers": {name: trip.until for name, trip in breakers.items()},
         "breaker_actions": {name: trip.action for name, trip in breakers.items()},
         "orders": msgspec.to_builtins([each.order for each in projection.orders.values()]),

@@ -48,6 +48,7 @@ TABLES: dict[str, tuple[type[Event], ...]] = {
         control.BookResumed,
         control.KillSwitchPulled,
         control.WriteOffRequested,
+        control.UnlockRequested,
         control.RulesChanged,
     ),
 }

@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from quorum.agents.running import continued
+from quorum.agents.running import continued, locked_in
 from quorum.agents.series.evaluate import NO_CODE
 from quorum.schemas.base import Event
-from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
+from quorum.schemas.events.control import BookResumed, TradeRequested, TradeWithdrawn, UnlockRequested
 from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved, TradeRejected
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
@@ -34,6 +34,10 @@ def request(minutes: float, target: str, **fields: Any) -> TradeRequested:
 
 def withdrawal(minutes: float, request: str) -> TradeWithdrawn:
     return make_input(TradeWithdrawn, minutes, "book", operator="ann", request=request)
+
+
+def unlock(minutes: float, instrument: str = BTC) -> UnlockRequested:
+    return make_input(UnlockRequested, minutes, "book", operator="ann", instrument=instrument)
 
 
 def long_by_strategy() -> Scene:
@@ -73,6 +77,9 @@ def refusal(scene: Scene, command: Event) -> str:
         (request(4, "short", stop_price=None), "needs a stop"),
         (request(4, "short", limit_price=1e12), "give a nearer one"),
         (withdrawal(4, "unknown"), "was not withdrawn"),
+        (unlock(4), "no lock"),
+        (unlock(4, ETH), "does not trade ETH"),
+        (replace(unlock(4), occurred_at=at(2)), "over 60 s"),
     ],
 )
 def test_a_command_that_makes_no_sense_is_refused(command: Event, why: str) -> None:
@@ -247,3 +254,26 @@ def test_closing_either_side_of_a_breakout_does_not_arm_it_again(side: str) -> N
     scene.send(filled(won, 100), clock(1.5), canceled(lost, minutes=1.5))
     fill_all(scene, scene.send(request(1.6, "flat")))
     assert targets(scene.market([100.0] * 3, 2)) == []
+
+
+def test_an_unlocked_strategy_enters_with_the_next_bar() -> None:
+    scene = short_by_hand()
+    assert "`flat` first" in refusal(scene, unlock(4.1))
+    fill_all(scene, scene.send(request(4.2, "flat")))
+    assert (targets(scene.market([110.0], 5)), [*locked_in(scene.desk)]) == ([], [BTC])
+    assert kinds(scene.send(unlock(6))) == ["AlertRaised"]
+    assert ([*locked_in(scene.desk)], targets(scene.market([111.0], 7))) == ([], ["long"])
+
+
+@pytest.mark.parametrize("wants", ["LONG", "last or [Want(LONG, trigger=110), Want(SHORT, trigger=90)]"])
+@pytest.mark.parametrize("needs_confirmation", [False, True])
+def test_a_flat_during_a_pause_holds_until_it_is_unlocked(*, wants: str, needs_confirmation: bool) -> None:
+    scene = Scene(rule_book(rule_file(f"return {wants}"), risk={"manual_trades": True}), REPLAY)
+    orders = all_of(OrderRequested, scene.market([100.0]))
+    scene.send(pause(1), *(canceled(each, minutes=1) for each in orders))
+    scene.send(request(1.2, "flat", needs_confirmation=needs_confirmation))
+    later = scene.send(make_input(BookResumed, 1.5, "book", operator="ann")) + scene.market([100.0] * 3, 2)
+    assert bool(all_of(OrderRequested, later)) == needs_confirmation, "only a person may change what the book does"
+    if not needs_confirmation:
+        assert [*locked_in(scene.desk)] == [BTC]
+        assert len(all_of(OrderRequested, scene.send(unlock(5)) + scene.market([100.0], 6))) == len(orders)

@@ -143,6 +143,7 @@ def test_a_mistake_is_refused_before_any_connection(command: str, named: str, mo
         ("control resume btc", "BookResumed", {}),
         ("control kill btc --yes", "KillSwitchPulled", {}),
         ("control limits btc order_pct=5", "RulesChanged", {"changes": {"order_pct": 5}}),
+        ("control trade btc A@x auto", "UnlockRequested", {"instrument": "A@x"}),
         ("control write-off btc A@x --price 2", "WriteOffRequested", {"instrument": "A@x", "price": 2}),
         (
             "control trade btc A@x short --max-quantity 1 --limit 3 --stop 4 --target 2",

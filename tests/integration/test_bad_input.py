@@ -30,6 +30,7 @@ from quorum.schemas.events.control import (
     TradeDeclined,
     TradeRequested,
     TradeWithdrawn,
+    UnlockRequested,
     WriteOffRequested,
 )
 from quorum.schemas.events.execution import OrderAccepted, OrderCanceled, OrderExpired, OrderFilled, OrderRejected
@@ -87,6 +88,7 @@ GOOD: tuple[tuple[type[Event], dict[str, Any]], ...] = (
     (TradeDeclined, ORDER | {"confirmation": "c"}),
     (TradeRequested, ORDER | {"instrument": BTC, "target": "flat"}),
     (TradeWithdrawn, ORDER | {"request": "r"}),
+    (UnlockRequested, ORDER | {"instrument": BTC}),
     (WriteOffRequested, ORDER | {"instrument": BTC, "price": Decimal(0)}),
     (TextAccepted, ORDER | {"text": "t"}),
     (TextRejected, ORDER | {"text": "t"}),

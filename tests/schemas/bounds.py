@@ -218,7 +218,7 @@ MULTILINE = {
         TradeConfirmed.reason ScheduleEnded.reason
         TradeRejected.reason TextAccepted.reason TextRejected.reason RecordRefused.reason
         BookChangeRequested.reason BookRetirementRequested.reason BookChangeRefused.reason Vote.ignored
-        TradeRequested.reason TradeWithdrawn.reason WriteOffRequested.reason""",
+        TradeRequested.reason TradeWithdrawn.reason WriteOffRequested.reason UnlockRequested.reason""",
 }
 """Texts that may contain line breaks, by maximum length. Every other text is a single-line name."""
 NAME_CHARS = 512
@@ -268,6 +268,7 @@ MAY_BE_EMPTY = """
     CandidateScored.objection ModelStageChanged.version ModelStageChanged.reason ModelStageChanged.operator
     RulesProposed.reason RulesProposed.deployment RulesProposed.signature
     WriteOffRequested.reason WriteOffRequested.deployment WriteOffRequested.signature
+    UnlockRequested.reason UnlockRequested.deployment UnlockRequested.signature
     TradeWithdrawn.reason TradeWithdrawn.deployment TradeWithdrawn.signature
     TradeProposed.request TradeApproved.request TradeRejected.request ConfirmationRequested.request"""
 

@@ -15,7 +15,14 @@ from quorum.schemas.book.book import Book, settings_of
 from quorum.schemas.book.model import model_of
 from quorum.schemas.codec import decode, encode
 from quorum.schemas.errors import BookError, RefusedError
-from quorum.schemas.events.control import BookChangeRequested, BookPaused, BookResumed, ClockTicked, TradeRequested
+from quorum.schemas.events.control import (
+    BookChangeRequested,
+    BookPaused,
+    BookResumed,
+    ClockTicked,
+    TradeRequested,
+    UnlockRequested,
+)
 from quorum.schemas.events.execution import OrderRequested
 from quorum.storage.archive.history import histories
 from quorum.storage.book.files import load_book, trust_books
@@ -116,6 +123,15 @@ def test_the_end_of_an_outage_is_no_signal_to_enter_again(tmp_path: Path, silent
     assert ORDER in (live.command(TradeRequested, instrument=key, target="flat") if by_hand else live.bars())
     live.fill()
     assert "TradeProposed" not in live.bars(4) + live.answer() + live.bars() + live.answer()
+    assert ORDER in live.command(UnlockRequested, instrument=key) + live.bars() + live.answer()
+
+
+def test_the_end_of_an_outage_is_announced_once(tmp_path: Path) -> None:
+    live = Live(tmp_path, "0 * (size + strength)")
+    assert "AlertRaised" not in live.bars() + live.answer()
+    assert "AlertRaised" in live.bars(5)
+    assert "AlertRaised" in live.answer()
+    assert "AlertRaised" not in live.bars() + live.answer()
 
 
 def test_a_model_that_never_starts_raises_an_alert(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from tests.agents.answers import accepted, canceled, filled, vote
 from tests.agents.builders import bar, clock, make_book, minutes_of
 from tests.agents.scene import Scene, all_of, only
 from tests.agents.test_derivatives import FAR, NEAR, future
-from tests.agents.test_manual import refusal, request
+from tests.agents.test_manual import refusal, request, unlock
 from tests.agents.trading import LOOSE_LIMITS, orders_in
 
 
@@ -103,10 +103,13 @@ def test_a_manual_exit_that_outlasts_the_roll_keeps_the_next_contract_flat() -> 
     assert rolled(book.send(vote(book.due + 1, "BUY", FAR)))
 
 
-def test_a_manual_exit_during_a_roll_is_told_of_the_next_contract() -> None:
+def test_a_manual_exit_during_a_roll_keeps_the_next_contract_flat() -> None:
     book = Rolling()
-    book.begin()
-    assert FAR in refusal(book, request(book.due, "flat", instrument=NEAR))
+    order = book.begin()
+    assert FAR in refusal(book, request(book.due, "flat", instrument=NEAR, needs_confirmation=True))
+    book.send(vote(book.due, "BUY", FAR), request(book.due, "flat", instrument=NEAR))
+    assert not rolled(book.send(filled(order, 100, minutes=book.due), bar(book.due + 1, 100, key=FAR)))
+    assert rolled(book.send(unlock(book.due + 1, FAR), bar(book.due + 2, 100, key=FAR)))
 
 
 def test_a_later_time_for_the_roll_does_not_add_the_old_contract_to_the_new() -> None:

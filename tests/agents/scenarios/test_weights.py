@@ -20,7 +20,7 @@ from quorum.strategies.load import load
 from tests.agents.answers import canceled, expired, filled, rejected, vote
 from tests.agents.builders import BTC, ETH, bar, clock, confirm, decline, kill, make_input, pause, resume, rules
 from tests.agents.scene import Scene, all_of, cancels, only
-from tests.agents.test_manual import request
+from tests.agents.test_manual import request, unlock
 from tests.agents.trading import fill_all
 from tests.strategies.portfolios import portfolio_file
 from tests.strategies.rules import rule_book
@@ -226,6 +226,13 @@ def test_a_lowered_limit_keeps_the_proportions_of_what_is_left_to_buy() -> None:
     assert orders(entries) == ["buy 300 BTC", "buy 200 ETH"]
     scene.send(rules(2, max_position_pct=100), *map(canceled, entries))
     assert orders(step(scene, 3)) == BOUGHT
+
+
+def test_a_flat_between_two_attempts_to_enter_holds_until_it_is_unlocked() -> None:
+    scene = scene_of('return {"BTC": 0.5}', risk={"manual_trades": True})
+    scene.send(canceled(only(OrderRequested, step(scene, 1))), request(1.5, "flat"))
+    assert orders(step(scene, 2) + step(scene, 3)) == []
+    assert orders(scene.send(unlock(3.5), clock(3.5)) + step(scene, 4)) == ["buy 500 BTC"]
 
 
 def test_an_entry_that_was_ended_by_hand_waits_for_new_weights() -> None:

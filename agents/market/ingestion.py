@@ -15,7 +15,7 @@ from quorum.agents.common.records import ANCHOR_BEFORE, BARS, PRICE, RETURN
 from quorum.agents.market.agent import Market
 from quorum.agents.state.market import ComparedText
 from quorum.agents.text.disguise import cleaned, folded, skeleton
-from quorum.agents.text.gist import backs, covers, differ, gist_of
+from quorum.agents.text.gist import backs, covers, differ, doubts_in, gist_of, numbers_in
 from quorum.agents.text.injection import FLAGGED_FROM, screen
 from quorum.agents.text.lexicon import MOVE_CLAIMS, claims, polarity, words
 from quorum.agents.text.similarity import contained, similar, sketch
@@ -40,38 +40,35 @@ CLAIM_SIMILAR_PCT = 30
 
 def on_tweet_posted(market: Market, event: TweetPosted) -> Iterator[Event]:
     """Vet a post."""
-    own = not event.is_retweet and not event.text.startswith("RT @")
-    return _vet(market, event, event.author, event.text, headline=event.text, own=own)
+    return _vet(market, event, event.author, event.text, headline=event.text)
 
 
 def on_news_published(market: Market, event: NewsPublished) -> Iterator[Event]:
     """Vet an article."""
-    return _vet(market, event, event.source, f"{event.title}. {event.text}", headline=event.title, own=True)
+    return _vet(market, event, event.source, f"{event.title}. {event.text}", headline=event.title)
 
 
-def _vet(market: Market, event: Event, source: str, text: str, *, headline: str, own: bool) -> Iterator[Event]:
-    """Yield `NewsVetted` for each waiting text that this one confirms, then the answer to this one.
-
-    `own` is false for reposts.
-    """
+def _vet(market: Market, event: Event, source: str, text: str, *, headline: str) -> Iterator[Event]:
+    """Yield `NewsVetted` for each waiting text that this one confirms, then the answer to this one."""
     tokens = words(folded(cleaned(text)))
     unfit = _unfit(market, event, source, tokens)
     if unfit:
         yield market.emit(NewsDiscarded, event, event.key, source=source, reason=unfit)
         return
-    entry = _record(market, event, source, tokens, headline)
+    entry, is_article = _record(market, event, source, tokens, headline), isinstance(event, NewsPublished)
     if (screening := screen(text)).score >= FLAGGED_FROM:
         claim = ", ".join(screening.rules)
         yield _flag(market, event, entry, text, "injection", claim, score=screening.score)
         return
-    released = _claiming_the_same(market, entry, market.state.ingestion.waiting.values()) if own else []
-    needs_source = market.book.text.second_source_wait_min and entry.claims
-    if _is_again(market, entry, tokens, released=bool(released)):
+    if needs_source := market.book.text.second_source_wait_min and entry.claims:
+        entry.doubts = doubts_in(folded(cleaned(text)))
+    released = _claiming_the_same(market, entry, market.state.ingestion.waiting.values())
+    if _is_again(market, entry, tokens, released=bool(released), is_article=is_article):
         yield market.emit(NewsDiscarded, event, event.key, source=source, reason="duplicate")
     elif (move_pct := _missing_move(market, event, tokens)) is not None:
         claim = " ".join(token for token in tokens if token in MOVE_CLAIMS)
         yield _flag(market, event, entry, text, "no_price_move", claim, move_pct=move_pct)
-    elif needs_source and not (released or (own and _claiming_the_same(market, entry, market.state.ingestion.vetted))):
+    elif needs_source and not (released or _claiming_the_same(market, entry, market.state.ingestion.vetted)):
         yield _flag(market, event, entry, text, "uncorroborated", ", ".join(entry.claims))
     else:
         for each in released:
@@ -96,6 +93,10 @@ def _unfit(market: Market, event: Event, source: str, tokens: list[str]) -> str:
 
 
 def _record(market: Market, event: Event, source: str, tokens: list[str], headline: str) -> ComparedText:
+    """Words alone have no digits and no question mark, so the fingerprint adds what these may mean."""
+    gist = gist_of(headline) if market.compares else None
+    numbers = numbers_in(headline) if isinstance(event, NewsPublished) else ()
+    wording = [*tokens, *gist.stances, *gist.numbers] if gist and gist.stances else [*tokens, *numbers]
     return ComparedText(
         id=event.id,
         key=event.key,
@@ -104,25 +105,36 @@ def _record(market: Market, event: Event, source: str, tokens: list[str], headli
         sentiment=polarity(tokens),
         claims=claims(tokens) if market.compares else (),
         sketch=sketch(tokens) if market.compares else b"",
-        gist=gist_of(headline) if market.compares else None,
+        gist=gist,
+        is_repost=isinstance(event, TweetPosted) and (event.is_retweet or event.text.startswith("RT @")),
+        fingerprint=_fingerprint(wording),
     )
+
+
+def _fingerprint(tokens: list[str]) -> str:
+    return blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()
 
 
 # Duplicates
 
 
-def _is_again(market: Market, entry: ComparedText, tokens: list[str], *, released: bool) -> bool:
+def _is_again(market: Market, entry: ComparedText, tokens: list[str], *, released: bool, is_article: bool) -> bool:
     """Return whether a text repeats a recent one. A second source may repeat a claim that waits for one."""
     _forget(market, entry.observed_at)
-    if entry.gist and entry.gist.stances:  # words alone have no digits and no question mark
-        tokens = [*tokens, *entry.gist.stances, *entry.gist.numbers]
-    worded_before = _was_worded_before(market, tokens, entry.key, entry.observed_at)
-    if _is_copy(market, entry, market.state.ingestion.vetted):
+    worded_before = _was_worded_before(market, entry.fingerprint, entry.key, entry.observed_at)
+    if is_article and not (entry.claims or (entry.gist and entry.gist.stances)):
+        # Remember it also without its numbers, which is how a post that repeats it is compared.
+        _was_worded_before(market, _fingerprint(tokens), entry.key, entry.observed_at)
+    if _is_copy(market, entry, market.state.ingestion.vetted, by_numbers=is_article):
         return True
+    waiting = [each for each in market.state.ingestion.waiting.values() if each.reason != "injection"]
+    if not entry.is_repost:  # a waiting repost cannot be confirmed, so its original must wait too
+        same = [each.is_repost for each in waiting if each.fingerprint == entry.fingerprint]
+        worded_before &= not (same and all(same))
+        waiting = [each for each in waiting if not each.is_repost]
     if released:
         return False
-    waiting = [each for each in market.state.ingestion.waiting.values() if each.reason != "injection"]
-    return worded_before or _is_copy(market, entry, waiting) or _is_paraphrase(market, entry)
+    return worded_before or _is_copy(market, entry, waiting, by_numbers=is_article) or _is_paraphrase(market, entry)
 
 
 def _is_paraphrase(market: Market, entry: ComparedText) -> bool:
@@ -145,15 +157,16 @@ def _is_paraphrase(market: Market, entry: ComparedText) -> bool:
     )
 
 
-def _is_copy(market: Market, entry: ComparedText, others: list[ComparedText]) -> bool:
+def _is_copy(market: Market, entry: ComparedText, others: list[ComparedText], *, by_numbers: bool = False) -> bool:
     if not market.book.text.similar_pct:
         return False
     by_one_word = bool(market.book.text.meaning_pct or entry.claims)  # a flood of mere mood must not pass with synonyms
+    gist = entry.gist
     near = [
         each.sketch
         for each in others
         if each.key == entry.key
-        and not (entry.gist and each.gist and differ(entry.gist, each.gist, by_one_word=by_one_word))
+        and not (gist and each.gist and differ(gist, each.gist, by_one_word=by_one_word, by_numbers=by_numbers))
     ]
     return any(similar(entry.sketch, near, market.book.text.similar_pct)) or any(
         contained(entry.sketch, near, max(CONTAINED_PCT, market.book.text.similar_pct))
@@ -161,22 +174,23 @@ def _is_copy(market: Market, entry: ComparedText, others: list[ComparedText]) ->
 
 
 def _forget(market: Market, now: int) -> None:
-    """Forget texts that are too old to count."""
+    """Forget texts that are too old to count. A claim that found no second source in time may be made again."""
     oldest = now - market.book.text.dedupe_hours * 3600 * NS_PER_S
     vetted, waiting = market.state.ingestion.vetted, market.state.ingestion.waiting
     while vetted and (len(vetted) > MAX_COMPARED or vetted[0].observed_at < oldest):
         del vetted[0]
     for text in [text for text, entry in waiting.items() if entry.expires_at < now]:
-        del waiting[text]
+        if (entry := waiting.pop(text)).reason == "uncorroborated":
+            for suffix in ("", *(f"/{instrument}" for instrument in market.view.concerned(entry.key))):
+                market.state.ingestion.seen.pop(entry.fingerprint + suffix, None)
 
 
-def _was_worded_before(market: Market, tokens: list[str], key: str, now: int) -> bool:
+def _was_worded_before(market: Market, fingerprint: str, key: str, now: int) -> bool:
     """Return whether every instrument that `key` concerns has had the same words recently, and remember them."""
     seen = market.state.ingestion.seen
     oldest = now - market.book.text.dedupe_hours * 3600 * NS_PER_S
     while seen and (len(seen) >= MAX_REMEMBERED or next(iter(seen.values())) < oldest):
         del seen[next(iter(seen))]
-    fingerprint = blake2b(" ".join(tokens).encode(), digest_size=8).hexdigest()
     concerned = market.view.concerned(key)
     if fingerprint in seen or all(f"{fingerprint}/{instrument}" in seen for instrument in concerned):
         return True
@@ -203,7 +217,7 @@ def _missing_move(market: Market, event: Event, tokens: list[str]) -> float | No
 def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
     gist, is_listed = entry.gist, entry.source.casefold() in market.sources
-    if not (market.book.text.second_source_wait_min and entry.claims and gist and is_listed):
+    if not (market.book.text.second_source_wait_min and entry.claims and gist and is_listed) or entry.is_repost:
         return []
     oldest = entry.observed_at - market.book.text.second_source_wait_min * NS_PER_MIN
     near = [
@@ -214,7 +228,8 @@ def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[Com
         and each.reason != "injection"
         and each.source.casefold() != entry.source.casefold()
         and each.source.casefold() in market.sources
-        and any(kind in entry.claims for kind in each.claims)
+        and not each.is_repost
+        and (each.claims, each.doubts) == (entry.claims, entry.doubts)
     ]
     # Both texts will be vetted, so neither may add anything.
     near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]

@@ -33,6 +33,11 @@ class ComparedText(msgspec.Struct, kw_only=True):
     sentiment: float
     claims: tuple[str, ...] = ()
     """Kinds of claims that the text makes."""
+    doubts: tuple[str, ...] = ()
+    """Those of them that it denies or doubts; see `agents.text.gist.doubts_in`."""
+    is_repost: bool = False
+    fingerprint: str = ""
+    """Its key in `IngestionState.seen`."""
     sketch: bytes = b""
     """Feature vector, see `agents.text.similarity`; empty if the book compares only words."""
     gist: Gist | None = None

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from quorum.agents.text.lexicon import CLAIMS, NEGATIVE, POSITIVE
+from quorum.agents.text.lexicon import CLAIMS, NEGATIVE, POSITIVE, claims, words
 from quorum.agents.text.meaning import embed, normalized
 from quorum.agents.text.similarity import similar
 from quorum.agents.text.table import table
@@ -38,6 +38,8 @@ _STANCES = {kind: listed for kind, listed in CLAIMS.items() if kind not in {"cra
 _STANCE_OF = {word: kind for kind, listed in _STANCES.items() for word in sorted(listed)}
 _TWO_PARTIES = ("purchase", "charge", "buy", "sell", "ban", "rejection", "up", "down")
 """Stances in which the order of the names says who did it to whom."""
+_OPPOSITES = ({"up", "down"}, {"buy", "sell"}, {"approval", "rejection"}, {"approval", "ban"})
+"""If a headline takes both stances of a pair, their order says which belongs to what."""
 _NAME_OF = {
     word: group.split("/")[0]
     for group in (
@@ -59,6 +61,7 @@ _ZEROS = {"k": 3, "thousand": 3, "m": 6, "million": 6, "b": 9, "bn": 9, "billion
 _COUNTS = {word: str(n) for n, word in enumerate("zero one two three four five six seven eight nine ten".split())}
 _TOKEN = re.compile(rf"(\B-)?([0-9][0-9,]*)(?:\.([0-9]+))?(?: ?({'|'.join(_ZEROS)})\b)?|([a-z]+)", re.ASCII)
 _NOT = re.compile("[a-z]+n['\u2019]t")
+_SENTENCE_END = re.compile(r"(?<=[.!?])\s")
 _UNREAD = re.compile("[^\x00-\xbf\u2010-\u20cf]")
 """Other scripts and emoji, of which the table knows nothing."""
 
@@ -84,12 +87,11 @@ def gist_of(headline: str) -> Gist:
     stances, names, numbers = ["maybe"] if "?" in text else [], [], []
     tokens = _TOKEN.findall(_NOT.sub("not", text).replace("u.s.", "us "))
     for sign, digits, fraction, scale, word in tokens:
-        stems = _stems(word)
         if digits or word in _COUNTS:
             numbers.append(sign + _number(digits or _COUNTS[word], fraction, scale))
-        elif kinds := [_STANCE_OF[stem] for stem in stems if stem in _STANCE_OF]:
-            stances.append(kinds[0])
-        elif name := _name(stems):
+        elif stance := _stance(word):
+            stances.append(stance)
+        elif name := _name(_stems(word)):
             names.append(name)
     return Gist(
         vector=embed(text),
@@ -117,17 +119,43 @@ def backs(known: Gist, new: Gist) -> bool:
     )
 
 
-def differ(one: Gist, other: Gist, *, by_one_word: bool = True) -> bool:
+def differ(one: Gist, other: Gist, *, by_one_word: bool = True, by_numbers: bool = False) -> bool:
     """Return whether two headlines may say different things, however similar they look."""
     if one.stances != other.stances or (_adds(one.names, other.names) and _adds(other.names, one.names)):
         return True
-    if one.stances and _adds(one.numbers, other.numbers) and _adds(other.numbers, one.numbers):
+    if (by_numbers or one.stances) and _adds(one.numbers, other.numbers) and _adds(other.numbers, one.numbers):
         return True  # without a stance, this would pass every post of an account that repeats the price
     compares_words = by_one_word and len(one.words) == len(other.words)
     if compares_words and sum(a != b for a, b in zip(one.words, other.words, strict=True)) == 1:
         return True  # no list has all opposites, and a single replaced word is often the news
+    if any(_first_of(pair, one) != _first_of(pair, other) for pair in _OPPOSITES if pair.issubset(one.stances)):
+        return True
     is_swapped = [name for name in one.names if name in other.names] != [n for n in other.names if n in one.names]
     return is_swapped and any(stance in _TWO_PARTIES for stance in one.stances)
+
+
+def numbers_in(headline: str) -> list[str]:
+    """Return the signed numbers that a headline has in digits, each in one spelling."""
+    tokens = _TOKEN.findall(headline[:MAX_CHARS].lower())
+    return [sign + _number(digits, fraction, scale) for sign, digits, fraction, scale, _ in tokens if digits]
+
+
+def doubts_in(text: str) -> tuple[str, ...]:
+    """Return the kinds of claims that share a sentence with a denial or a doubt, sorted, as in `not hack`."""
+    found = set[str]()
+    for sentence in _SENTENCE_END.split(_NOT.sub("not", text.lower())):
+        if kinds := claims(tokens := words(sentence)):
+            stances = {*map(_stance, tokens), "maybe" if "?" in sentence else ""}
+            found.update(f"{doubt} {kind}" for doubt in ("not", "maybe") if doubt in stances for kind in kinds)
+    return tuple(sorted(found))
+
+
+def _stance(word: str) -> str:
+    return next((_STANCE_OF[stem] for stem in _stems(word) if stem in _STANCE_OF), "")
+
+
+def _first_of(stances: set[str], gist: Gist) -> str:
+    return next((each for each in map(_stance, gist.words) if each in stances), "")
 
 
 def _adds(known: Sequence[str], new: Sequence[str]) -> bool:

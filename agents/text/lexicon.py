@@ -62,8 +62,8 @@ CLAIMS: dict[str, frozenset[str]] = {
         " stolen steal steals stole theft drained drain drains compromised backdoor",
         "ban": "ban banned banning bans outlaw outlawed outlaws outlawing prohibit prohibited prohibits prohibition"
         " criminalise criminalize seize seized seizes seizure confiscate confiscated crackdown shutdown",
-        "bankruptcy": "bankrupt bankruptcy insolvent insolvency default defaulted defaults liquidator receivership"
-        " halted halts freezes froze frozen suspends suspended delist delisted delists",
+        "bankruptcy": "bankrupt bankruptcy insolvent insolvency default defaulted defaults liquidator receivership",
+        "suspension": "halted halts freezes froze frozen suspends suspended delist delisted delists",
         "approval": "approve approved approves approval greenlight greenlit greenlights authorise authorised authorize"
         " authorized legalise legalised legalize legalized legalizes tender",
         "rejection": "reject rejected rejects rejection deny denied denies denial refuse refused refuses disapprove"

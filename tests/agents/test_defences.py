@@ -190,6 +190,46 @@ def test_a_claim_waits_if_the_book_says_so_or_a_second_source_can_confirm_it() -
     assert only(NewsFlagged, scene_of(review_min=0).send(tweet(1, ORDER))).expires_at == 0
 
 
+def article(minutes: float, source: str, title: str, body: str = "") -> Event:
+    return replace(news(minutes, title), source=source, text=body)
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (("Binance on wallets", "It was hacked."), ("Binance on wallets", "It wasn't hacked.")),
+        (("Binance on wallets", "It was hacked."), ("Binance on wallets", "It may have been hacked.")),
+        ((HACK, "Coinbase is bankrupt."), (HACK,)),
+        (("SEC approves bitcoin ETF, rejects ethereum ETF",), ("SEC rejects bitcoin ETF, approves ethereum ETF",)),
+        (("Coinbase exchange is bankrupt",), ("Coinbase exchange halts trading briefly",)),
+    ],
+)
+def test_only_an_article_that_says_the_same_confirms_a_claim(first: tuple[str, ...], second: tuple[str, ...]) -> None:
+    scene = scene_of()
+    assert not all_of(NewsVetted, scene.send(article(1, "wire", *first), article(2, "agency", *second)))
+    assert [each.source for each in all_of(NewsVetted, scene.send(article(3, "paper", *first)))] == ["wire", "paper"]
+
+
+def test_a_retweet_that_comes_first_is_no_source_and_hides_none() -> None:
+    scene = scene_of()
+    assert fate(scene, replace(tweet(1, HACK, 1, author="agency"), is_retweet=True)) == "uncorroborated"
+    assert fate(scene, tweet(2, HACK, 2, author="wire")) == "uncorroborated"
+    assert len(all_of(NewsVetted, scene.send(tweet(3, HACK, 3, author="paper")))) == 2
+
+
+def test_a_claim_that_has_lapsed_can_be_made_and_confirmed_again() -> None:
+    scene = scene_of()
+    scene.send(article(1, "wire", HACK), article(70, "agency", HACK))
+    assert len(all_of(NewsVetted, scene.send(article(75, "paper", HACK)))) == 2
+
+
+@pytest.mark.parametrize("similar_pct", [0, 75])
+def test_a_headline_with_another_number_or_sign_is_news(similar_pct: int) -> None:
+    scene, numbers = scene_of(similar_pct=similar_pct, corroborate_min=0), ("125K", "254K", "-254K", "125K")
+    fates = [fate(scene, article(n, "wire", f"Payrolls in November: {each}")) for n, each in enumerate(numbers, 1)]
+    assert fates == ["vetted", "vetted", "vetted", "duplicate"]
+
+
 # Review by a person
 
 

@@ -30,6 +30,11 @@ from quorum.schemas.events.rollout import (
 from quorum.schemas.fields import as_name
 
 NEXT: dict[Stage, Stage] = {"shadow": "share", "share": "full"}
+_OPERATIONAL = frozenset(
+    "latency_ms region api_key_env usd_per_million_prompt_tokens usd_per_million_reply_tokens batch max_concurrent"
+    " max_calls_per_min code weights".split()
+)
+"""Settings of a model that do not change its answers. Of a file, `version_of` has the digest."""
 
 
 class Question(msgspec.Struct):
@@ -70,6 +75,8 @@ class Trial(msgspec.Struct, kw_only=True):
     """Time at which the last round began."""
     is_announced: bool = False
     """Whether operators have been alerted that it may leave this stage."""
+    is_held_back: bool = False
+    """Whether an operator has demoted it, so that only an operator promotes it again."""
     restart: str = ""
     """Why new settings start the trial again. It is set only until their `BookChanged` is handled."""
     rival: str = ""
@@ -110,6 +117,9 @@ class Rollout(Agent[RolloutState]):
                 trials[name].restart = "it was added to the book"
             elif terms_of(before, name) != terms_of(self.book, name):
                 trials[name].restart = "the model, the model that it replaces, its prompt or the horizon has changed"
+            elif _steering(before, rival := self.incumbent(name)) != _steering(self.book, rival):
+                trials[name].rival = ""
+        self._follow_incumbents()
         for trial in trials.values():
             trial.rounds = [
                 each for each in trial.rounds if all(one.instrument in self.index_of for one in each.questions.values())
@@ -171,6 +181,7 @@ class Rollout(Agent[RolloutState]):
         """Put a candidate into a stage."""
         trial = self.state.trials[name]
         trial.stage, trial.in_stage, trial.is_announced = stage, 0.0, False
+        trial.is_held_back = isinstance(cause, DemotionRequested)
         self._follow_incumbents()
         fields: dict[str, Any] = {"model": name, "version": trial.version, "performance": trial.record.performance()}
         return self.emit(ModelStageChanged, cause, **fields, stage=stage, reason=reason, operator=operator)
@@ -213,9 +224,16 @@ def version_of(book: Book, name: str) -> str:
     return model.file.sha256 if model.file else as_name(model.model_id or model.kind)
 
 
+def _steering(book: Book, name: str) -> object:
+    """Return the settings that a model's answers depend on, with those of the models that it calls."""
+    if (model := book.models.get(name)) is None:
+        return name
+    own = [getattr(model, field) for field in model.__struct_fields__ if field not in _OPERATIONAL]
+    return version_of(book, name), own, [_steering(book, each) for each in model.uses]
+
+
 def terms_of(book: Book, name: str) -> tuple[object, ...]:
     """Return what a candidate's record depends on. If any of it changes, the record is void."""
-    model, analysts = book.models[name], book.analysts
     replaced = next(each.replaces for each in book.rollout.candidates if each.model == name)
-    steering = model.kind, version_of(book, name), model.endpoint, model.temperature
-    return *steering, replaced, analysts.prompt, analysts.mask, book.rollout.horizon_min
+    prompt = book.analysts.prompt, book.analysts.mask, book.features.bar_s
+    return _steering(book, name), replaced, prompt, book.rollout.horizon_min

@@ -144,7 +144,7 @@ def _close(rollout: Rollout, cause: Event, name: str, trial: Trial, ended: Round
         reason = f"{accuracy_of(now)} is clearly below {settings.min_accuracy:.1%}"
         yield from _demote(rollout, cause, name, "stopped", reason)
         trial.rounds.clear()
-    elif not against and settings.auto_promote:
+    elif not against and settings.auto_promote and not trial.is_held_back:
         yield rollout.move(cause, name, NEXT[trial.stage], f"{accuracy_of(now)} allows it")
     elif not against and not trial.is_announced:
         trial.is_announced = True

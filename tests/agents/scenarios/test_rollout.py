@@ -49,12 +49,13 @@ def fails(step: int) -> None:
     return None
 
 
-def book_of(*instruments: str, rollout: dict[str, Any] | None = None, **sections: Any) -> Book:
+def book_of(*instruments: str, rollout: dict[str, Any] | None = None, capped: str = "", **sections: Any) -> Book:
     settings = {"candidates": [{"model": "new", "replaces": "m0"}], "horizon_min": STEP, "min_outcomes": 30}
     book = make_book(instruments or (BTC,), **(sections | {"models": 3}))
     models = {name: {"kind": "trend"} for name in ("m0", "m1", "m2", "new", "newer")} | sections.get("models", {})
     settings |= {"max_drawdown": 6} | (rollout or {})
-    return parse_book(msgspec.to_builtins(book) | {"models": models, "rollout": settings})
+    budget = {"budget": {"models": {capped: {"per_day_usd": 1}}}} if capped else {}
+    return parse_book(msgspec.to_builtins(book) | {"models": models, "rollout": settings} | budget)
 
 
 class Session:
@@ -254,11 +255,22 @@ def test_a_lead_over_one_incumbent_does_not_count_against_the_next() -> None:
     assert "behind the incumbent" in only(AlertRaised, session.promote("newer")).text
 
 
-def test_a_lead_does_not_survive_a_new_version_of_the_incumbent() -> None:
-    session = Session(book_of())
+@pytest.mark.parametrize("model", ["m0", "new"])
+@pytest.mark.parametrize("change", [{"model_id": "gpt-4o"}, {"reasoning_effort": "high"}, {"max_concurrent": 2}])
+def test_a_lead_survives_only_changes_that_leave_both_answers_alone(model: str, change: dict[str, Any]) -> None:
+    hosted = {"kind": "openai", "model_id": "gpt-4o-mini"}
+    session = Session(book_of(models={model: hosted}, capped=model))
     session.play(40, new=right)
-    session.change(book_of(models={"m0": {"kind": "vader"}}))
-    assert "it has 0 of the 30 outcomes" in only(AlertRaised, session.promote()).text
+    session.change(book_of(models={model: hosted | change}, capped=model))
+    assert bool(stages(session.promote())) == ("max_concurrent" in change)
+
+
+def test_only_an_operator_undoes_an_operators_demotion() -> None:
+    session = Session(book_of(rollout={"auto_promote": True}))
+    assert stages(session.play(40, new=right))
+    session.command(DemotionRequested, model="new")
+    assert not stages(session.play(40, new=right))
+    assert stages(session.promote())
 
 
 def test_a_call_weighs_the_same_however_many_others_the_candidate_makes() -> None:

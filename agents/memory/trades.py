@@ -72,7 +72,7 @@ def on_position_changed(memory: Memory, event: PositionChanged) -> Iterable[Even
         entry = state.entries[k] = state.approved.pop(order.approval, None) if order and opens else None
     elif order and order.adds and all(each.approval != order.approval for each in memory.view.orders.in_flight(k)):
         state.approved.pop(order.approval, None)
-    if entry:
+    if entry and order and order.role == "entry":
         entry.opened_at = entry.opened_at or event.observed_at
         entry.notional = max(entry.notional, magnitude(memory.view.holding(k).cost))
     return closed

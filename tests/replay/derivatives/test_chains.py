@@ -66,6 +66,11 @@ def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -
     assert [name for name, _ in bought(tmp_path, source, 90, strategy={"stop_atr": 3})] == [OLD]
 
 
+def test_a_lesson_does_not_judge_a_roll(tmp_path: Path) -> None:
+    source, lessons = RULE.format(wants="hour >= 3", reenters=True), {"avoid": [["hour=20"], ["hour=21"]]}
+    assert bought(tmp_path, source, 100, lessons=lessons) == [(OLD, 100), (NEW, 100)]
+
+
 def test_a_roll_that_is_refused_at_first_stays_no_larger(tmp_path: Path) -> None:
     source, risk = RULE.format(wants="hour >= 3", reenters=True), {"order_pct": 10, "max_price_age_s": 300}
     assert bought(tmp_path, source, 50, risk=risk) == [(OLD, 100), (NEW, 100)]

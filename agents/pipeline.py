@@ -76,7 +76,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "TradeConfirmed": (custom.check, decisions), "TradeDeclined": (decisions,),
     "TradeRejected": (ladders, rule, model, gap, weights, constraints, trades, custom, exits),
     "TradeApproved": (trades, recheck, constraints, weights, lifecycle, schedules, manual, ladders, exits),
-    "ScheduleEnded": (manual.on_progress, exits.on_progress, ladders.on_progress),
+    "ScheduleEnded": (manual.on_progress, exits.on_progress, ladders),
     "OrderAccepted": (lifecycle.on_venue_answer, exits.on_progress),
     "OrderRejected": (constraints, *_ENDED),
     "OrderCanceled": (*_ENDED, waits), "OrderExpired": _ENDED,

@@ -49,7 +49,7 @@ class SharedIndicators:
         A rule that compares instruments shares nothing, because the clock has a part in closing its bars.
         """
         book, runner = desk.book, desk.strategy.runner
-        if not runner or runner.graph.in_step or book.has_portfolio or self._is_off:
+        if not runner or runner.graph.holds_bars or book.has_portfolio or self._is_off:
             yield
             return
         graph, (values, forming) = runner.graph, runner.rewind()

@@ -63,6 +63,8 @@ NO_LONGER_FITS = "newer prices have left too little room"
 """Why an approved entry is canceled and proposed again."""
 BAR_WAIT_NS = NS_PER_S
 """How long an entry waits for bars of other venues that closed at the same time as the signal's."""
+MAX_LAG_NS = 5 * NS_PER_S
+"""Maximum age of a venue's price against the newest that it is compared with. In a trend, an old price looks cheap."""
 EXIT_BARS = 3
 """Number of bars for which an entry waits for an exit. An exit fills within two, and its bar may be read last."""
 RETRY_S = 3600

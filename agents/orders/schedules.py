@@ -71,7 +71,8 @@ def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
     if 0 < schedule.terms.closes_at <= cause.observed_at:
         return _end(orders, cause, schedule, "the venue is closed")
     if orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S:
-        return _end(orders, cause, schedule, "stale price")
+        can_wait = type(cause) is OrderFilled and schedule.step < orders.book.execution.steps  # its bar is yet to come
+        return [] if can_wait else _end(orders, cause, schedule, "stale price")
     instrument, price = orders.book.instruments[k].at(cause.observed_at), exact(orders.view.price(k))
     move = next_move(schedule, orders.book.execution, instrument, price, is_working=child is not None)
     if isinstance(move, Child):

@@ -20,7 +20,7 @@ from quorum.agents.common.frame import EVERY_INSTRUMENT, Floats, Frame, Ints, Pu
 from quorum.agents.common.members import is_outside
 from quorum.agents.common.periods import MONTH_S, Periods, periods_of
 from quorum.agents.common.snapshot import NEVER
-from quorum.agents.series import bars, steps
+from quorum.agents.series import bars, listings, steps
 from quorum.agents.series.dates import Dates, may_read_dates
 from quorum.agents.series.define import Constants, Definition, Series, across, close, valued
 from quorum.agents.series.dividends import Reinvested, reinvested
@@ -153,6 +153,8 @@ class Graph:
     """See `agents.common.members`. A rule is not called for an instrument that is no member."""
     order: tuple[int, ...] = ()
     """The instruments in the alphabetical order of their ids."""
+    leads: tuple[int, ...] = ()
+    """For the rule of a routed book: each instrument's first listing."""
 
     @cached_property
     def periods(self) -> list[Periods]:
@@ -189,6 +191,11 @@ class Graph:
             for node in self.nodes
             for each in self.awaited(node)
         )
+
+    @property
+    def holds_bars(self) -> bool:
+        """Whether a bar may wait for those of other instruments."""
+        return self.in_step or bool(self.leads)
 
     @cached_property
     def reads_texts(self) -> bool:
@@ -260,6 +267,8 @@ class Graph:
         closed = bars.from_events(frame.columns, lo, hi, forming[0], bar_s, self.periods[0])
         if self.in_step and len(closed):
             closed, waits = steps.aligned(closed, frame.columns, forming[1], self.members, *self._grid)
+        elif self.leads and len(closed):
+            closed, waits = listings.gathered(closed, frame.columns, forming[1], np.array(self.leads))
         elif len(self.members):
             k, at = closed[:, (bars.INSTRUMENT, bars.TIME)].T.astype(np.int64)
             closed[:, bars.ABSENT] = is_outside.plain(self.members, k, at)
@@ -281,7 +290,11 @@ class Graph:
 
     def overdue_bars(self, now: int, series: Mapping[str, Published], forming: Floats) -> Floats:
         """Return the bars of all timeframes that close when a step stops waiting, and update `forming`."""
-        closed = self._with_longer(steps.overdue(forming[0], forming[1], self.members, self._grid[1]), forming)
+        if self.in_step:
+            closed = steps.overdue(forming[0], forming[1], self.members, self._grid[1])
+        else:
+            closed = listings.overdue(forming[1])
+        closed = self._with_longer(closed, forming)
         return self.with_series(closed, np.full(len(closed), now), series, forming)
 
     def bars_in_time(self, frame: Frame, forming: Floats, delisted_at: Ints) -> Iterator[tuple[Floats, int]]:
@@ -290,7 +303,7 @@ class Graph:
         The bars of an overdue step come alone, with their due time in ns and the next row. Others come with 0.
         """
         times, lo, span = frame.observed_at, 0, len(frame)
-        if not self.in_step:
+        if not self.holds_bars:
             if len(closed := self.closed_bars(frame, 0, span, forming)):
                 yield closed, 0
             return

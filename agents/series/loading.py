@@ -43,7 +43,8 @@ def graph_of(book: Book, code: Code, defined: Mapping[str, object]) -> Graph:
         graph = build(rule, book.strategy.settings, instruments, book.features.bar_s)
     except Exception as error:  # noqa: BLE001 - whatever a user's formula raises
         raise BookError(f"{code.file}: {described(error)}") from None
-    return replace(graph, calendars=calendars(book), reenters=rule.reenters, members=members_of(book))
+    leads = tuple(each[0] for each in book.listings) if book.execution.route else ()
+    return replace(graph, calendars=calendars(book), reenters=rule.reenters, members=members_of(book), leads=leads)
 
 
 def require_series(graph: Graph, frame: Frame) -> None:

@@ -181,7 +181,7 @@ class Ladder(msgspec.Struct, gc=False):
     has_warned: bool = False
     """Whether an alert has said that the stop of a waiting rung does not protect the position."""
     awaits_fills: bool = False
-    """Whether an order has just filled. Nothing is placed or moved until the other fills of that moment are known."""
+    """Whether more fills of this moment may come. Nothing is placed or moved until they are known."""
 
     def first(self, side: int) -> Rung | None:
         """Return the rung that opens a position on a side."""

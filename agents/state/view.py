@@ -10,14 +10,15 @@ from typing import Literal, NamedTuple, get_args
 
 from quorum.agents.common.bars import LATE_BAR_S
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
-from quorum.agents.common.frame import Floats
+from quorum.agents.common.frame import BAR, Floats
 from quorum.agents.common.limits import equity_with, fall_pct
 from quorum.agents.common.margin import Holding
 from quorum.agents.common.money import CONTEXT, ONE, ZERO, add, exact, multiply, negative, plain, subtract, total
 from quorum.agents.common.order import SIGN, Order
 from quorum.agents.common.position import sign, without_increase
 from quorum.agents.common.rates import Rates, converted
-from quorum.agents.common.records import BARS, PRICE, SEEN_OCCURRED_AT
+from quorum.agents.common.records import BARS, PRICE, SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT
+from quorum.agents.common.rejections import BAR_WAIT_NS, MAX_LAG_NS
 from quorum.agents.common.snapshot import NEVER, State
 from quorum.agents.state.market import MarketState
 from quorum.agents.state.orders import OrdersState
@@ -329,6 +330,17 @@ class View:
         """Return whether the book holds a position and is not leaving it."""
         k, side = position.index, position.side
         return self.orders.sides[k] == side and self.portfolio.quantity(k) * side > ZERO
+
+    def lagging(self, index: int) -> list[int]:
+        """Return the listings of a routed symbol whose prices are too old beside its newest."""
+        newest = max(map(self.priced_at, self.listings[index]))
+        return [k for k in self.listings[index] if newest - self.priced_at(k) > MAX_LAG_NS]
+
+    def other_bars_due(self, lead: int) -> int:
+        """Return until when entries wait for the bars that close with that of a first listing; 0 if none is missing."""
+        seen = self.market.seen.item
+        is_waiting = len(self.listings[lead]) > 1 and seen(lead, SEEN_KIND) == BAR and self.lagging(lead)
+        return int(seen(lead, SEEN_AT)) + BAR_WAIT_NS if is_waiting else 0
 
     def is_manual(self, index: int) -> bool:
         """Return whether the strategy leaves an instrument alone: an operator trades it, or another listing does."""

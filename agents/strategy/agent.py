@@ -305,7 +305,8 @@ def _with_percents(draft: TradeProposed, terms: Wanted, fill: float, side: int) 
 
 def _parts(graph: Graph, values: Floats, forming: Floats) -> dict[str, Floats]:
     """Return views of the state's parts, by their keys."""
-    stages = [f"bars {graph.timeframes[0]}", f"in step {graph.in_step}", *map(str, graph.timeframes[1:])]
+    waiting = "routed" if graph.leads and not graph.in_step else f"in step {graph.in_step}"
+    stages = [f"bars {graph.timeframes[0]}", waiting, *map(str, graph.timeframes[1:])]
     stages += (f"series {name}" for name, _ in graph.series)
     nodes = (values[:, lo:hi] for lo, hi in pairwise(graph.offsets))
     return dict(zip((*graph.keys, *stages), (*nodes, *forming), strict=True))

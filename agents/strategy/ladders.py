@@ -21,7 +21,7 @@ from msgspec.structs import replace
 
 from quorum.agents.common.money import CONTEXT, ZERO, exact, level_on_tick, plain, subtract, to_step, to_tick
 from quorum.agents.common.position import sign
-from quorum.agents.common.rejections import When, proposed_again, retry_bars
+from quorum.agents.common.rejections import When, ends_signal, proposed_again, retry_bars
 from quorum.agents.common.sizing import SIDE_OF, expected_fill, passed_level
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import REMOVE
@@ -212,7 +212,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         return reopened
     if position and position.side == strategy.answers.sides[k]:
         _note_reversal(ladder, position)
-    if ladder.awaits_fills or not (ladder.new_levels or any(map(_is_open, ladder.rungs))):
+    if not (ladder.new_levels or any(map(_is_open, ladder.rungs))) or _awaits_fills(strategy, cause, k):
         return ()
     side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
     if position and position.side == side and (levels := ladder.new_levels):
@@ -232,6 +232,14 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         if not waits and (answers := _propose(strategy, cause, k, rung, change, position)):
             return answers
     return _warn_of_waiting_stop(strategy, cause, ladder, position) if position and not ladder.has_warned else ()
+
+
+def _awaits_fills(strategy: Strategy, cause: Event, k: int) -> bool:
+    """Return whether more fills of this moment may come: after a fill, or with the bars of a symbol's other venues."""
+    state, view, now = strategy.state.ladders, strategy.view, cause.observed_at
+    if now < (due := view.other_bars_due(k)):
+        state.of[k].awaits_fills, state.due = True, min(state.due, due if view.has_ticked(now) else now)
+    return state.of[k].awaits_fills
 
 
 def _warn_of_waiting_stop(
@@ -456,8 +464,11 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     """Hold back a rung for as long as the reason for its rejection may last."""
     k = strategy.lead_of[event.instrument]
     ladder, when = strategy.state.ladders.of[k], proposed_again(event.reason)
-    if ladder.trades.pop(event.proposal, None) and (rung := ladder.rung_of(event.proposal)):
-        bars = retry_bars(strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else 1
+    if (trade := ladder.trades.pop(event.proposal, None)) and ends_signal(event):
+        strategy.state.signals[k].proposed = trade.side  # there may have been others while it waited for a person
+    if trade and (rung := ladder.rung_of(event.proposal)):
+        may_last = when in (When.LATER, When.EVENT, When.OPEN)
+        bars = retry_bars(strategy.book.features.bar_s) if may_last else 0 if when is When.OTHER_BARS else 1
         rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else strategy.view.bars(k) + bars
     return on_progress(strategy, event)
 
@@ -511,6 +522,15 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
             state.of[k].awaits_fills = False
             strategy.view.changed.update(strategy.listings[k])
     return ()
+
+
+def on_schedule_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
+    """Go on with the next clock tick if a rung has waited for the schedule, which may end after `follow` has run."""
+    state, now = strategy.state.ladders, event.observed_at
+    ladder = state.of[strategy.lead_of[event.key]]
+    if any(map(_is_open, ladder.rungs)):
+        ladder.awaits_fills, state.due = True, min(state.due, now + strategy.view.has_ticked(now))
+    return on_progress(strategy, event)
 
 
 def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterable[Event]:

@@ -122,25 +122,38 @@ def _position(strategy: Strategy, k: int) -> Position:
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
-    """End a position that its stop, its target or a limit exit has closed. A stop entry against it goes on."""
-    k, orders = strategy.lead_of[event.instrument], strategy.view.orders
+    """End a position that its stop, its target or a limit exit has closed. A stop entry against it goes on.
+
+    If a halt has closed it, and that entry is all that the rule has asked for, the rule decides afresh.
+    """
+    k, view, orders = strategy.lead_of[event.instrument], strategy.view, strategy.view.orders
     if event.quantity or not (order := orders.known(event.order)) or -SIGN[order.side] != strategy.state.rule.sides[k]:
         return ()
-    if order.protects and (against := strategy.state.ladders.of[k].first(SIGN[order.side])):
-        ladders.keep_side(strategy.state.ladders.of[k], against)
+    ladder, side = strategy.state.ladders.of[k], -SIGN[order.side]
+    if (against := ladder.first(-side)) and order.protects:
+        ladders.keep_side(ladder, against)
         _limit_time(strategy, event, k, against.want.minutes)
         return (strategy.turn(event, k, against.want.position, "its stop entry reverses the position"),)
     if order.exit_kind == "limit_exit":
         return (end(strategy, event, k, orders.closed_by(event.order), locked=0),)
-    return (end(strategy, event, k, orders.closed_by(event.order)),) if orders.side_protected_by(event.order) else ()
+    if orders.side_protected_by(event.order):
+        return (end(strategy, event, k, orders.closed_by(event.order)),)
+    is_halted = order.role == "exit" and not (view.is_manual(k) or event.key in view.risk.expiry.rolls)
+    if against and is_halted and not ladder.first(side):
+        return (end(strategy, event, k, "the position that it would reverse was closed", locked=0),)
+    return ()
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
-    """End a position whose entry will not be proposed again."""
+    """End a position whose entry will not be proposed again. One refused stop entry leaves the other side as it is."""
     k = strategy.lead_of[event.instrument]
     if not (side := strategy.state.rule.sides[k]) or not ends_signal(event):
         return ()
     locked = None if event.reason in _NEW_WITH_EACH_BAR else side
+    signal, ladder = strategy.state.signals[k], strategy.state.ladders.of[k]
+    other = -signal.proposed
+    if (other == side == _position(strategy, k).side) or (locked and ladder.first(other) and signal.locked != other):
+        return ()
     return (end(strategy, event, k, f"its entry was rejected: {event.reason}", locked),)
 
 

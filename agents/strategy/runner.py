@@ -64,7 +64,7 @@ class RuleRunner:
         self._frame: Frame | None = None
         self._lo = self._at = self._hi = 0
         self._wait_rows, self._dues, self._overdue = list[int](), list[int](), list[int]()
-        if self.graph.in_step:
+        if self.graph.holds_bars:
             self.due = due_at(forming[1])
         self._keep(np.empty((0, b.WIDTH)), _NOTHING)
 

@@ -1,0 +1,83 @@
+"""A rule gets what it asks for although a second venue, a lesson, a halt or a schedule comes in between."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorum.schemas.events.execution import OrderFilled
+from tests.cli.markets import import_bars, summary_of, write_book
+from tests.replay.derivatives.test_chains import HOURS, RULE
+from tests.replay.test_currencies import logged
+
+FIRST, SECOND = "A/USD@a", "A/USD@b"
+CLOSES = [100.0, 101.0, 104.0, 99.0, 95.0, 98.0] * 5
+BREAKOUT = "last or [Want(1, trigger=103, stop_pct=2), Want(-1, trigger=97, stop_pct=2)]"
+
+
+def fills(folder: Path, wants: str, *ids: str, gap: int = 0, **changes: Any) -> list[tuple[Any, ...]]:
+    """Return instrument, side, quantity, price and time of each fill. FIRST lacks `gap` bars."""
+    folder.mkdir(exist_ok=True)
+    for name in ids:
+        import_bars(folder, name, HOURS[:5] + HOURS[5 + gap * (name == FIRST) :], CLOSES)
+    settings: dict[str, Any] = {"features": {"bar_s": 3600}, "risk": {"order_pct": 10, "max_price_age_s": 300}}
+    settings |= {"execution": {"route": True}, "venue": {"fees": {"a": {"taker_bps": 9}}}} if len(ids) > 1 else {}
+    instruments = [{"id": name, "lot_size": 1, "shortable": True} for name in ids]
+    book = write_book(folder, [], instruments=instruments, **settings | changes)
+    (folder / "rule.py").write_text(RULE.format(wants=wants, reenters=True))
+    summary_of(book)
+    return [(x.key, x.side, x.quantity, x.price, x.observed_at) for x in logged(folder, "journal", OrderFilled)]
+
+
+@pytest.mark.parametrize(
+    "wants",
+    [
+        "1 if last else 0.5",
+        "0 if held.side else LONG",
+        "Want(-held.side, trigger=bar.close - 2 * held.side) if held.side else last or LONG",
+        "last or [Want(1), Want(0, limit=bar.close + 2)]",
+        BREAKOUT,
+    ],
+)
+@pytest.mark.parametrize("ids", [(FIRST, SECOND), (SECOND, FIRST)])
+def test_a_routed_rule_trades_as_at_the_cheaper_venue_alone(tmp_path: Path, wants: str, ids: tuple[str, str]) -> None:
+    alone = fills(tmp_path / "alone", wants, SECOND)
+    assert len(alone) > 1
+    assert fills(tmp_path, wants, *ids) == alone
+
+
+def test_a_routed_rule_sees_the_bars_of_its_first_listing_and_no_others(tmp_path: Path) -> None:
+    assert fills(tmp_path / "whole", "hour == 6", SECOND, FIRST, gap=3) == fills(tmp_path / "one", "hour == 6", SECOND)
+    assert not fills(tmp_path, "hour == 6", FIRST, SECOND, gap=3)
+
+
+@pytest.mark.parametrize(("limit", "listing"), [(96, FIRST), (102, SECOND)])
+def test_a_limit_that_will_rest_is_routed_by_the_maker_fee(tmp_path: Path, limit: int, listing: str) -> None:
+    fees = {"a": {"taker_bps": 20}, "b": {"taker_bps": 10, "maker_bps": 10}}
+    assert fills(tmp_path, f"Want(1, limit={limit})", FIRST, SECOND, venue={"fees": fees})[0][0] == listing
+
+
+@pytest.mark.parametrize(("avoided", "entry"), [("long", "sell"), ("short", "buy")])
+def test_a_lesson_against_one_side_of_a_breakout_leaves_the_other(tmp_path: Path, avoided: str, entry: str) -> None:
+    found = fills(tmp_path, BREAKOUT, FIRST, lessons={"avoid": [[f"side={avoided}"]]})
+    assert len(found) > 4
+    assert {each[1] for each in found[::2]} == {entry}
+
+
+def test_a_refused_stop_entry_closes_the_position_only_at_its_trigger(tmp_path: Path) -> None:
+    wants = "Want(-1, trigger=97) if held.side else last or hour == 0"
+    _, (_, side, _, price, _) = fills(tmp_path, wants, FIRST, lessons={"avoid": [["side=short"]]})
+    assert (side, 95 <= price <= 97) == ("sell", True)
+
+
+def test_a_rule_decides_afresh_once_a_breaker_has_closed_what_it_would_reverse(tmp_path: Path) -> None:
+    breakers = {"flash_move_pct": 4.5, "cooldown_min": 30, "actions": {"flash_move": "close"}}
+    found = fills(tmp_path, "Want(-1, trigger=50) if held.side else last or LONG", FIRST, breakers=breakers)
+    assert [each[1] for each in found[:3]] == ["buy", "sell", "buy"]
+
+
+def test_an_add_follows_the_schedule_that_it_has_waited_for(tmp_path: Path) -> None:
+    found = fills(tmp_path, "1 if last else 0.5", FIRST, execution={"style": "twap", "steps": 3})
+    assert sum(each[2] for each in found) == pytest.approx(100, abs=3)

@@ -114,3 +114,9 @@ def _add_part(
         first, high, low, volume = g.open, max(g.high, high), min(g.low, low), g.volume + volume
     latest = Forming(first, high, low, close, volume, float(start), 0.0 if is_last else 1.0, end, FROM_SHORTER_BARS)
     return latest, is_later, is_last
+
+
+@inlined
+def other_venues_due(observed_at: int) -> int:
+    """Return until when a routed symbol's other bars are awaited: a whole second, at least 1 s later, in ns."""
+    return (1 - -observed_at // NS_PER_S) * NS_PER_S

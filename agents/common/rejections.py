@@ -61,8 +61,6 @@ DAY_IS_ENDING: Reason = "the trading day is ending"
 NO_MEMBER: Reason = "not in the universe"
 NO_LONGER_FITS = "newer prices have left too little room"
 """Why an approved entry is canceled and proposed again."""
-BAR_WAIT_NS = NS_PER_S
-"""How long an entry waits for bars of other venues that closed at the same time as the signal's."""
 MAX_LAG_NS = 5 * NS_PER_S
 """Maximum age of a venue's price against the newest that it is compared with. In a trend, an old price looks cheap."""
 EXIT_BARS = 3
@@ -86,7 +84,7 @@ class When(Enum):
     """When a rejected trade is proposed again, if the strategy still wants it."""
 
     NEXT_BAR = "with the next bar"
-    OTHER_BARS = "a second later, when the other bars of that moment have arrived"
+    OTHER_BARS = "a second or two later, when the other bars of that moment have arrived"
     EXIT = "once a position has been reduced, or after three bars"
     LATER = "after an hour, or once a position has changed"
     EVENT = "once a position has changed, a breaker resets, an operator resumes the book, or a limit changes"

@@ -127,13 +127,13 @@ def _is_again(market: Market, entry: ComparedText, tokens: list[str], *, release
         _was_worded_before(market, _fingerprint(tokens), entry.key, entry.observed_at)
     if _is_copy(market, entry, market.state.ingestion.vetted, by_numbers=is_article):
         return True
-    waiting = [each for each in market.state.ingestion.waiting.values() if each.reason != "injection"]
+    if released:
+        return False
+    waiting = [each for each in market.state.ingestion.waiting.values() if _has_same_claims(each, entry)]
     if not entry.is_repost:  # a waiting repost cannot be confirmed, so its original must wait too
         same = [each.is_repost for each in waiting if each.fingerprint == entry.fingerprint]
         worded_before &= not (same and all(same))
         waiting = [each for each in waiting if not each.is_repost]
-    if released:
-        return False
     return worded_before or _is_copy(market, entry, waiting, by_numbers=is_article) or _is_paraphrase(market, entry)
 
 
@@ -214,6 +214,11 @@ def _missing_move(market: Market, event: Event, tokens: list[str]) -> float | No
     return None if largest is None or largest >= market.book.text.crash_move_pct else largest
 
 
+def _has_same_claims(known: ComparedText, new: ComparedText) -> bool:
+    """Return whether two texts make and doubt the same kinds of claims. An injection counts for nothing."""
+    return known.reason != "injection" and (known.claims, known.doubts) == (new.claims, new.doubts)
+
+
 def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[ComparedText]) -> list[ComparedText]:
     """Return the recent texts that make the same claim and come from other sources that the book lists."""
     gist, is_listed = entry.gist, entry.source.casefold() in market.sources
@@ -225,11 +230,10 @@ def _claiming_the_same(market: Market, entry: ComparedText, others: Iterable[Com
         for each in others
         if each.observed_at >= oldest
         and each.key == entry.key
-        and each.reason != "injection"
         and each.source.casefold() != entry.source.casefold()
         and each.source.casefold() in market.sources
         and not each.is_repost
-        and (each.claims, each.doubts) == (entry.claims, entry.doubts)
+        and _has_same_claims(each, entry)
     ]
     # Both texts will be vetted, so neither may add anything.
     near = [each for each in near if each.gist and backs(each.gist, gist) and backs(gist, each.gist)]

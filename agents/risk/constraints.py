@@ -11,7 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from quorum.agents.common.changes import limits_with
-from quorum.agents.common.rejections import BAR_WAIT_NS, EXIT_BARS, When, proposed_again, retry_bars
+from quorum.agents.common.rejections import EXIT_BARS, When, proposed_again, retry_bars
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.risk.agent import Risk
 from quorum.agents.state.risk import Constraint
@@ -103,7 +103,7 @@ def on_trade_rejected(risk: Risk, event: TradeRejected) -> Iterable[Event]:
     if when is When.NEXT_BAR or (when is When.LATER and may_grow):
         _wait(risk, k, event.reason, bars=1)
     elif when is When.OTHER_BARS:
-        _wait(risk, k, event.reason, bars=1, until=event.observed_at + BAR_WAIT_NS, retries=True)
+        _wait(risk, k, event.reason, bars=1, until=risk.view.other_bars_due(k), retries=True)
     elif when is When.EXIT:
         _wait(risk, k, event.reason, bars=EXIT_BARS, retries=True)
     elif when is When.LATER:

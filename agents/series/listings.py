@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import numpy as np
 
+from quorum.agents.common.bars import other_venues_due
 from quorum.agents.common.frame import BAR, Columns, Floats, Ints
 from quorum.agents.common.kernels import inlined, kernel
-from quorum.agents.common.rejections import BAR_WAIT_NS
 from quorum.agents.series import bars as b
 from quorum.agents.series.bars import DUE, extend, finish, prices_of
 from quorum.schemas.base import NS_PER_S
@@ -27,6 +27,7 @@ def gathered(bars: Floats, frame: Columns, forming: Floats, leads: Ints) -> tupl
     """Return the bars at the rows that release them, and the waits as `steps.aligned` does.
 
     `leads` has each instrument's first listing. A bar that ticks have built does not wait, as its fills are known.
+    All that wait share the first one's deadline, so that it never moves, and no entry is retried before it.
     """
     table, n = np.empty((len(bars) + len(forming), b.WIDTH)), 0
     waits = np.empty((len(bars), 2), np.int64)
@@ -34,7 +35,7 @@ def gathered(bars: Floats, frame: Columns, forming: Floats, leads: Ints) -> tupl
         k, row = int(bars[i, b.INSTRUMENT]), bars[i, b.ROW]
         n, lead = _release(forming, k, table, n, row), leads[k]
         extend(forming, k, prices_of(bars, i), bars[i, b.TIME])
-        forming[k, DUE] = -(-(frame.observed_at[int(row)] + BAR_WAIT_NS) // NS_PER_S)
+        forming[k, DUE] = forming[:, DUE].max() or float(other_venues_due(frame.observed_at[int(row)]) // NS_PER_S)
         if k != lead or frame.kind[int(row)] != BAR:
             n = _release(forming, k, table, n, row)
         if not ((leads == lead) & (forming[:, b.TIME] < forming[lead, b.TIME])).any():

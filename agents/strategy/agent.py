@@ -196,6 +196,8 @@ class Strategy(Agent[StrategyState]):
         """Lift both kinds of lock. The next bar may then enter."""
         self.lock(k, 0)
         self.state.model.answers[k].locked = 0
+        for rung in self.state.ladders.of[k].rungs:
+            rung.from_bar = min(rung.from_bar, self.view.bars(k) + 1)
         if self.runner and self.locks_of_file()[k]:
             self.runner.set_last(k, Wanted(0.0))
 

@@ -157,7 +157,9 @@ def set_wake(strategy: Strategy, entry: Event | None) -> tuple[Event, ...]:
 def _has_turned(strategy: Strategy, k: int) -> bool:
     """Return whether the rule points away from a locked side. In mode `advisory`, that lifts the lock."""
     locked = strategy.state.signals[k].locked
-    return bool(locked) and strategy.book.strategy.mode == "advisory" and strategy.rule_side(k) == -locked
+    if not locked or strategy.book.strategy.mode != "advisory":
+        return False
+    return strategy.rule_side(k) == -locked and not strategy.state.ladders.of[k].first(locked)
 
 
 def _is_closing(view: View, k: int, side: int) -> bool:

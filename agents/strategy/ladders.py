@@ -62,7 +62,7 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     ladder, position = strategy.state.ladders.of[k], _position(strategy, k)
     strategy.view.changed.update(strategy.listings[k])
     ladder.awaits_fills = False  # a bar comes after its fills
-    if len(wants) > 1 and (rolling := _rolling_side(strategy, k)) in {sign(want.position) for want, _ in wants}:
+    if len(wants) > 1 and (rolling := rolled_into(strategy, k)) in {sign(want.position) for want, _ in wants}:
         wants = [each for each in wants if each[0].position * rolling >= 0.0]  # the old contract has chosen the side
     directed = [want for want, _ in wants if want.position or not want.limit]  # all but limit exits
     sides = [sign(want.position) for want in directed]
@@ -91,7 +91,7 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     )
 
 
-def _rolling_side(strategy: Strategy, k: int) -> int:
+def rolled_into(strategy: Strategy, k: int) -> int:
     """Return the side of a position that is being rolled into an instrument, or 0."""
     view = strategy.view
     for name, roll in view.risk.expiry.rolls.items():

@@ -16,7 +16,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, PRICE
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
-from quorum.agents.strategy import model, rolls, rule, weights
+from quorum.agents.strategy import ladders, model, rolls, rule, weights
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -65,13 +65,16 @@ def _coming_side(strategy: Strategy, k: int) -> int:
     if view.is_manual(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
         return 0
     if strategy.portfolio:
-        return sign(plan.weights.get(key, 0.0)) if key in plan.goals or key in plan.unchecked else 0
-    is_current = not (view.risk.constraint("expiry", key) or view.risk.constraint("roll", key))
-    side = strategy.target(k).nearest(0) if is_current else _rolling_side(strategy, k)
+        is_planned = key in plan.goals or key in plan.unchecked or view.portfolio.quantity(k)
+        return sign(plan.weights.get(key, 0.0)) if is_planned else 0
+    if view.risk.constraint("expiry", key):
+        side = _rolled_out_of(strategy, k)
+    else:
+        side = ladders.rolled_into(strategy, k) if view.risk.constraint("roll", key) else strategy.target(k).nearest(0)
     return 0 if side == strategy.state.signals[k].locked else side
 
 
-def _rolling_side(strategy: Strategy, k: int) -> int:
+def _rolled_out_of(strategy: Strategy, k: int) -> int:
     """Return the side of a position that is being closed to be opened in the next contract, or 0."""
     instrument = strategy.book.instruments[k]
     roll = strategy.view.risk.expiry.rolls.get(instrument.id)
@@ -79,7 +82,9 @@ def _rolling_side(strategy: Strategy, k: int) -> int:
 
 
 def _stay_out(strategy: Strategy, event: TradeRequested, k: int, side: int) -> list[Event]:
-    """Answer a `flat` that has nothing to close as if it had closed that side."""
+    """Answer a `flat` that has nothing to close as if it had closed that side. A working exit counts as its own."""
+    if strategy.view.portfolio.quantity(k):
+        strategy.state.manual[event.instrument] = ManualTrade(event.id, 0)
     strategy.state.weights.drop(event.instrument)
     _lock(strategy, k, side)
     text = f"{event.operator} keeps {event.instrument} flat until the strategy's next signal; no order was needed"
@@ -101,7 +106,7 @@ def _objection(strategy: Strategy, event: TradeRequested) -> str:
 
 
 def _exit_objection(strategy: Strategy, event: TradeRequested, k: int) -> str:
-    if event.needs_confirmation and _rolling_side(strategy, k) and not strategy.view.orders.sides[k]:
+    if event.needs_confirmation and _rolled_out_of(strategy, k) and not strategy.view.orders.sides[k]:
         successor = strategy.book.instruments[k].roll_to
         return f"the position is already being closed, to be rolled into {successor}; pause the book to stay flat"
     has_terms = event.max_quantity or event.limit_price or event.stop_price or event.target_price
@@ -221,6 +226,6 @@ def _unlock_objection(strategy: Strategy, event: UnlockRequested) -> str:
     if is_old(event):  # it could lift the lock of a later stop
         return TOO_OLD
     if key in strategy.state.manual:
-        return f"{key} has a manual trade; request `flat` first"
+        return f"{key} has a manual trade; request `flat` first, and wait until the position is closed"
     is_left_out = strategy.state.weights.weights.get(key) and not strategy.view.orders.sides[k]
     return "" if is_left_out or k in strategy.locked() else f"no lock keeps the strategy out of {key}"

@@ -18,6 +18,8 @@ from quorum.agents.text.table import table
 
 MAX_CHARS = 400
 """Number of characters that are compared. A longer text may say anything after them, so no other text covers it."""
+DOUBT_WORDS = 8
+"""Distance, in words, up to which a denial or a doubt is taken to concern a claim."""
 
 _STANCES = {kind: listed for kind, listed in CLAIMS.items() if kind not in {"crash", "surge"}} | {
     kind: frozenset(listed.split())
@@ -61,7 +63,6 @@ _ZEROS = {"k": 3, "thousand": 3, "m": 6, "million": 6, "b": 9, "bn": 9, "billion
 _COUNTS = {word: str(n) for n, word in enumerate("zero one two three four five six seven eight nine ten".split())}
 _TOKEN = re.compile(rf"(\B-)?([0-9][0-9,]*)(?:\.([0-9]+))?(?: ?({'|'.join(_ZEROS)})\b)?|([a-z]+)", re.ASCII)
 _NOT = re.compile("[a-z]+n['\u2019]t")
-_SENTENCE_END = re.compile(r"(?<=[.!?])\s")
 _UNREAD = re.compile("[^\x00-\xbf\u2010-\u20cf]")
 """Other scripts and emoji, of which the table knows nothing."""
 
@@ -141,12 +142,11 @@ def numbers_in(headline: str) -> list[str]:
 
 
 def doubts_in(text: str) -> tuple[str, ...]:
-    """Return the kinds of claims that share a sentence with a denial or a doubt, sorted, as in `not hack`."""
-    found = set[str]()
-    for sentence in _SENTENCE_END.split(_NOT.sub("not", text.lower())):
-        if kinds := claims(tokens := words(sentence)):
-            stances = {*map(_stance, tokens), "maybe" if "?" in sentence else ""}
-            found.update(f"{doubt} {kind}" for doubt in ("not", "maybe") if doubt in stances for kind in kinds)
+    """Return the kinds of claims that stand near a denial or a doubt, sorted, as in `not hack`."""
+    tokens, found = words(_NOT.sub("not", text.lower()).replace("?", " might ")), set[str]()
+    for i, stance in enumerate(map(_stance, tokens)):
+        if stance in ("not", "maybe"):
+            found.update(f"{stance} {kind}" for kind in claims(tokens[max(i - DOUBT_WORDS, 0) : i + DOUBT_WORDS + 1]))
     return tuple(sorted(found))
 
 

@@ -199,6 +199,7 @@ def article(minutes: float, source: str, title: str, body: str = "") -> Event:
     [
         (("Binance on wallets", "It was hacked."), ("Binance on wallets", "It wasn't hacked.")),
         (("Binance on wallets", "It was hacked."), ("Binance on wallets", "It may have been hacked.")),
+        (("Binance on wallets", "It was hacked."), ("Binance on wallets", "No U.S. wallet was hacked.")),
         ((HACK, "Coinbase is bankrupt."), (HACK,)),
         (("SEC approves bitcoin ETF, rejects ethereum ETF",), ("SEC rejects bitcoin ETF, approves ethereum ETF",)),
         (("Coinbase exchange is bankrupt",), ("Coinbase exchange halts trading briefly",)),
@@ -208,6 +209,12 @@ def test_only_an_article_that_says_the_same_confirms_a_claim(first: tuple[str, .
     scene = scene_of()
     assert not all_of(NewsVetted, scene.send(article(1, "wire", *first), article(2, "agency", *second)))
     assert [each.source for each in all_of(NewsVetted, scene.send(article(3, "paper", *first)))] == ["wire", "paper"]
+
+
+def test_an_article_with_a_further_claim_does_not_silence_two_that_agree() -> None:
+    scene = scene_of()
+    scene.send(article(1, "wire", HACK, "Withdrawals suspended."), article(2, "agency", HACK))
+    assert [each.source for each in all_of(NewsVetted, scene.send(article(3, "paper", HACK)))] == ["agency", "paper"]
 
 
 def test_a_retweet_that_comes_first_is_no_source_and_hides_none() -> None:

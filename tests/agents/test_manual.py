@@ -277,3 +277,13 @@ def test_a_flat_during_a_pause_holds_until_it_is_unlocked(*, wants: str, needs_c
     if not needs_confirmation:
         assert [*locked_in(scene.desk)] == [BTC]
         assert len(all_of(OrderRequested, scene.send(unlock(5)) + scene.market([100.0], 6))) == len(orders)
+
+
+@pytest.mark.parametrize("trigger", ["90", "bar.close - 10"])
+def test_a_declined_stop_entry_is_not_asked_again_until_it_is_unlocked(trigger: str) -> None:
+    code = rule_file(f"return Want(SHORT, trigger={trigger}) if last else LONG")
+    scene = Scene(rule_book(code, risk={"confirm_above_notional": 1}), REPLAY)
+    fill_all(scene, scene.send(confirm(1, only(ConfirmationRequested, scene.market([100.0])).id)))
+    later = scene.send(decline(2, only(ConfirmationRequested, scene.send(bar(2, 100.0))).id))
+    assert targets(later + scene.send(bar(3, 101.0), bar(4, 102.0), bar(5, 103.0))) == []
+    assert targets(scene.send(unlock(5), bar(6, 103.0))) == ["short"]

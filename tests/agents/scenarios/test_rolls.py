@@ -103,11 +103,12 @@ def test_a_manual_exit_that_outlasts_the_roll_keeps_the_next_contract_flat() -> 
     assert rolled(book.send(vote(book.due + 1, "BUY", FAR)))
 
 
-def test_a_manual_exit_during_a_roll_keeps_the_next_contract_flat() -> None:
+@pytest.mark.parametrize("named", [NEAR, FAR])
+def test_a_manual_exit_during_a_roll_keeps_the_next_contract_flat(named: str) -> None:
     book = Rolling()
     order = book.begin()
     assert FAR in refusal(book, request(book.due, "flat", instrument=NEAR, needs_confirmation=True))
-    book.send(vote(book.due, "BUY", FAR), request(book.due, "flat", instrument=NEAR))
+    book.send(vote(book.due, "BUY", FAR), request(book.due, "flat", instrument=named))
     assert not rolled(book.send(filled(order, 100, minutes=book.due), bar(book.due + 1, 100, key=FAR)))
     assert rolled(book.send(unlock(book.due + 1, FAR), bar(book.due + 2, 100, key=FAR)))
 

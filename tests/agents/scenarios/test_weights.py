@@ -235,6 +235,14 @@ def test_a_flat_between_two_attempts_to_enter_holds_until_it_is_unlocked() -> No
     assert orders(scene.send(unlock(3.5), clock(3.5)) + step(scene, 4)) == ["buy 500 BTC"]
 
 
+def test_a_flat_while_a_kill_closes_the_position_outlasts_the_resume() -> None:
+    scene = scene_of('return {"BTC": 0.5}', risk={"manual_trades": True})
+    scene.send(filled(only(OrderRequested, step(scene, 1)), 100))
+    order = only(OrderRequested, scene.send(kill(1.2), request(1.3, "flat")))
+    scene.send(filled(order, 100, minutes=1.4), resume(1.5))
+    assert orders(step(scene, 2) + step(scene, 3)) == []
+
+
 def test_an_entry_that_was_ended_by_hand_waits_for_new_weights() -> None:
     scene = scene_of('return {"BTC": 0.5}', risk={"manual_trades": True})
     scene.send(*map(canceled, all_of(OrderRequested, step(scene, 1) + scene.send(request(1, "flat")))))

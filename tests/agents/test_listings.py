@@ -1,0 +1,40 @@
+"""A routed rule waits for the bars of its symbol's other venues, which arrive one by one in live trading."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from quorum.schemas.base import Event
+from quorum.schemas.events.execution import OrderRequested
+from quorum.strategies.runtime import REPLAY
+from tests.agents.builders import at, bar, clock, pause, resume
+from tests.agents.scene import Scene, all_of
+from tests.strategies.rules import rule_book, rule_file
+
+LISTINGS = ["A/USD@a", "A/USD@b", "B/USD@a", "B/USD@b"]
+
+
+def routed() -> Scene:
+    return Scene(rule_book(rule_file("return bar.close > 99"), LISTINGS, execution={"route": True}), REPLAY)
+
+
+def late(minute: int, seconds: float, price: float, key: str) -> Event:
+    return replace(bar(minute, price, key=key), observed_at=at(minute + seconds / 60))
+
+
+def test_the_deadline_of_a_missing_bar_stays_while_other_symbols_come_and_go() -> None:
+    scene, dues = routed(), set[int]()
+    assert scene.desk.strategy.runner
+    for seconds, key in (0.9, "A/USD@a"), (1.1, "B/USD@a"), (1.5, "B/USD@b"):
+        scene.send(late(1, seconds, 100.0, key))
+        dues.add(scene.desk.strategy.runner.due)
+    assert dues == {at(1) + 2 * 10**9}
+    scene.send(clock(1.05))
+    assert [each.key for each in all_of(OrderRequested, scene.emitted)] == ["B/USD@a", "A/USD@a"]
+
+
+def test_no_entry_follows_the_last_bar_while_the_next_one_waits() -> None:
+    scene = routed()
+    scene.send(pause(0), *(bar(1, 100.0, key=key) for key in LISTINGS[:2]), resume(1.5))
+    scene.send(late(2, 0.2, 90.0, "A/USD@a"), clock(2.025), clock(2.05))
+    assert not all_of(OrderRequested, scene.emitted)

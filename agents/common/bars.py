@@ -119,4 +119,5 @@ def _add_part(
 @inlined
 def other_venues_due(observed_at: int) -> int:
     """Return until when a routed symbol's other bars are awaited: a whole second, at least 1 s later, in ns."""
-    return (1 - -observed_at // NS_PER_S) * NS_PER_S
+    rounded_up_s = (observed_at + NS_PER_S - 1) // NS_PER_S
+    return (rounded_up_s + 1) * NS_PER_S

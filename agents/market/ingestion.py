@@ -55,7 +55,7 @@ def _vet(market: Market, event: Event, source: str, text: str, *, headline: str)
     if unfit:
         yield market.emit(NewsDiscarded, event, event.key, source=source, reason=unfit)
         return
-    entry, is_article = _record(market, event, source, tokens, headline), isinstance(event, NewsPublished)
+    entry = _record(market, event, source, tokens, headline)
     if (screening := screen(text)).score >= FLAGGED_FROM:
         claim = ", ".join(screening.rules)
         yield _flag(market, event, entry, text, "injection", claim, score=screening.score)
@@ -63,7 +63,7 @@ def _vet(market: Market, event: Event, source: str, text: str, *, headline: str)
     if needs_source := market.book.text.second_source_wait_min and entry.claims:
         entry.doubts = doubts_in(folded(cleaned(text)))
     released = _claiming_the_same(market, entry, market.state.ingestion.waiting.values())
-    if _is_again(market, entry, tokens, released=bool(released), is_article=is_article):
+    if _is_again(market, entry, tokens, released=bool(released)):
         yield market.emit(NewsDiscarded, event, event.key, source=source, reason="duplicate")
     elif (move_pct := _missing_move(market, event, tokens)) is not None:
         claim = " ".join(token for token in tokens if token in MOVE_CLAIMS)
@@ -93,7 +93,7 @@ def _unfit(market: Market, event: Event, source: str, tokens: list[str]) -> str:
 
 
 def _record(market: Market, event: Event, source: str, tokens: list[str], headline: str) -> ComparedText:
-    """Words alone have no digits and no question mark, so the fingerprint adds what these may mean."""
+    """Return a text's record. Words lack digits and question marks, so the fingerprint adds numbers and stance."""
     gist = gist_of(headline) if market.compares else None
     numbers = numbers_in(headline) if isinstance(event, NewsPublished) else ()
     wording = [*tokens, *gist.stances, *gist.numbers] if gist and gist.stances else [*tokens, *numbers]
@@ -106,6 +106,7 @@ def _record(market: Market, event: Event, source: str, tokens: list[str], headli
         claims=claims(tokens) if market.compares else (),
         sketch=sketch(tokens) if market.compares else b"",
         gist=gist,
+        is_article=isinstance(event, NewsPublished),
         is_repost=isinstance(event, TweetPosted) and (event.is_retweet or event.text.startswith("RT @")),
         fingerprint=_fingerprint(wording),
     )
@@ -118,23 +119,24 @@ def _fingerprint(tokens: list[str]) -> str:
 # Duplicates
 
 
-def _is_again(market: Market, entry: ComparedText, tokens: list[str], *, released: bool, is_article: bool) -> bool:
+def _is_again(market: Market, entry: ComparedText, tokens: list[str], *, released: bool) -> bool:
     """Return whether a text repeats a recent one. A second source may repeat a claim that waits for one."""
     _forget(market, entry.observed_at)
     worded_before = _was_worded_before(market, entry.fingerprint, entry.key, entry.observed_at)
-    if is_article and not (entry.claims or (entry.gist and entry.gist.stances)):
+    if entry.is_article and not (entry.claims or (entry.gist and entry.gist.stances)):
         # Remember it also without its numbers, which is how a post that repeats it is compared.
         _was_worded_before(market, _fingerprint(tokens), entry.key, entry.observed_at)
-    if _is_copy(market, entry, market.state.ingestion.vetted, by_numbers=is_article):
+    if _is_copy(market, entry, market.state.ingestion.vetted):
         return True
     if released:
         return False
     waiting = [each for each in market.state.ingestion.waiting.values() if _has_same_claims(each, entry)]
     if not entry.is_repost:  # a waiting repost cannot be confirmed, so its original must wait too
-        same = [each.is_repost for each in waiting if each.fingerprint == entry.fingerprint]
+        known = *waiting, *market.state.ingestion.vetted
+        same = [each.is_repost for each in known if each.fingerprint == entry.fingerprint]
         worded_before &= not (same and all(same))
         waiting = [each for each in waiting if not each.is_repost]
-    return worded_before or _is_copy(market, entry, waiting, by_numbers=is_article) or _is_paraphrase(market, entry)
+    return worded_before or _is_copy(market, entry, waiting) or _is_paraphrase(market, entry)
 
 
 def _is_paraphrase(market: Market, entry: ComparedText) -> bool:
@@ -157,7 +159,7 @@ def _is_paraphrase(market: Market, entry: ComparedText) -> bool:
     )
 
 
-def _is_copy(market: Market, entry: ComparedText, others: list[ComparedText], *, by_numbers: bool = False) -> bool:
+def _is_copy(market: Market, entry: ComparedText, others: list[ComparedText]) -> bool:
     if not market.book.text.similar_pct:
         return False
     by_one_word = bool(market.book.text.meaning_pct or entry.claims)  # a flood of mere mood must not pass with synonyms
@@ -166,7 +168,7 @@ def _is_copy(market: Market, entry: ComparedText, others: list[ComparedText], *,
         each.sketch
         for each in others
         if each.key == entry.key
-        and not (gist and each.gist and differ(gist, each.gist, by_one_word=by_one_word, by_numbers=by_numbers))
+        and not (gist and each.gist and differ(gist, each.gist, by_one_word=by_one_word, by_numbers=entry.is_article))
     ]
     return any(similar(entry.sketch, near, market.book.text.similar_pct)) or any(
         contained(entry.sketch, near, max(CONTAINED_PCT, market.book.text.similar_pct))

@@ -243,4 +243,5 @@ class Orders(Agent[OrdersState]):
     def time_schedules(self) -> None:
         """Ask for a clock tick at the next step of any schedule."""
         running = (each for each in self.state.schedules.values() if each.step < self.book.execution.steps)
-        self.state.due = min((self.start_of(each, each.step + 1) for each in running), default=NEVER)
+        starts = (max(self.start_of(each, each.step + 1), each.waits_until) for each in running)
+        self.state.due = min(starts, default=NEVER)

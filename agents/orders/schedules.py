@@ -10,7 +10,10 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from quorum.agents.common.bars import LATE_BAR_S
+from quorum.agents.common.frame import BAR
 from quorum.agents.common.money import exact
+from quorum.agents.common.records import SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.orders.agent import Orders
 from quorum.agents.orders.children import Cancel, Child, End, next_move
@@ -19,7 +22,7 @@ from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
 from quorum.schemas.events.control import ClockTicked
 from quorum.schemas.events.decisions import TradeApproved
-from quorum.schemas.events.execution import OrderFilled
+from quorum.schemas.events.execution import OrderAnswer, OrderFilled
 from quorum.schemas.fields import LATEST_NS
 
 
@@ -46,11 +49,21 @@ def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
         for schedule in orders.state.schedules.values():
             age = orders.view.clocks[schedule.index].age(schedule.terms.observed_at, event.observed_at)
             step = min(age // orders.step_ns, orders.book.execution.steps)
-            if step > schedule.step:
+            if step > schedule.step and _is_bar_coming(orders, schedule.index, event.observed_at):
+                schedule.waits_until = event.observed_at + NS_PER_S
+            elif step > schedule.step:
                 schedule.step = step
                 orders.wake(schedule)
         orders.time_schedules()
     return ()
+
+
+def _is_bar_coming(orders: Orders, k: int, now: int) -> bool:
+    """Return whether a bar has closed that a live feed has yet to deliver. A step is priced by it, not by the last."""
+    seen = orders.view.market.seen[k]
+    delay = orders.view.price_age(k, now) - orders.book.features.bar_s * NS_PER_S
+    is_live_feed = bool(seen[SEEN_KIND] == BAR and seen[SEEN_AT] > seen[SEEN_OCCURRED_AT])
+    return is_live_feed and 0 <= delay < LATE_BAR_S * NS_PER_S
 
 
 def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[Event]:
@@ -71,7 +84,7 @@ def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
     if 0 < schedule.terms.closes_at <= cause.observed_at:
         return _end(orders, cause, schedule, "the venue is closed")
     if orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S:
-        can_wait = type(cause) is OrderFilled and schedule.step < orders.book.execution.steps  # its bar is yet to come
+        can_wait = isinstance(cause, OrderAnswer) and schedule.step < orders.book.execution.steps  # its bar follows
         return [] if can_wait else _end(orders, cause, schedule, "stale price")
     instrument, price = orders.book.instruments[k].at(cause.observed_at), exact(orders.view.price(k))
     move = next_move(schedule, orders.book.execution, instrument, price, is_working=child is not None)
@@ -102,7 +115,7 @@ def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child) -> lis
 
 
 def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
-    """End a schedule whose stop or target has traded, or whose working child turns out to be too large."""
+    """End a schedule whose stop, target or limit exit has traded, or whose working child turns out to be too large."""
     answers, order = list[Event](), orders.state.known(event.order)
     if order is None:
         return answers
@@ -113,4 +126,8 @@ def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
             answers += _end(orders, event, schedule, "a fill was reported after its order had ended")
         elif event.order not in orders.state.working:
             orders.wake(schedule)
+    elif order.exit_kind == "limit_exit":
+        for schedule in [each for each in orders.state.schedules.values() if each.index == order.index]:
+            if schedule.terms.side != order.side:
+                answers += _end(orders, event, schedule, "its exit has traded")
     return answers

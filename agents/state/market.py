@@ -35,6 +35,7 @@ class ComparedText(msgspec.Struct, kw_only=True):
     """Kinds of claims that the text makes."""
     doubts: tuple[str, ...] = ()
     """Those of them that it denies or doubts; see `agents.text.gist.doubts_in`."""
+    is_article: bool = False
     is_repost: bool = False
     fingerprint: str = ""
     """Its key in `IngestionState.seen`."""

@@ -27,6 +27,8 @@ class Schedule(msgspec.Struct, kw_only=True):
     """Sum of quantity times price over the fills."""
     step: int = 0
     """Number of whole intervals between the approval and the last clock tick."""
+    waits_until: int = 0
+    """Time before which no step begins, because its bar is still on its way."""
     child: str = ""
     """Id of the last child. `limit` is its price, and `sent_in` its step."""
     limit: Decimal | None = None

@@ -8,6 +8,7 @@ smallest rung. `follow` proposes the others, each for the difference from the ru
   new order never both fill. That includes an add that rests with a stop or a target which the position no longer has.
 - A stop entry against the position reverses it: the stop moves to its trigger, and the entry rests behind that.
 - A market order is never canceled for a newer answer. What is still missing after it is traded then.
+  A schedule of child orders is ended if the rule now wants less than it leads to.
 """
 
 from __future__ import annotations
@@ -220,6 +221,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         if answers := exits.set_levels(strategy, cause, position, levels):
             return answers
     changes = [*_changes(strategy, k, ladder, position)] if side else []
+    _recall_schedules(strategy, ladder, position)
     needed = {rung.trade: change for rung, change in changes}
     for rung in ladder.rungs:
         trade = ladder.trades[rung.trade] if rung.trade and rung.rests else None
@@ -232,6 +234,20 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         if not waits and (answers := _propose(strategy, cause, k, rung, change, position)):
             return answers
     return _warn_of_waiting_stop(strategy, cause, ladder, position) if position and not ladder.has_warned else ()
+
+
+def _recall_schedules(strategy: Strategy, ladder: Ladder, position: ManagedPosition | None) -> None:
+    """Have the orders agent end a schedule that leads to more than the rule's newest answer."""
+    for key in filter(ladder.trades.__contains__, strategy.view.orders.schedules):
+        trade = ladder.trades[key]
+        goal = trade.change + (position.fraction if position else 0.0)
+        wanted = [each.fraction for each in ladder.rungs if not (each.rests or each.is_done or each.trade)]
+        if wanted and goal - wanted[0] >= _least_resize(strategy):
+            trade.was_recalled = True
+
+
+def _least_resize(strategy: Strategy) -> float:
+    return max(SAME, (strategy.book.exits.min_resize_pct or 0.0) / 100 - SAME)
 
 
 def _awaits_fills(strategy: Strategy, cause: Event, k: int) -> bool:
@@ -278,8 +294,7 @@ def _changes(
     )
     now, fraction = next((each for each in rungs if not each.rests), None), position.fraction if position else 0.0
     if now and position and not now.trade and all(each.rests for each in ladder.trades.values()):
-        least = max(SAME, (strategy.book.exits.min_resize_pct or 0.0) / 100 - SAME)
-        now.is_done = abs(now.fraction - fraction) < least
+        now.is_done = abs(now.fraction - fraction) < _least_resize(strategy)
     if now and not now.is_done and now.fraction < fraction - SAME:
         yield now, now.fraction - fraction
         return
@@ -467,8 +482,8 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     if (trade := ladder.trades.pop(event.proposal, None)) and ends_signal(event):
         strategy.state.signals[k].proposed = trade.side  # there may have been others while it waited for a person
     if trade and (rung := ladder.rung_of(event.proposal)):
-        may_last = when in (When.LATER, When.EVENT, When.OPEN)
-        bars = retry_bars(strategy.book.features.bar_s) if may_last else 0 if when is When.OTHER_BARS else 1
+        soon = 0 if when is When.OTHER_BARS else 1  # `_awaits_fills` waits for those
+        bars = retry_bars(strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else soon
         rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else strategy.view.bars(k) + bars
     return on_progress(strategy, event)
 
@@ -525,10 +540,10 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 
 def on_schedule_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
-    """Go on with the next clock tick if a rung has waited for the schedule, which may end after `follow` has run."""
+    """Go on with the next clock tick, because a schedule may end after `follow` has run."""
     state, now = strategy.state.ladders, event.observed_at
     ladder = state.of[strategy.lead_of[event.key]]
-    if any(map(_is_open, ladder.rungs)):
+    if not all(each.is_done for each in ladder.rungs):
         ladder.awaits_fills, state.due = True, min(state.due, now + strategy.view.has_ticked(now))
     return on_progress(strategy, event)
 
@@ -576,7 +591,7 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPositio
         if is_complete and position and position.side == trade.side:
             position.fraction = max(position.fraction + trade.change, 0.0)
             if rung:
-                rung.is_done = True
+                rung.is_done = rung.fraction > 0.0 or position.fraction < SAME  # an entry may fill beside a full exit
                 if abs(rung.fraction - position.fraction) < SAME:
                     position.fraction = rung.fraction
         elif rung and not trade.was_recalled:

@@ -60,7 +60,7 @@ def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Ev
 
 
 def _coming_side(strategy: Strategy, k: int) -> int:
-    """Return the side that the book will enter after a halt, a wait or a roll. 0 if none, or if it is on a side."""
+    """Return the side that the book will enter after a halt, a wait or a roll. 0 if `flat` has something to close."""
     view, plan, key = strategy.view, strategy.state.weights, strategy.view.instruments[k]
     if view.is_manual(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
         return 0

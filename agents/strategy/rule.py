@@ -152,7 +152,9 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     locked = None if event.reason in _NEW_WITH_EACH_BAR else side
     signal, ladder = strategy.state.signals[k], strategy.state.ladders.of[k]
     other = -signal.proposed
-    if (other == side == _position(strategy, k).side) or (locked and ladder.first(other) and signal.locked != other):
+    holds_other = other == side == _position(strategy, k).side
+    may_enter_other = locked and ladder.first(other) and signal.locked != other
+    if holds_other or may_enter_other:
         return ()
     return (end(strategy, event, k, f"its entry was rejected: {event.reason}", locked),)
 

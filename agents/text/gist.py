@@ -121,7 +121,10 @@ def backs(known: Gist, new: Gist) -> bool:
 
 
 def differ(one: Gist, other: Gist, *, by_one_word: bool = True, by_numbers: bool = False) -> bool:
-    """Return whether two headlines may say different things, however similar they look."""
+    """Return whether two headlines may say different things, however similar they look.
+
+    `by_one_word` counts a single replaced word, and `by_numbers` other numbers even in a headline without a stance.
+    """
     if one.stances != other.stances or (_adds(one.names, other.names) and _adds(other.names, one.names)):
         return True
     if (by_numbers or one.stances) and _adds(one.numbers, other.numbers) and _adds(other.numbers, one.numbers):

@@ -217,11 +217,13 @@ def test_an_article_with_a_further_claim_does_not_silence_two_that_agree() -> No
     assert [each.source for each in all_of(NewsVetted, scene.send(article(3, "paper", HACK)))] == ["agency", "paper"]
 
 
-def test_a_retweet_that_comes_first_is_no_source_and_hides_none() -> None:
-    scene = scene_of()
+@pytest.mark.parametrize("similar_pct", [0, 75])
+def test_a_retweet_that_comes_first_is_no_source_and_hides_none(similar_pct: int) -> None:
+    scene = scene_of(similar_pct=similar_pct)
     assert fate(scene, replace(tweet(1, HACK, 1, author="agency"), is_retweet=True)) == "uncorroborated"
     assert fate(scene, tweet(2, HACK, 2, author="wire")) == "uncorroborated"
     assert len(all_of(NewsVetted, scene.send(tweet(3, HACK, 3, author="paper")))) == 2
+    assert fate(scene, tweet(4, HACK, 4, author="agency")) == "duplicate"
 
 
 def test_a_claim_that_has_lapsed_can_be_made_and_confirmed_again() -> None:

@@ -81,3 +81,20 @@ def test_a_rule_decides_afresh_once_a_breaker_has_closed_what_it_would_reverse(t
 def test_an_add_follows_the_schedule_that_it_has_waited_for(tmp_path: Path) -> None:
     found = fills(tmp_path, "1 if last else 0.5", FIRST, execution={"style": "twap", "steps": 3})
     assert sum(each[2] for each in found) == pytest.approx(100, abs=3)
+
+
+def test_an_add_whose_limit_has_not_filled_is_proposed_again(tmp_path: Path) -> None:
+    execution = {"style": "limit", "steps": 1, "offset_bps": 15}
+    found = fills(tmp_path, "1 if hour >= 5 else 0.2", FIRST, execution=execution)
+    assert sum(each[2] for each in found) == pytest.approx(100, abs=5)
+
+
+def test_a_lower_fraction_ends_a_schedule(tmp_path: Path) -> None:
+    found = fills(tmp_path, "1 if hour < 2 else 0.1", FIRST, execution={"style": "twap", "steps": 10})
+    assert [each[1:3] for each in found] == [("buy", 10), ("buy", 10), ("sell", 10)]
+
+
+def test_a_limit_exit_also_closes_the_slice_that_fills_beside_it(tmp_path: Path) -> None:
+    wants = "last if hour else [Want(1), Want(0, limit=103)]"
+    found = fills(tmp_path, wants, FIRST, execution={"style": "twap", "steps": 10})
+    assert [sum(each[2] for each in found if each[1] == side) for side in ("buy", "sell")] == [20, 20]

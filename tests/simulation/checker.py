@@ -31,7 +31,14 @@ from quorum.schemas.base import NS_PER_DAY, NS_PER_MS, Event
 from quorum.schemas.book.book import Book
 from quorum.schemas.events.accounting import EquityMarked, PositionChanged
 from quorum.schemas.events.actions import ActionTaken
-from quorum.schemas.events.control import BookPaused, BookResumed, KillSwitchPulled, RulesChanged, TradeConfirmed
+from quorum.schemas.events.control import (
+    BookPaused,
+    BookResumed,
+    KillSwitchPulled,
+    RulesChanged,
+    TradeConfirmed,
+    TradeRequested,
+)
 from quorum.schemas.events.decisions import BreakerReset, BreakerTripped, StopApproved, TradeApproved
 from quorum.schemas.events.execution import (
     CancelRequested,
@@ -44,6 +51,7 @@ from quorum.schemas.events.execution import (
     PositionAdjusted,
 )
 from quorum.schemas.events.market import BarClosed
+from quorum.schemas.events.operations import AlertRaised
 from tests.simulation.accounts import MARKET, ZERO, Accounts, Violation
 from tests.simulation.actions import Action
 from tests.simulation.entries import Entries
@@ -119,6 +127,7 @@ class Checker:
         self._restated: dict[str, tuple[int, Decimal]] = {}
         """Journal position of an instrument's last split or delisting, and the position after it."""
         self._confirmed: set[str] = set()
+        self._requests: dict[str, TradeRequested] = {}
         self._realised = ZERO
         self._fills = self._now = 0
         self._handlers: dict[type[Event], Callable[[Any], None]] = {
@@ -129,6 +138,7 @@ class Checker:
             BreakerReset: lambda event: self._lift((event.rule,), event),
             RulesChanged: self._on_rules,
             TradeConfirmed: lambda event: self._confirmed.add(event.id),
+            TradeRequested: lambda event: self._requests.update({event.id: event}),
             TradeApproved: self._on_approved,
             StopApproved: self._on_widened,
             OrderRequested: self._on_order,
@@ -185,6 +195,11 @@ class Checker:
         return instrument in self._delisted or any(
             halt.end_seq is None and halt.key in (instrument, self.book.name) for halt in self.halts
         )
+
+    def kept_flat_by(self, event: Event) -> str:
+        """Return the instrument if an event grants an operator's `flat` that needed no order, or an empty string."""
+        request = self._requests.get(event.cause) if isinstance(event, AlertRaised) and not event.refuses else None
+        return request.instrument if request and request.target == "flat" and not request.needs_confirmation else ""
 
     def is_busy(self, instrument: str) -> bool:
         """Return whether an instrument has a working entry or exit, or a schedule that is still running."""

@@ -4,7 +4,7 @@ The expected side follows from the documentation: the rule is long while the fas
 slow one (the mean of n closes, then weights of 2 / (n + 1); valid after `ema_slow` bars), a vote is valid for
 `bias_ttl_min`, and the table of modes combines the two. Averages that differ by less than rounding count as no signal.
 A call is answered by a proposal that is not refused; after a refusal, or an entry canceled before it filled, a new
-proposal must follow. Only instruments whose market data are all bars are checked.
+proposal must follow. An operator's `flat` answers it too. Only instruments whose market data are all bars are checked.
 """
 
 from __future__ import annotations
@@ -73,6 +73,8 @@ class Intents:
         if getattr(event, "request", ""):  # a manual trade suspends the strategy, but only once it is approved
             if isinstance(event, TradeApproved):
                 self._calls[event.instrument].followed = False
+        elif instrument := checker.kept_flat_by(event):
+            self._calls[instrument].answered = True
         elif isinstance(event, BarClosed):
             self._on_bar(event, self._calls[event.key], checker)
         elif isinstance(event, TradeTicked | QuoteTicked):

@@ -103,6 +103,8 @@ class Weights:
                 self._asked |= self._weights.keys()
             case TradeProposed() if event.weight is not None:
                 self._proposals.add(event.id)
+            case _ if instrument := self._checker.kept_flat_by(event):
+                self._asked.add(instrument)
             case TradeApproved() if event.request:
                 self._manual.add(event.key)
             case TradeApproved():

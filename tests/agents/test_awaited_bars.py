@@ -1,4 +1,4 @@
-"""A routed rule waits for the bars of its symbol's other venues, which arrive one by one in live trading."""
+"""Live bars arrive one by one, and not equally late. A routed rule and a schedule wait for the ones that they need."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from quorum.schemas.base import Event
 from quorum.schemas.events.execution import OrderRequested
 from quorum.strategies.runtime import REPLAY
-from tests.agents.builders import at, bar, clock, pause, resume
+from tests.agents.answers import filled
+from tests.agents.builders import BTC, at, bar, clock, pause, resume
 from tests.agents.scene import Scene, all_of
 from tests.strategies.rules import rule_book, rule_file
 
@@ -38,3 +39,11 @@ def test_no_entry_follows_the_last_bar_while_the_next_one_waits() -> None:
     scene.send(pause(0), *(bar(1, 100.0, key=key) for key in LISTINGS[:2]), resume(1.5))
     scene.send(late(2, 0.2, 90.0, "A/USD@a"), clock(2.025), clock(2.05))
     assert not all_of(OrderRequested, scene.emitted)
+
+
+def test_a_step_of_a_schedule_waits_for_its_bar() -> None:
+    book = rule_book(rule_file("return LONG"), execution={"style": "twap"}, risk={"max_price_age_s": 30})
+    scene = Scene(book, REPLAY)
+    [child] = all_of(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
+    assert not all_of(OrderRequested, scene.send(filled(child, 100, minutes=1.1), clock(2.02)))
+    assert all_of(OrderRequested, scene.send(late(2, 1.8, 100.0, BTC), clock(2.04)))

@@ -135,17 +135,15 @@ def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audi
     journal = run_dir / "log" / f"{JOURNAL}.jsonl"
     spans = list(_spans(RunDir(run_dir)))
     unproven: list[str] = []
-    seq = 0
+    seq = differs_at = 0
     has_settings = isinstance(next(read_journal(journal), None), BookChangeRequested)
     running = RunningBook(book.name, None if has_settings else book, runtime)
     for span in spans:
         if span.began and unproven:
             running.restore(span.began)
         elif span.began and running.snapshot() != _rewritten(span.began, RunningBook(book.name, None, runtime)):
-            raise DivergedError(
-                f"the state rebuilt up to journal entry {span.first - 1} differs from the one saved at the upgrade;"
-                " it was altered, or the two versions keep it differently"
-            )
+            differs_at = differs_at or span.first
+            running.restore(span.began)
         try:
             seq = _repeat(running, journal, span, log)
         except QuorumError as error:
@@ -156,6 +154,12 @@ def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audi
     if len(unproven) == len(spans):
         raise DivergedError(f"nothing could be verified: {'; '.join(unproven)}")
     log.close(seq)
+    if differs_at:
+        rest = "; ".join(unproven) or "Every event before it, and from the saved state on, was verified"
+        raise DivergedError(
+            f"the state rebuilt up to journal entry {differs_at - 1} differs from the one saved at the upgrade;"
+            f" it was altered, or the two versions keep it differently. {rest}"
+        )
     trusted = ["the journal of a live session: prices, texts, commands, verdicts and fills came from outside"]
     trusted += trusted_predictions(RunDir(run_dir).counts(JOURNAL))
     if reports:
@@ -172,11 +176,14 @@ def _audit(run_dir: Path, book: Book, runtime: Runtime, log: CheckedLog) -> Audi
 
 
 def _rewritten(snapshot: bytes, fresh: RunningBook) -> bytes:
-    """Return an earlier release's snapshot as this one writes it, with the settings and fields added since."""
+    """Return an earlier release's snapshot as this one writes it, with the settings and fields added since.
+
+    Raises DivergedError if it cannot be read.
+    """
     try:
         fresh.restore(snapshot)
     except (msgspec.MsgspecError, ValueError, TypeError, LookupError):
-        return snapshot
+        raise DivergedError("the state saved at an upgrade cannot be read; export the session again") from None
     return fresh.snapshot()
 
 

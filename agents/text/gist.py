@@ -18,8 +18,6 @@ from quorum.agents.text.table import table
 
 MAX_CHARS = 400
 """Number of characters that are compared. A longer text may say anything after them, so no other text covers it."""
-DOUBT_WORDS = 8
-"""Distance, in words, up to which a denial or a doubt is taken to concern a claim."""
 
 _STANCES = {kind: listed for kind, listed in CLAIMS.items() if kind not in {"crash", "surge"}} | {
     kind: frozenset(listed.split())
@@ -63,6 +61,9 @@ _ZEROS = {"k": 3, "thousand": 3, "m": 6, "million": 6, "b": 9, "bn": 9, "billion
 _COUNTS = {word: str(n) for n, word in enumerate("zero one two three four five six seven eight nine ten".split())}
 _TOKEN = re.compile(rf"(\B-)?([0-9][0-9,]*)(?:\.([0-9]+))?(?: ?({'|'.join(_ZEROS)})\b)?|([a-z]+)", re.ASCII)
 _NOT = re.compile("[a-z]+n['\u2019]t")
+_SENTENCE_END = re.compile(r"(?<!\b[a-z])(?<!\b(?:co|mr|ms|dr|vs))(?<!\b(?:inc|ltd))(?<!\bcorp)[.!]\s")
+_REFUTES = re.compile(r"\b(?:false|fake|hoax|untrue|debunk|refute)")
+"""Words that deny what another sentence says."""
 _UNREAD = re.compile("[^\x00-\xbf\u2010-\u20cf]")
 """Other scripts and emoji, of which the table knows nothing."""
 
@@ -145,11 +146,12 @@ def numbers_in(headline: str) -> list[str]:
 
 
 def doubts_in(text: str) -> tuple[str, ...]:
-    """Return the kinds of claims that stand near a denial or a doubt, sorted, as in `not hack`."""
-    tokens, found = words(_NOT.sub("not", text.lower()).replace("?", " might ")), set[str]()
-    for i, stance in enumerate(map(_stance, tokens)):
-        if stance in ("not", "maybe"):
-            found.update(f"{stance} {kind}" for kind in claims(tokens[max(i - DOUBT_WORDS, 0) : i + DOUBT_WORDS + 1]))
+    """Return the kinds of claims that share a sentence with a denial or a doubt, sorted, as in `not hack`."""
+    text = _NOT.sub("not", text.lower()).replace("?", " might. ")
+    found, throughout = set[str](), ["not"] if _REFUTES.search(text) else []
+    for tokens in map(words, _SENTENCE_END.split(text)):
+        for kind in claims(tokens):
+            found.update(f"{each} {kind}" for each in (*map(_stance, tokens), *throughout) if each in ("not", "maybe"))
     return tuple(sorted(found))
 
 

@@ -200,6 +200,8 @@ def article(minutes: float, source: str, title: str, body: str = "") -> Event:
         (("Binance on wallets", "It was hacked."), ("Binance on wallets", "It wasn't hacked.")),
         (("Binance on wallets", "It was hacked."), ("Binance on wallets", "It may have been hacked.")),
         (("Binance on wallets", "It was hacked."), ("Binance on wallets", "No U.S. wallet was hacked.")),
+        (("Binance", "It was hacked."), ("Binance", "Not so, its chief said of a post on Monday that it was hacked.")),
+        (("Binance", "It was hacked."), ("Binance", "It was hacked, a post said. That is false.")),
         ((HACK, "Coinbase is bankrupt."), (HACK,)),
         (("SEC approves bitcoin ETF, rejects ethereum ETF",), ("SEC rejects bitcoin ETF, approves ethereum ETF",)),
         (("Coinbase exchange is bankrupt",), ("Coinbase exchange halts trading briefly",)),

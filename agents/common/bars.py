@@ -117,7 +117,7 @@ def _add_part(
 
 
 @inlined
-def other_venues_due(observed_at: int) -> int:
+def routing_deadline(observed_at: int) -> int:
     """Return until when a routed symbol's other bars are awaited: a whole second, at least 1 s later, in ns."""
     rounded_up_s = (observed_at + NS_PER_S - 1) // NS_PER_S
     return (rounded_up_s + 1) * NS_PER_S

@@ -17,6 +17,7 @@ from quorum.agents.common.records import SEEN_AT, SEEN_KIND, SEEN_OCCURRED_AT
 from quorum.agents.common.sizing import before_close, fill_timeout_s
 from quorum.agents.orders.agent import Orders
 from quorum.agents.orders.children import Cancel, Child, End, next_move
+from quorum.agents.orders.stops import NOT_WANTED
 from quorum.agents.state.orders import Schedule
 from quorum.schemas.base import NS_PER_S, Event
 from quorum.schemas.events.accounting import PositionChanged
@@ -49,21 +50,22 @@ def on_clock_ticked(orders: Orders, event: ClockTicked) -> Sequence[Event]:
         for schedule in orders.state.schedules.values():
             age = orders.view.clocks[schedule.index].age(schedule.terms.observed_at, event.observed_at)
             step = min(age // orders.step_ns, orders.book.execution.steps)
-            if step > schedule.step and _is_bar_coming(orders, schedule.index, event.observed_at):
+            if step > schedule.step and _awaits_bar(orders, schedule, event.observed_at):
                 schedule.waits_until = event.observed_at + NS_PER_S
             elif step > schedule.step:
-                schedule.step = step
+                schedule.step, schedule.waits_until = step, 0
                 orders.wake(schedule)
         orders.time_schedules()
     return ()
 
 
-def _is_bar_coming(orders: Orders, k: int, now: int) -> bool:
-    """Return whether a bar has closed that a live feed has yet to deliver. A step is priced by it, not by the last."""
-    seen = orders.view.market.seen[k]
-    delay = orders.view.price_age(k, now) - orders.book.features.bar_s * NS_PER_S
+def _awaits_bar(orders: Orders, schedule: Schedule, now: int) -> bool:
+    """Return whether the next step waits for a bar that a live feed has yet to deliver: half a step at most."""
+    seen = orders.view.market.seen[schedule.index]
     is_live_feed = bool(seen[SEEN_KIND] == BAR and seen[SEEN_AT] > seen[SEEN_OCCURRED_AT])
-    return is_live_feed and 0 <= delay < LATE_BAR_S * NS_PER_S
+    has_closed = orders.view.price_age(schedule.index, now) >= orders.book.features.bar_s * NS_PER_S
+    until = orders.start_of(schedule, schedule.step + 1) + min(LATE_BAR_S * NS_PER_S, orders.step_ns // 2)
+    return is_live_feed and has_closed and now + NS_PER_S < until
 
 
 def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[Event]:
@@ -72,20 +74,35 @@ def _end(orders: Orders, cause: Event, schedule: Schedule, reason: str) -> list[
 
 def advance(orders: Orders, entry: Event) -> list[Event]:
     """Make the moves that a journal entry calls for, unless something that followed from it has ended the schedule."""
-    due = [schedule for schedule in orders.state.schedules.values() if schedule.is_due]
+    due = [each for each in orders.state.schedules.values() if each.is_due or _is_unwanted(orders, each)]
     return [answer for schedule in due for answer in _make_move(orders, entry, schedule)]
+
+
+def _is_unwanted(orders: Orders, schedule: Schedule) -> bool:
+    trade = orders.view.strategy.ladders.of[orders.listings[schedule.index][0]].trades.get(schedule.terms.id)
+    return trade is not None and trade.is_unwanted
+
+
+def _why_over(orders: Orders, schedule: Schedule, now: int) -> str:
+    """Return why a schedule ends whatever the price is, or an empty string."""
+    if not schedule.left:
+        return "filled"
+    if _is_unwanted(orders, schedule):
+        return NOT_WANTED
+    return "the venue is closed" if 0 < schedule.terms.closes_at <= now else ""
 
 
 def _make_move(orders: Orders, cause: Event, schedule: Schedule) -> list[Event]:
     schedule.is_due = False
     k, child = schedule.index, orders.state.working.get(schedule.child)
-    if not schedule.left:
-        return _end(orders, cause, schedule, "filled")
-    if 0 < schedule.terms.closes_at <= cause.observed_at:
-        return _end(orders, cause, schedule, "the venue is closed")
-    if orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S:
-        can_wait = isinstance(cause, OrderAnswer) and schedule.step < orders.book.execution.steps  # its bar follows
-        return [] if can_wait else _end(orders, cause, schedule, "stale price")
+    if reason := _why_over(orders, schedule, cause.observed_at):
+        return _end(orders, cause, schedule, reason)
+    is_stale = orders.view.price_age(k, cause.observed_at) > orders.view.risk.limits.max_price_age_s * NS_PER_S
+    precedes_bar = isinstance(cause, OrderAnswer) and schedule.step < orders.book.execution.steps
+    if schedule.waits_until or (is_stale and precedes_bar):
+        return []
+    if is_stale:
+        return _end(orders, cause, schedule, "stale price")
     instrument, price = orders.book.instruments[k].at(cause.observed_at), exact(orders.view.price(k))
     move = next_move(schedule, orders.book.execution, instrument, price, is_working=child is not None)
     if isinstance(move, Child):
@@ -115,7 +132,7 @@ def _send(orders: Orders, cause: Event, schedule: Schedule, child: Child) -> lis
 
 
 def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
-    """End a schedule whose stop, target or limit exit has traded, or whose working child turns out to be too large."""
+    """End a schedule whose stop or target has traded, or whose working child turns out to be too large."""
     answers, order = list[Event](), orders.state.known(event.order)
     if order is None:
         return answers
@@ -126,8 +143,4 @@ def on_position_changed(orders: Orders, event: PositionChanged) -> list[Event]:
             answers += _end(orders, event, schedule, "a fill was reported after its order had ended")
         elif event.order not in orders.state.working:
             orders.wake(schedule)
-    elif order.exit_kind == "limit_exit":
-        for schedule in [each for each in orders.state.schedules.values() if each.index == order.index]:
-            if schedule.terms.side != order.side:
-                answers += _end(orders, event, schedule, "its exit has traded")
     return answers

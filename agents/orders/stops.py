@@ -23,9 +23,6 @@ def follow(orders: Orders, cause: Event) -> list[Event]:
             if is_ladders and not ladder.rung_of(order.approval):
                 answers.append(orders.cancel(cause, key, order, NOT_WANTED))
                 orders.update_side(k)
-        for key, trade in ladder.trades.items() if orders.state.schedules else ():
-            if trade.was_recalled and (schedule := orders.state.schedules.get(key)):
-                answers += orders.cancel_entries(cause, NOT_WANTED, schedule.index, schedule.terms.side)
         position = view.strategy.exits.positions.get(view.instruments[k])
         has_moved = position and (position.stop_kind or position.target_kind) and not ladder.awaits_fills
         if position and has_moved and view.is_staying_open(position):

@@ -293,7 +293,7 @@ class Graph:
         if self.in_step:
             closed = steps.overdue(forming[0], forming[1], self.members, self._grid[1])
         else:
-            closed = listings.overdue(forming[1])
+            closed = listings.overdue(forming[1], now // NS_PER_S)
         closed = self._with_longer(closed, forming)
         return self.with_series(closed, np.full(len(closed), now), series, forming)
 
@@ -325,11 +325,13 @@ class Graph:
     def bars_overdue_at(
         self, now: int, series: Mapping[str, Published], forming: Floats, delisted_at: Ints
     ) -> list[tuple[Floats, int]]:
-        """Return what `bars_in_time` yields if no market event comes before `now`: one overdue step, or nothing."""
-        if (due := steps.due_at(forming[1])) >= now:
-            return []
-        self.delist(delisted_at <= due, forming)
-        return [(closed, due)] if len(closed := self.overdue_bars(due, series, forming)) else []
+        """Return what `bars_in_time` yields if no market event comes before `now`: the bars that are overdue."""
+        found = []
+        while (due := steps.due_at(forming[1])) < now:
+            self.delist(delisted_at <= due, forming)
+            if len(closed := self.overdue_bars(due, series, forming)):
+                found.append((closed, due))
+        return found
 
     def delist(self, which: int | np.ndarray, forming: Floats) -> None:
         """Take an instrument, or those of a mask, out of all comparisons. No step waits for their bars any more."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from quorum.agents.common.bars import other_venues_due
+from quorum.agents.common.bars import routing_deadline
 from quorum.agents.common.frame import BAR, Columns, Floats, Ints
 from quorum.agents.common.kernels import inlined, kernel
 from quorum.agents.series import bars as b
@@ -27,7 +27,6 @@ def gathered(bars: Floats, frame: Columns, forming: Floats, leads: Ints) -> tupl
     """Return the bars at the rows that release them, and the waits as `steps.aligned` does.
 
     `leads` has each instrument's first listing. A bar that ticks have built does not wait, as its fills are known.
-    All that wait share the first one's deadline, so that it never moves, and no entry is retried before it.
     """
     table, n = np.empty((len(bars) + len(forming), b.WIDTH)), 0
     waits = np.empty((len(bars), 2), np.int64)
@@ -35,19 +34,21 @@ def gathered(bars: Floats, frame: Columns, forming: Floats, leads: Ints) -> tupl
         k, row = int(bars[i, b.INSTRUMENT]), bars[i, b.ROW]
         n, lead = _release(forming, k, table, n, row), leads[k]
         extend(forming, k, prices_of(bars, i), bars[i, b.TIME])
-        forming[k, DUE] = forming[:, DUE].max() or float(other_venues_due(frame.observed_at[int(row)]) // NS_PER_S)
+        forming[k, DUE] = routing_deadline(frame.observed_at[int(row)]) // NS_PER_S
         if k != lead or frame.kind[int(row)] != BAR:
             n = _release(forming, k, table, n, row)
         if not ((leads == lead) & (forming[:, b.TIME] < forming[lead, b.TIME])).any():
             n = _release(forming, lead, table, n, row)
-        waits[i, 0], waits[i, 1] = row, forming[:, DUE].max()
+        dues = forming[:, DUE][forming[:, DUE] > 0.0]
+        waits[i, 0], waits[i, 1] = row, dues.min() if len(dues) else 0.0
     return table[:n], waits
 
 
 @kernel
-def overdue(forming: Floats) -> Floats:
-    """Release the bars that are still waiting."""
+def overdue(forming: Floats, now: int) -> Floats:
+    """Release the bars whose wait is over."""
     table, n = np.empty((len(forming), b.WIDTH)), 0
     for k in range(len(forming)):
-        n = _release(forming, k, table, n, 0.0)
+        if forming[k, DUE] <= now:
+            n = _release(forming, k, table, n, 0.0)
     return table[:n]

@@ -157,8 +157,9 @@ def aligned(
 
 
 def due_at(forming: Floats) -> int:
-    """Return when the step that lacks a bar stops waiting, in ns, or NEVER."""
-    return int(forming[:, DUE].max()) * NS_PER_S or NEVER
+    """Return when the first wait for a missing bar ends, in ns, or NEVER."""
+    dues = forming[forming[:, DUE] > 0.0, DUE]
+    return int(dues.min()) * NS_PER_S if len(dues) else NEVER
 
 
 def rows_before_overdue(waits: Ints, observed_at: Ints, hi: int) -> list[int]:

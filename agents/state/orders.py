@@ -28,7 +28,7 @@ class Schedule(msgspec.Struct, kw_only=True):
     step: int = 0
     """Number of whole intervals between the approval and the last clock tick."""
     waits_until: int = 0
-    """Time before which no step begins, because its bar is still on its way."""
+    """While the next step waits for its bar: when to look again. Otherwise 0."""
     child: str = ""
     """Id of the last child. `limit` is its price, and `sent_in` its step."""
     limit: Decimal | None = None

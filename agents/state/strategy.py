@@ -48,6 +48,8 @@ class Signal(msgspec.Struct, gc=False):
     locked: int = 0
     """Side that is not entered again before a new signal, because its stop or target has traded or a person has
     declined it; 0 if there is none."""
+    unlocked: int = 0
+    """Side that an operator has just let the rule or the model return again. A `flat` takes that back."""
     proposed: int = 0
     """Side of the last proposal."""
     is_partial: bool = False
@@ -158,6 +160,8 @@ class RungTrade(msgspec.Struct, gc=False):
     has_filled: bool = False
     was_recalled: bool = False
     """Whether the book has canceled it, or its time has run out."""
+    is_unwanted: bool = False
+    """Whether the orders agent is to end its schedule."""
     may_add: bool = True
     """For the entry that opens a position: False once an add was refused for good."""
 

@@ -8,7 +8,7 @@ from decimal import Context, Decimal
 from math import fsum
 from typing import Literal, NamedTuple, get_args
 
-from quorum.agents.common.bars import LATE_BAR_S, other_venues_due
+from quorum.agents.common.bars import LATE_BAR_S, routing_deadline
 from quorum.agents.common.calendar import calendars, clocks, entry_hours
 from quorum.agents.common.frame import BAR, Floats
 from quorum.agents.common.limits import equity_with, fall_pct
@@ -340,7 +340,7 @@ class View:
         """Return until when entries wait for the bars that close with that of a first listing; 0 if none is missing."""
         seen = self.market.seen.item
         is_waiting = len(self.listings[lead]) > 1 and seen(lead, SEEN_KIND) == BAR and self.lagging(lead)
-        return int(other_venues_due.plain(seen(lead, SEEN_AT))) if is_waiting else 0
+        return int(routing_deadline.plain(seen(lead, SEEN_AT))) if is_waiting else 0
 
     def is_manual(self, index: int) -> bool:
         """Return whether the strategy leaves an instrument alone: an operator trades it, or another listing does."""

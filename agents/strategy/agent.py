@@ -164,7 +164,7 @@ class Strategy(Agent[StrategyState]):
         key, side = self.view.instruments[k], sign(position)
         reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
         self.answers.sides[k], self.answers.reasons[k] = side, reason
-        self.state.signals[k].rolled = ZERO
+        self.state.signals[k].rolled, self.state.signals[k].unlocked = ZERO, 0
         return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
 
     def fail(self, cause: Event, error: str) -> RuleFailed:
@@ -195,10 +195,11 @@ class Strategy(Agent[StrategyState]):
     def unlock(self, k: int) -> None:
         """Lift both kinds of lock. The next bar may then enter."""
         self.lock(k, 0)
+        side = self.state.signals[k].unlocked = self.locks_of_file()[k]
         self.state.model.answers[k].locked = 0
         for rung in self.state.ladders.of[k].rungs:
             rung.from_bar = min(rung.from_bar, self.view.bars(k) + 1)
-        if self.runner and self.locks_of_file()[k]:
+        if self.runner and side:
             self.runner.set_last(k, Wanted(0.0))
 
     # Proposals

@@ -8,7 +8,7 @@ smallest rung. `follow` proposes the others, each for the difference from the ru
   new order never both fill. That includes an add that rests with a stop or a target which the position no longer has.
 - A stop entry against the position reverses it: the stop moves to its trigger, and the entry rests behind that.
 - A market order is never canceled for a newer answer. What is still missing after it is traded then.
-  A schedule of child orders is ended if the rule now wants less than it leads to.
+  A schedule of child orders ends once the rule wants less at the market, or a limit exit trades.
 """
 
 from __future__ import annotations
@@ -213,7 +213,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         return reopened
     if position and position.side == strategy.answers.sides[k]:
         _note_reversal(ladder, position)
-    if not (ladder.new_levels or any(map(_is_open, ladder.rungs))) or _awaits_fills(strategy, cause, k):
+    if not (ladder.new_levels or any(map(_is_open, ladder.rungs))) or _wait_for_fills(strategy, cause, k):
         return ()
     side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
     if position and position.side == side and (levels := ladder.new_levels):
@@ -221,7 +221,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         if answers := exits.set_levels(strategy, cause, position, levels):
             return answers
     changes = [*_changes(strategy, k, ladder, position)] if side else []
-    _recall_schedules(strategy, ladder, position)
+    _end_large_schedules(strategy, ladder, position)
     needed = {rung.trade: change for rung, change in changes}
     for rung in ladder.rungs:
         trade = ladder.trades[rung.trade] if rung.trade and rung.rests else None
@@ -236,22 +236,29 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
     return _warn_of_waiting_stop(strategy, cause, ladder, position) if position and not ladder.has_warned else ()
 
 
-def _recall_schedules(strategy: Strategy, ladder: Ladder, position: ManagedPosition | None) -> None:
+def _end_large_schedules(strategy: Strategy, ladder: Ladder, position: ManagedPosition | None) -> None:
     """Have the orders agent end a schedule that leads to more than the rule's newest answer."""
     for key in filter(ladder.trades.__contains__, strategy.view.orders.schedules):
         trade = ladder.trades[key]
         goal = trade.change + (position.fraction if position else 0.0)
         wanted = [each.fraction for each in ladder.rungs if not (each.rests or each.is_done or each.trade)]
         if wanted and goal - wanted[0] >= _least_resize(strategy):
-            trade.was_recalled = True
+            trade.is_unwanted = True
+
+
+def _end_schedules(strategy: Strategy, ladder: Ladder) -> None:
+    """Have the orders agent end a ladder's schedules, and settle for what they have filled."""
+    for rung in ladder.rungs:
+        if rung.trade in strategy.view.orders.schedules:
+            rung.is_done = ladder.trades[rung.trade].is_unwanted = True
 
 
 def _least_resize(strategy: Strategy) -> float:
     return max(SAME, (strategy.book.exits.min_resize_pct or 0.0) / 100 - SAME)
 
 
-def _awaits_fills(strategy: Strategy, cause: Event, k: int) -> bool:
-    """Return whether more fills of this moment may come: after a fill, or with the bars of a symbol's other venues."""
+def _wait_for_fills(strategy: Strategy, cause: Event, k: int) -> bool:
+    """Let a ladder await the fills that its other venues' bars may bring. Return whether it awaits any fills."""
     state, view, now = strategy.state.ladders, strategy.view, cause.observed_at
     if now < (due := view.other_bars_due(k)):
         state.of[k].awaits_fills, state.due = True, min(state.due, due if view.has_ticked(now) else now)
@@ -482,7 +489,7 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     if (trade := ladder.trades.pop(event.proposal, None)) and ends_signal(event):
         strategy.state.signals[k].proposed = trade.side  # there may have been others while it waited for a person
     if trade and (rung := ladder.rung_of(event.proposal)):
-        soon = 0 if when is When.OTHER_BARS else 1  # `_awaits_fills` waits for those
+        soon = 0 if when is When.OTHER_BARS else 1  # `_wait_for_fills` covers those
         bars = retry_bars(strategy.book.features.bar_s) if when in (When.LATER, When.EVENT, When.OPEN) else soon
         rung.trade, rung.from_bar = "", NEVER if when is When.NEW_SIGNAL else strategy.view.bars(k) + bars
     return on_progress(strategy, event)
@@ -509,6 +516,8 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         position.fraction *= rest / (rest + float(event.quantity))
     if not order or order.protects or not (trade := ladder.trades.get(order.approval)) or not trade.left:
         return ()
+    if order.exit_kind == "limit_exit":
+        _end_schedules(strategy, ladder)
     part = trade.change * min(float(event.quantity) / float(trade.left), 1.0)
     trade.change, trade.left, trade.has_filled = (
         trade.change - part,
@@ -584,8 +593,9 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPositio
     working = {order.approval for order in view.in_flight_anywhere(k)}
     for key in [key for key, each in ladder.trades.items() if each.left is not None and key not in working]:
         trade, rung = ladder.trades.pop(key), ladder.rung_of(key)
-        is_complete = not trade.left or (trade.has_filled and trade.change > 0.0 and not trade.was_recalled)
-        has_recalled |= trade.was_recalled
+        was_recalled = trade.was_recalled or trade.is_unwanted
+        is_complete = not trade.left or (trade.has_filled and trade.change > 0.0 and not was_recalled)
+        has_recalled |= was_recalled
         if rung:
             rung.trade, rung.sized = "", None if trade.has_filled else rung.sized
         if is_complete and position and position.side == trade.side:
@@ -594,7 +604,7 @@ def _settle(strategy: Strategy, k: int, ladder: Ladder, position: ManagedPositio
                 rung.is_done = rung.fraction > 0.0 or position.fraction < SAME  # an entry may fill beside a full exit
                 if abs(rung.fraction - position.fraction) < SAME:
                     position.fraction = rung.fraction
-        elif rung and not trade.was_recalled:
+        elif rung and not was_recalled:
             rung.failures += 1
             rung.from_bar = strategy.view.bars(k) + rung.failures + (trade.change < 0.0)
     return has_recalled

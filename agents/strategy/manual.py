@@ -60,7 +60,7 @@ def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Ev
 
 
 def _coming_side(strategy: Strategy, k: int) -> int:
-    """Return the side that the book will enter after a halt, a wait or a roll. 0 if `flat` has something to close."""
+    """Return the side that a book with nothing to close will enter after a halt, a wait or a roll; else 0."""
     view, plan, key = strategy.view, strategy.state.weights, strategy.view.instruments[k]
     if view.is_manual(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
         return 0
@@ -69,8 +69,10 @@ def _coming_side(strategy: Strategy, k: int) -> int:
         return sign(plan.weights.get(key, 0.0)) if is_planned else 0
     if view.risk.constraint("expiry", key):
         side = _rolled_out_of(strategy, k)
+    elif view.risk.constraint("roll", key):
+        side = ladders.rolled_into(strategy, k)
     else:
-        side = ladders.rolled_into(strategy, k) if view.risk.constraint("roll", key) else strategy.target(k).nearest(0)
+        side = strategy.target(k).nearest(0) or strategy.state.signals[k].unlocked
     return 0 if side == strategy.state.signals[k].locked else side
 
 
@@ -82,7 +84,7 @@ def _rolled_out_of(strategy: Strategy, k: int) -> int:
 
 
 def _stay_out(strategy: Strategy, event: TradeRequested, k: int, side: int) -> list[Event]:
-    """Answer a `flat` that has nothing to close as if it had closed that side. A working exit counts as its own."""
+    """Answer a `flat` that has nothing to close by locking the side. An exit under way becomes the operator's."""
     if strategy.view.portfolio.quantity(k):
         strategy.state.manual[event.instrument] = ManualTrade(event.id, 0)
     strategy.state.weights.drop(event.instrument)
@@ -198,7 +200,7 @@ def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Eve
         return []
     why = "after a manual trade, it must return something else before it enters again"
     if not strategy.runner:
-        ended = model.end(strategy, cause, k, why)
+        ended = model.end(strategy, cause, k, why, side)
     elif side:
         ended = (rule.end(strategy, cause, k, why, strategy.state.ladders.of[k].first_side or side),)
     else:

@@ -64,7 +64,8 @@ def _follow(strategy: Strategy, event: PositionPredicted, k: int) -> Iterable[Ev
     position = 0.0 if last.locked else event.position
     if position != last.position and sign(position) == state.sides[k]:
         last.position = restate(strategy, k, [(Wanted(position), event.features)])
-    return () if sign(position) == state.sides[k] else (_turn(strategy, event, k, position, event.features),)
+    why = "its side is locked until it answers another" if last.locked else event.features
+    return () if sign(position) == state.sides[k] else (_turn(strategy, event, k, position, why),)
 
 
 def on_prediction_failed(strategy: Strategy, event: PredictionFailed) -> Iterable[Event]:
@@ -147,8 +148,8 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
     return end(strategy, event, k, f"its entry was rejected: {event.reason}")
 
 
-def end(strategy: Strategy, cause: Event, k: int, why: str) -> Iterable[Event]:
-    """Make the model want nothing until it answers another side, even if it is silent now."""
+def end(strategy: Strategy, cause: Event, k: int, why: str, side: int = 0) -> Iterable[Event]:
+    """Make the model want nothing until it leaves its last side, or else this `side`, even if it is silent now."""
     last = strategy.state.model.answers[k]
-    last.locked = sign(last.position) or last.locked
+    last.locked = sign(last.position) or side or last.locked
     return (_turn(strategy, cause, k, 0.0, why),) if strategy.state.model.sides[k] else ()

@@ -124,7 +124,7 @@ def _position(strategy: Strategy, k: int) -> Position:
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
     """End a position that its stop, its target or a limit exit has closed. A stop entry against it goes on.
 
-    If a halt has closed it, and that entry is all that the rule has asked for, the rule decides afresh.
+    If a halt or a vote has closed it, and that entry is all that the rule has asked for, the rule decides afresh.
     """
     k, view, orders = strategy.lead_of[event.instrument], strategy.view, strategy.view.orders
     if event.quantity or not (order := orders.known(event.order)) or -SIGN[order.side] != strategy.state.rule.sides[k]:
@@ -138,8 +138,8 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
         return (end(strategy, event, k, orders.closed_by(event.order), locked=0),)
     if orders.side_protected_by(event.order):
         return (end(strategy, event, k, orders.closed_by(event.order)),)
-    is_halted = order.role == "exit" and not (view.is_manual(k) or event.key in view.risk.expiry.rolls)
-    if against and is_halted and not ladder.first(side):
+    is_plain_exit = order.role == "exit" and not (view.is_manual(k) or event.key in view.risk.expiry.rolls)
+    if against and is_plain_exit and not ladder.first(side):
         return (end(strategy, event, k, "the position that it would reverse was closed", locked=0),)
     return ()
 

@@ -126,8 +126,9 @@ class RuleRunner:
     def close_step(self, now: int) -> None:
         """Evaluate the step that is overdue, as if a row had just completed it."""
         values, forming = self.rewind()
-        self.due, self._hi, occurred_at = NEVER, 1, self._view.market.seen[:, SEEN_OCCURRED_AT].max(keepdims=True)
+        self._hi, occurred_at = 1, self._view.market.seen[:, SEEN_OCCURRED_AT].max(keepdims=True)
         self._decide(self.graph.overdue_bars(now, self._series, forming), values, occurred_at, np.array([now]))
+        self.due = due_at(forming[1])
         self.advance(1)
 
     def advance(self, row: int) -> None:

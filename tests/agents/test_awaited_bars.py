@@ -5,11 +5,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from quorum.schemas.base import Event
+from quorum.schemas.events.decisions import PositionWanted
 from quorum.schemas.events.execution import OrderRequested
 from quorum.strategies.runtime import REPLAY
 from tests.agents.answers import filled
 from tests.agents.builders import BTC, at, bar, clock, pause, resume
-from tests.agents.scene import Scene, all_of
+from tests.agents.scene import Scene, all_of, only
 from tests.strategies.rules import rule_book, rule_file
 
 LISTINGS = ["A/USD@a", "A/USD@b", "B/USD@a", "B/USD@b"]
@@ -34,6 +35,12 @@ def test_the_deadline_of_a_missing_bar_stays_while_other_symbols_come_and_go() -
     assert [each.key for each in all_of(OrderRequested, scene.emitted)] == ["B/USD@a", "A/USD@a"]
 
 
+def test_each_symbol_has_its_own_deadline() -> None:
+    scene = routed()
+    scene.send(late(1, 0.9, 100.0, "A/USD@a"), late(1, 1.95, 100.0, "B/USD@a"))
+    assert [only(PositionWanted, scene.send(clock(each))).key for each in (1.04, 1.06)] == ["A/USD@a", "B/USD@a"]
+
+
 def test_no_entry_follows_the_last_bar_while_the_next_one_waits() -> None:
     scene = routed()
     scene.send(pause(0), *(bar(1, 100.0, key=key) for key in LISTINGS[:2]), resume(1.5))
@@ -47,3 +54,18 @@ def test_a_step_of_a_schedule_waits_for_its_bar() -> None:
     [child] = all_of(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
     assert not all_of(OrderRequested, scene.send(filled(child, 100, minutes=1.1), clock(2.02)))
     assert all_of(OrderRequested, scene.send(late(2, 1.8, 100.0, BTC), clock(2.04)))
+
+
+def test_a_missing_bar_holds_a_schedule_up_for_less_than_a_step() -> None:
+    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "twap"}), REPLAY)
+    child = only(OrderRequested, scene.send(late(1, 1.0, 100.0, BTC)))
+    assert not all_of(OrderRequested, scene.send(filled(child, 100, minutes=1.1), clock(2.4)))
+    assert only(OrderRequested, scene.send(clock(2.5))).quantity == child.quantity
+
+
+def test_a_schedule_goes_on_although_some_bar_is_always_on_its_way() -> None:
+    scene = Scene(rule_book(rule_file("return LONG"), execution={"style": "twap", "steps": 3}), REPLAY)
+    for minute in range(1, 6):
+        for child in all_of(OrderRequested, scene.send(late(minute, 59.5, 100.0, BTC), clock(minute + 1.49))):
+            scene.send(filled(child, 100, minutes=minute + 1.5))
+    assert scene.desk.portfolio.state.quantity(0) == 100

@@ -16,6 +16,7 @@ from quorum.schemas.events.decisions import ConfirmationRequested, TradeApproved
 from quorum.schemas.events.execution import OrderRequested
 from quorum.schemas.events.operations import AlertRaised
 from quorum.strategies.runtime import REPLAY
+from quorum.streams.desk.bookhost import BookHost
 from quorum.streams.ops.outcome import Outcome
 from tests.agents.answers import canceled, filled
 from tests.agents.builders import BTC, ETH, at, backlog, bar, clock, confirm, decline, kill, make_input, pause, rules
@@ -256,6 +257,14 @@ def test_closing_either_side_of_a_breakout_does_not_arm_it_again(side: str) -> N
     assert targets(scene.market([100.0] * 3, 2)) == []
 
 
+def test_a_desks_progress_names_what_its_strategy_leaves_alone() -> None:
+    scene, host = short_by_hand(), BookHost("book")
+    host.running.desk = scene.desk
+    assert ((before := host.processed()).manual, before.locked) == ((BTC,), ())
+    fill_all(scene, scene.send(request(4.2, "flat")))
+    assert ((after := host.processed()).manual, after.locked) == ((), (BTC,))
+
+
 def test_an_unlocked_strategy_enters_with_the_next_bar() -> None:
     scene = short_by_hand()
     assert "`flat` first" in refusal(scene, unlock(4.1))
@@ -275,8 +284,9 @@ def test_a_flat_during_a_pause_holds_until_it_is_unlocked(*, wants: str, needs_c
     later = scene.send(make_input(BookResumed, 1.5, "book", operator="ann")) + scene.market([100.0] * 3, 2)
     assert bool(all_of(OrderRequested, later)) == needs_confirmation, "only a person may change what the book does"
     if not needs_confirmation:
+        assert targets(scene.send(unlock(5), request(5, "flat")) + scene.market([100.0], 5)) == []
         assert [*locked_in(scene.desk)] == [BTC]
-        assert len(all_of(OrderRequested, scene.send(unlock(5)) + scene.market([100.0], 6))) == len(orders)
+        assert len(all_of(OrderRequested, scene.send(unlock(6)) + scene.market([100.0], 6))) == len(orders)
 
 
 @pytest.mark.parametrize("trigger", ["90", "bar.close - 10"])

@@ -7,23 +7,23 @@ import pytest
 from tests.architecture.tree import ROOT, packages
 
 BUDGETS = {
-    "agents": 26_320,
+    "agents": 26_720,
     "api": 6_070,
     "benchmarks": 8_560,
-    "cli": 7_860,
+    "cli": 7_880,
     "connectors": 24_730,
     "deploy": 1_030,
     "examples": 1_060,
     "quorum": 930,
-    "replay": 8_640,
+    "replay": 8_650,
     "reports": 9_860,
     "research": 9_190,
-    "schemas": 7_170,
+    "schemas": 7_180,
     "storage": 5_290,
     "strategies": 2_730,
-    "streams": 18_930,
+    "streams": 18_950,
     "testkit": 6_520,
-    "tests": 104_800,
+    "tests": 105_200,
 }
 """Maximum number of lines in a folder's Python files, with comments and blank lines."""
 

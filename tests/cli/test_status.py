@@ -60,6 +60,14 @@ def busy() -> Overview:
     return overview
 
 
+def test_both_forms_name_the_instruments_that_the_strategy_leaves_alone() -> None:
+    overview = busy()
+    overview.apply(msgspec.structs.replace(processed(19), manual=("A@x",), locked=("B@x",)))
+    assert (books(overview)[0]["manual"], books(overview)[0]["locked"]) == (["A@x"], ["B@x"])
+    by_hand, locked = (line for line in shown(overview, width=200).splitlines() if line.endswith(("A@x", "B@x")))
+    assert ("by hand" in by_hand, "INSTRUMENT auto" in locked) == (True, True)
+
+
 def test_the_table_shows_lag_equity_positions_and_breakers_in_80_columns() -> None:
     text = shown(busy())
     assert max(map(len, text.splitlines())) <= 80

@@ -98,3 +98,9 @@ def test_a_limit_exit_also_closes_the_slice_that_fills_beside_it(tmp_path: Path)
     wants = "last if hour else [Want(1), Want(0, limit=103)]"
     found = fills(tmp_path, wants, FIRST, execution={"style": "twap", "steps": 10})
     assert [sum(each[2] for each in found if each[1] == side) for side in ("buy", "sell")] == [20, 20]
+
+
+def test_a_schedule_that_a_limit_exit_has_ended_counts_only_what_it_has_filled(tmp_path: Path) -> None:
+    wants = "0.5 if hour >= 9 else last if hour else [Want(1), Want(0.05, limit=103)]"
+    found = fills(tmp_path, wants, FIRST, execution={"style": "twap", "steps": 10})
+    assert sum(each[2] if each[1] == "buy" else -each[2] for each in found) == pytest.approx(50, abs=2)

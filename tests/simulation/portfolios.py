@@ -90,6 +90,7 @@ class Weights:
 
     def faults(self, event: Event) -> Iterator[str]:
         """Yield what is wrong with an event that the checker has just processed."""
+        self._asked.update(filter(None, [self._checker.kept_flat_by(event)]))
         match event:
             case WeightsWanted():
                 self._weights, self._asked = {name: Decimal(repr(x)) for name, x in event.weights.items()}, set()
@@ -103,8 +104,6 @@ class Weights:
                 self._asked |= self._weights.keys()
             case TradeProposed() if event.weight is not None:
                 self._proposals.add(event.id)
-            case _ if instrument := self._checker.kept_flat_by(event):
-                self._asked.add(instrument)
             case TradeApproved() if event.request:
                 self._manual.add(event.key)
             case TradeApproved():

@@ -123,6 +123,8 @@ def test_the_end_of_an_outage_is_no_signal_to_enter_again(tmp_path: Path, silent
     assert ORDER in (live.command(TradeRequested, instrument=key, target="flat") if by_hand else live.bars())
     live.fill()
     assert "TradeProposed" not in live.bars(4) + live.answer() + live.bars() + live.answer()
+    live.command(UnlockRequested, instrument=key)
+    assert ORDER not in live.command(TradeRequested, instrument=key, target="flat") + live.bars() + live.answer()
     assert ORDER in live.command(UnlockRequested, instrument=key) + live.bars() + live.answer()
 
 

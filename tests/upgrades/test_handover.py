@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from quorum.replay.audit.live import read_journal
 from quorum.replay.audit.run import audit
 from quorum.schemas.errors import DivergedError
 from quorum.schemas.events.lifecycle import SoftwareChanged

@@ -186,9 +186,8 @@ class Desk:
         if answers:
             self._dispatch(answers, emitted)
         if self.view.changed:
-            for step in self._last:
-                while answers := _call((step,), entry):
-                    self._dispatch(answers, emitted)
+            while answers := _first_answers(self._last, entry):
+                self._dispatch(answers, emitted)
             self.view.changed.clear()
         if emitted:
             for answered in filter(None, self._answered):
@@ -392,6 +391,17 @@ def _call(handlers: Iterable[_Bound], event: Event) -> list[Event]:
         except Exception as error:
             raise _stopped(agent.name, event, error) from error
     return answers
+
+
+def _first_answers(handlers: Iterable[_Bound], event: Event) -> list[Event]:
+    """Call handlers until one answers."""
+    for handler, agent in handlers:
+        try:
+            if answers := [*handler(agent, event)]:
+                return answers
+        except Exception as error:
+            raise _stopped(agent.name, event, error) from error
+    return []
 
 
 def _is_turn(answer: Event, instrument: str) -> bool:

@@ -35,7 +35,7 @@ from quorum.agents.rollout import rounds
 from quorum.agents.rollout.agent import Rollout
 from quorum.agents.state.agent import Gates, Handler, by_name
 from quorum.agents.strategy import actions as strategy_actions
-from quorum.agents.strategy import exits, gap, ladders, manual, model, rolls, rule, votes, waits, weights
+from quorum.agents.strategy import exits, gap, ladders, locks, manual, model, rolls, rule, votes, waits, weights
 from quorum.agents.voting import actions as voting_actions
 from quorum.agents.voting import consensus, documents, outcomes, parts, questions, screen
 from quorum.schemas.events import control, execution
@@ -68,7 +68,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "PositionWanted": (constraints, gap, rolls),
     "WeightsWanted": (decisions, constraints.on_room_made, scaling),
     "IncreasesProposed": (scaling,), "PortfolioScaled": (weights, lifecycle.cancel_overruled),
-    "TradeRequested": (manual,), "UnlockRequested": (manual,), "WriteOffRequested": (lifecycle,),
+    "TradeRequested": (manual,), "UnlockRequested": (locks,), "WriteOffRequested": (lifecycle,),
     "TradeWithdrawn": (manual, decisions, lifecycle),
     "TradeProposed": (trades, custom, decisions, ladders),
     "StopProposed": (widening,), "StopApproved": (exits,),
@@ -76,7 +76,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "TradeConfirmed": (custom.check, decisions), "TradeDeclined": (decisions,),
     "TradeRejected": (ladders, rule, model, gap, weights, constraints, trades, custom, exits),
     "TradeApproved": (trades, recheck, constraints, weights, lifecycle, schedules, manual, ladders, exits),
-    "ScheduleEnded": (manual.on_progress, exits.on_progress, ladders),
+    "ScheduleEnded": (manual.on_progress, exits.on_progress, ladders.on_progress),
     "OrderAccepted": (lifecycle.on_venue_answer, exits.on_progress),
     "OrderRejected": (constraints, *_ENDED),
     "OrderCanceled": (*_ENDED, waits), "OrderExpired": _ENDED,
@@ -111,7 +111,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
         expiry.on_time, rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders, outcomes, weights),
 }))
 LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake)
-"""These run last if a journal entry has changed an instrument. Each repeats until it emits nothing."""
+"""These run last if a journal entry has changed an instrument. They start over whenever one of them emits something."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
     custom.adapt, Risk.adapt, rule.adapt, weights.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,
     documents.adapt, Portfolio.adapt)

@@ -21,6 +21,7 @@ from quorum.agents.risk.breakers.faults import on_stray_fill
 from quorum.agents.risk.checks import withdrawable
 from quorum.agents.series.evaluate import NO_CODE, Runtime
 from quorum.agents.series.warmup import bars_until_warm
+from quorum.agents.strategy.locks import locked
 from quorum.schemas.base import NS_PER_S, Event, derived_event
 from quorum.schemas.book.book import Book, book_of, settings_of
 from quorum.schemas.book.model import model_of
@@ -162,7 +163,7 @@ def continued(before: Desk, book: Book, runtime: Runtime) -> Desk:
 def locked_in(desk: Desk) -> Iterator[str]:
     """Yield the flat instruments in which the strategy awaits a new signal, unless they must stay flat anyway."""
     view = desk.view
-    return (view.instruments[k] for k in desk.strategy.locked() if not (view.orders.sides[k] or view.kept_flat_by(k)))
+    return (view.instruments[k] for k in locked(desk.strategy) if not (view.orders.sides[k] or view.kept_flat_by(k)))
 
 
 def bars_needed_by(desk: Desk, now: int) -> int:

@@ -48,8 +48,8 @@ class Signal(msgspec.Struct, gc=False):
     locked: int = 0
     """Side that is not entered again before a new signal, because its stop or target has traded or a person has
     declined it; 0 if there is none."""
-    unlocked: int = 0
-    """Side that an operator has just let the rule or the model return again. A `flat` takes that back."""
+    freed: tuple[int, int] | None = None
+    """A side that has ended but is not locked, and the number of closed bars by which the rule will have answered."""
     proposed: int = 0
     """Side of the last proposal."""
     is_partial: bool = False
@@ -87,6 +87,8 @@ class ModelAnswer(msgspec.Struct):
     position: float = 0.0
     locked: int = 0
     """Side whose trade has ended. It counts as flat until the model answers something else."""
+    withheld: float = 0.0
+    """Its last answer on that side."""
     bar_at: int = 0
     """When the bar of the last answer was observed."""
     bars: float = 0.0

@@ -164,7 +164,7 @@ class Strategy(Agent[StrategyState]):
         key, side = self.view.instruments[k], sign(position)
         reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
         self.answers.sides[k], self.answers.reasons[k] = side, reason
-        self.state.signals[k].rolled, self.state.signals[k].unlocked = ZERO, 0
+        self.state.signals[k].rolled, self.state.signals[k].freed = ZERO, None
         return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
 
     def fail(self, cause: Event, error: str) -> RuleFailed:
@@ -173,7 +173,7 @@ class Strategy(Agent[StrategyState]):
         self.view.changed.update(self.index_of.values())
         return self.emit(RuleFailed, cause, file=self.file, error=error)
 
-    # Locks. A new signal lifts the book's, but a strategy file lifts its own only by returning something else.
+    # Locks; see `locks`
 
     def lock(self, k: int, side: int) -> None:
         """Do not enter this side again before a new signal. 0 lifts the lock."""
@@ -185,22 +185,6 @@ class Strategy(Agent[StrategyState]):
         if self.runner and not self.portfolio:
             return self.runner.locked_sides()
         return [each.locked for each in self.state.model.answers]
-
-    def locked(self) -> list[int]:
-        """Return the instruments in which a lock of either kind forbids a side that the book could otherwise take."""
-        pairs = () if self.portfolio else zip(self.state.signals, self.locks_of_file(), strict=True)
-        sides = (signal.locked or of_file for signal, of_file in pairs)
-        return [k for k, side in enumerate(sides) if side > 0 or (side and self.shortable[k])]
-
-    def unlock(self, k: int) -> None:
-        """Lift both kinds of lock. The next bar may then enter."""
-        self.lock(k, 0)
-        side = self.state.signals[k].unlocked = self.locks_of_file()[k]
-        self.state.model.answers[k].locked = 0
-        for rung in self.state.ladders.of[k].rungs:
-            rung.from_bar = min(rung.from_bar, self.view.bars(k) + 1)
-        if self.runner and side:
-            self.runner.set_last(k, Wanted(0.0))
 
     # Proposals
 

@@ -47,10 +47,11 @@ _FRACTION = attrgetter("fraction")
 
 
 def _position(strategy: Strategy, k: int) -> ManagedPosition | None:
-    """Return the position that the book holds at any listing, unless it is leaving it."""
+    """Return the position that the book holds at any listing, unless the strategy is leaving it."""
     view, positions = strategy.view, strategy.state.exits.positions
     for each in view.listings[k]:
-        if (position := positions.get(view.instruments[each])) and view.is_staying_open(position):
+        position = positions.get(view.instruments[each])
+        if position and (view.is_staying_open(position) or view.is_manual(each)):
             return position
     return None
 
@@ -145,7 +146,7 @@ def _lifetime(strategy: Strategy, rung: Rung) -> int:
     expiry_s, runner = strategy.book.strategy.limit_expiry_s, strategy.runner
     if rung.want.bars or not (expiry_s and runner and rung.increases):
         return int(rung.want.bars)
-    return ceil(expiry_s / runner.graph.timeframes[runner.graph.nodes[-1].timeframe])
+    return ceil(expiry_s / runner.bar_s)
 
 
 def _set_levels(ladder: Ladder, want: Wanted) -> None:
@@ -248,9 +249,10 @@ def _end_large_schedules(strategy: Strategy, ladder: Ladder, position: ManagedPo
 
 def _end_schedules(strategy: Strategy, ladder: Ladder) -> None:
     """Have the orders agent end a ladder's schedules, and settle for what they have filled."""
-    for rung in ladder.rungs:
-        if rung.trade in strategy.view.orders.schedules:
-            rung.is_done = ladder.trades[rung.trade].is_unwanted = True
+    for key in filter(ladder.trades.__contains__, strategy.view.orders.schedules):
+        ladder.trades[key].is_unwanted = True
+        if rung := ladder.rung_of(key):
+            rung.is_done = True
 
 
 def _least_resize(strategy: Strategy) -> float:
@@ -546,15 +548,6 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
             state.of[k].awaits_fills = False
             strategy.view.changed.update(strategy.listings[k])
     return ()
-
-
-def on_schedule_ended(strategy: Strategy, event: Event) -> Iterable[Event]:
-    """Go on with the next clock tick, because a schedule may end after `follow` has run."""
-    state, now = strategy.state.ladders, event.observed_at
-    ladder = state.of[strategy.lead_of[event.key]]
-    if not all(each.is_done for each in ladder.rungs):
-        ladder.awaits_fills, state.due = True, min(state.due, now + strategy.view.has_ticked(now))
-    return on_progress(strategy, event)
 
 
 def on_order_ended(strategy: Strategy, event: OrderRejected | OrderCanceled | OrderExpired) -> Iterable[Event]:

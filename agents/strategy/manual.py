@@ -16,11 +16,11 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, PRICE
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
-from quorum.agents.strategy import ladders, model, rolls, rule, weights
+from quorum.agents.strategy import ladders, model, rolls, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
-from quorum.schemas.events.control import TradeRequested, TradeWithdrawn, UnlockRequested
+from quorum.schemas.events.control import TradeRequested, TradeWithdrawn
 from quorum.schemas.events.decisions import TradeApproved, TradeProposed
 from quorum.schemas.events.operations import AlertRaised
 from quorum.schemas.fields import MAX_NOTE_CHARS
@@ -60,7 +60,7 @@ def on_trade_requested(strategy: Strategy, event: TradeRequested) -> Iterable[Ev
 
 
 def _coming_side(strategy: Strategy, k: int) -> int:
-    """Return the side that a book with nothing to close will enter after a halt, a wait or a roll; else 0."""
+    """Return the side that a book with nothing to close may enter after a halt, a wait, a stop or a roll; else 0."""
     view, plan, key = strategy.view, strategy.state.weights, strategy.view.instruments[k]
     if view.is_manual(k) or view.left_to_close(k, 1) or view.left_to_close(k, -1):
         return 0
@@ -72,7 +72,7 @@ def _coming_side(strategy: Strategy, k: int) -> int:
     elif view.risk.constraint("roll", key):
         side = ladders.rolled_into(strategy, k)
     else:
-        side = strategy.target(k).nearest(0) or strategy.state.signals[k].unlocked
+        side = strategy.target(k).nearest(0) or rule.freed_side(strategy, k)
     return 0 if side == strategy.state.signals[k].locked else side
 
 
@@ -206,28 +206,3 @@ def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Eve
     else:
         return []
     return [*ended, *rolls.end_signals(strategy, cause, k)]
-
-
-def on_unlock_requested(strategy: Strategy, event: UnlockRequested) -> Iterable[Event]:
-    """Let the strategy act on its present signal, in this instrument and in the contracts that follow it."""
-    if objection := _unlock_objection(strategy, event):
-        return (strategy.refusal(event, f"nothing was unlocked for {event.operator}: {objection}"),)
-    k = strategy.lead_of[event.instrument]
-    for each in (k, *rolls.successors(strategy, k)):
-        strategy.unlock(each)
-    if strategy.portfolio:
-        weights.compare_again(strategy, event, event.instrument)
-    text = f"{event.operator} lets the strategy enter {event.instrument} again without a new signal"
-    return (strategy.emit(AlertRaised, event, severity="info", text=text),)
-
-
-def _unlock_objection(strategy: Strategy, event: UnlockRequested) -> str:
-    key, k = event.instrument, strategy.lead_of.get(event.instrument)
-    if k is None:
-        return f"the book does not trade {key}; it trades {', '.join(strategy.index_of)}"
-    if is_old(event):  # it could lift the lock of a later stop
-        return TOO_OLD
-    if key in strategy.state.manual:
-        return f"{key} has a manual trade; request `flat` first, and wait until the position is closed"
-    is_left_out = strategy.state.weights.weights.get(key) and not strategy.view.orders.sides[k]
-    return "" if is_left_out or k in strategy.locked() else f"no lock keeps the strategy out of {key}"

@@ -61,7 +61,7 @@ def _follow(strategy: Strategy, event: PositionPredicted, k: int) -> Iterable[Ev
         last.locked = last.locked or strategy.state.signals[k].locked
     if sign(event.position) != last.locked:
         last.locked = 0
-    position = 0.0 if last.locked else event.position
+    position, last.withheld = (0.0, event.position) if last.locked else (event.position, 0.0)
     if position != last.position and sign(position) == state.sides[k]:
         last.position = restate(strategy, k, [(Wanted(position), event.features)])
     why = "its side is locked until it answers another" if last.locked else event.features
@@ -151,5 +151,13 @@ def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Even
 def end(strategy: Strategy, cause: Event, k: int, why: str, side: int = 0) -> Iterable[Event]:
     """Make the model want nothing until it leaves its last side, or else this `side`, even if it is silent now."""
     last = strategy.state.model.answers[k]
-    last.locked = sign(last.position) or side or last.locked
+    last.locked, last.withheld = sign(last.position) or side or last.locked, last.position or last.withheld
     return (_turn(strategy, cause, k, 0.0, why),) if strategy.state.model.sides[k] else ()
+
+
+def unlock(strategy: Strategy, cause: Event, k: int) -> Iterable[Event]:
+    """Follow the answer that a lock has withheld, unless it has expired."""
+    last = strategy.state.model.answers[k]
+    position, last.locked, last.withheld = last.withheld, 0, 0.0
+    is_valid = position and strategy.state.model.sides[k] == 0
+    return (_turn(strategy, cause, k, position, "an operator has lifted the lock"),) if is_valid else ()

@@ -184,13 +184,37 @@ def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
 
 def end(strategy: Strategy, cause: Event, k: int, why: str, locked: int | None = None) -> PositionWanted:
     """Make the rule want nothing. Unless `locked` is given, its side is locked if it does not re-enter."""
-    runner = _runner(strategy)
+    runner, side = _runner(strategy), strategy.state.rule.sides[k] or 0
     if locked is None:
-        locked = 0 if runner.graph.reenters else strategy.state.rule.sides[k] or 0
+        locked = 0 if runner.graph.reenters else side
+    first = strategy.state.ladders.of[k].first_side or side
     runner.set_last(k, Wanted(0.0, locked=locked))
     strategy.state.ladders.of[k].last = ladders.restate(strategy, k, [(Wanted(0.0), "")])
     _limit_time(strategy, cause, k, 0.0)
-    return strategy.turn(cause, k, 0.0, why)
+    turn = strategy.turn(cause, k, 0.0, why)
+    if not locked:
+        _free(strategy, k, first)
+    return turn
+
+
+def unlock(strategy: Strategy, cause: Event, k: int) -> Iterable[Event]:
+    """Let the rule's next answer count, whatever its side."""
+    if side := _runner(strategy).locked_sides()[k]:
+        _runner(strategy).set_last(k, Wanted(0.0))
+        _free(strategy, k, side)
+    return ()
+
+
+def _free(strategy: Strategy, k: int, side: int) -> None:
+    if strategy.book.risk.manual_trades:  # only an operator's `flat` asks
+        bars = ceil(_runner(strategy).bar_s / strategy.book.features.bar_s)
+        strategy.state.signals[k].freed = side, strategy.view.bars(k) + bars
+
+
+def freed_side(strategy: Strategy, k: int) -> int:
+    """Return the side that has ended or was unlocked since the rule's last bar, which it may return again; else 0."""
+    side, until_bar = strategy.state.signals[k].freed or (0, 0)
+    return side if strategy.view.bars(k) < until_bar else 0
 
 
 def on_news_vetted(strategy: Strategy, event: NewsVetted) -> Iterable[Event]:

@@ -46,6 +46,8 @@ class RuleRunner:
     def __init__(self, graph: Graph, evaluate: Evaluate, view: View) -> None:
         """Start before the first bar. The view has the texts and the clocks."""
         self.graph, self.evaluate, self._view = graph, evaluate, view
+        self.bar_s = graph.timeframes[graph.nodes[-1].timeframe]
+        """Length of the bars on which the rule answers."""
         self._clock_of = np.array([*map(view.distinct_clocks.index, view.clocks)])
         self._span = self._fewest = max(FEWEST_ROWS, graph.instruments)
         self.due = NEVER

@@ -434,10 +434,23 @@ def on_consensus_failed(strategy: Strategy, event: ConsensusFailed) -> Iterable[
     return ()
 
 
-def compare_again(strategy: Strategy, cause: Event, key: str) -> None:
+def left_out(strategy: Strategy) -> list[int]:
+    """Return the instruments that stay flat until the next weights, although their last weight pays for an order."""
+    state, view, equity = strategy.state.weights, strategy.view, cache(strategy.view.equity)
+    settled = (key for key in state.weights if key not in state.goals and key not in state.unchecked)
+    flat = ((k, state.weights[key]) for key in settled if not view.orders.sides[k := strategy.index_of[key]])
+    return [
+        k
+        for k, weight in (() if state.has_expired else flat)
+        if (unit := view.unit(k)) > ZERO and not _is_dust(view, k, _quantity(view, k, weight, equity(), unit))
+    ]
+
+
+def unlock(strategy: Strategy, cause: Event, k: int) -> Iterable[Event]:
     """Bring an instrument back to its last weight."""
-    strategy.state.weights.unchecked[key] = None
+    strategy.state.weights.unchecked[strategy.view.instruments[k]] = None
     _tick_soon(strategy, cause)
+    return ()
 
 
 def on_book_resumed(strategy: Strategy, event: BookResumed) -> Iterable[Event]:

@@ -28,7 +28,8 @@ class CommandRequest(BaseModel, extra="forbid"):
         "",
         max_length=MAX_NAME_CHARS,
         description="For confirm and decline, the id of the ConfirmationRequested; for accept and reject, of the text;"
-        " for approve and dismiss, of the LessonProposed; for promote and demote, the name of the candidate.",
+        " for approve and dismiss, of the LessonProposed; for promote and demote, the name of the candidate;"
+        " for unlock, the instrument that the strategy may enter without a new signal.",
     )
     changes: dict[str, float] = Field({}, description="For limits, the new values of limits in `risk`, by name.")
     wait_s: float = Field(10, ge=0, le=300, description="Maximum seconds to wait for the effect.")

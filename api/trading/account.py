@@ -131,10 +131,8 @@ def order_of(timeline: Timeline, request: TradeRequested) -> Order:
         return timeline.between(request.seq, timeline.last_seq, kind)
 
     order = partial(Order, id=request.id, instrument=request.instrument, target=request.target)
-    if alert := next((each for each in since(AlertRaised) if each.refuses == request.id), None):
-        return order(status="rejected", detail=alert.text)
-    if alert := next((each for each in since(AlertRaised) if each.cause == request.id), None):
-        return order(status="ended", detail=alert.text)
+    if alert := next((each for each in since(AlertRaised) if request.id in (each.refuses, each.cause)), None):
+        return order(status="rejected" if alert.refuses else "ended", detail=alert.text)
     if rejection := next((each for each in since(TradeRejected) if each.request == request.id), None):
         limit = f" ({rejection.limit} {rejection.limit_value}".rstrip() + ")" if rejection.limit else ""
         return order(status="rejected", detail=f"Nothing was traded: {rejection.reason}{limit}.")

@@ -103,6 +103,10 @@ def _answered(event_log: EventLog, event: Command, outcome: Outcome) -> Outcome:
     refused = _desk_refusal(event_log, event, outcome.seq)
     if refused or not isinstance(event, TradeRequested | TradeConfirmed):
         return msgspec.structs.replace(outcome, refused=refused)
+    if isinstance(event, TradeRequested) and (
+        alert := next(_answers(event_log, AlertRaised, event, outcome.seq), None)
+    ):
+        return msgspec.structs.replace(outcome, decided=alert.text)
     return outcome.with_decisions(event, emitted_at(event_log, TOPIC_OF[TradeRejected], event.key, outcome.seq))
 
 

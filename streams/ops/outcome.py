@@ -39,7 +39,7 @@ class Outcome(msgspec.Struct, frozen=True):
     left: tuple[str, ...] = ()
     """Positions and orders that the kill switch or a write-off has not yet closed or canceled."""
     decided: str = ""
-    """What risk has approved of a trade, or that it awaits confirmation."""
+    """What risk has approved of a trade, or that it awaits confirmation or needs no order."""
     obstacles: tuple[str, ...] = ()
     """What keeps the book's executors from closing what is `left`."""
     unknown: str = ""
@@ -114,7 +114,5 @@ class Outcome(msgspec.Struct, frozen=True):
             return "nothing changes until an operator agrees"
         if isinstance(event, TradeWithdrawn):
             return "in effect; an entry may still fill until the venue has canceled it"
-        if isinstance(event, TradeRequested) and not self.decided and event.target == "flat":
-            return "needed no order; the strategy stays out until its next signal"
         effect = self.decided or "in effect"
         return f"{effect} (request {event.id})" if isinstance(event, TradeRequested) else effect

@@ -79,7 +79,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
     "ScheduleEnded": (manual.on_progress, exits.on_progress, ladders.on_progress),
     "OrderAccepted": (lifecycle.on_venue_answer, exits.on_progress),
     "OrderRejected": (constraints, *_ENDED),
-    "OrderCanceled": (*_ENDED, waits), "OrderExpired": _ENDED,
+    "OrderCanceled": (*_ENDED, waits, rolls), "OrderExpired": _ENDED,
     "OrderFilled": (faults, gap, schedules, lifecycle.on_venue_answer, Portfolio, exits, ladders, stops, expiry),
     "PositionAdjusted": (faults, Portfolio, gap, stops),
     "ActionTaken": (faults, strategy_actions, market_actions),
@@ -110,7 +110,7 @@ HANDLERS: dict[str, tuple[Handler, ...]] = breakers_first(by_name({
         waits, screen, consensus, rule, model, votes.on_time, lessons, custom, decisions, schedules, Portfolio,
         expiry.on_time, rolls.on_time, closes.on_time, gap.on_day_end, exits, ladders, outcomes, weights),
 }))
-LAST: tuple[Handler, ...] = (ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake)
+LAST = rolls.drop_unwanted, ladders.follow, stops.follow, schedules.advance, rule.show_book, gap.set_wake
 """These run last if a journal entry has changed an instrument. They start over whenever one of them emits something."""
 ADAPT = (Market.adapt, Rollout.adapt, questions.adapt, screen.adapt, consensus.adapt, rolling.adapt, losses.adapt,
     custom.adapt, Risk.adapt, rule.adapt, weights.adapt, votes.adapt, manual.adapt, lessons.adapt, Orders.adapt,

@@ -141,11 +141,7 @@ def _is_gathering(view: View, rag: RagSettings, now: int) -> bool:
 def _recalled(entry: Entry) -> TradesRecalled | None:
     """Return what to judge an entry by. Adds, rolls, and trades that a person requests or confirms are not judged."""
     is_exempt = isinstance(terms := entry.terms, Sizing) or terms.request or terms.adds or entry.is_trial
-    return None if is_exempt or _is_roll(entry) else _state(entry.view).trades.recalled
-
-
-def _is_roll(entry: Entry) -> bool:
-    return entry.side * entry.view.strategy.signals[entry.index].rolled > 0
+    return None if is_exempt or entry.is_roll else _state(entry.view).trades.recalled
 
 
 def enough_trades(entry: Entry) -> Reading | None:
@@ -167,7 +163,7 @@ def similar_trades(entry: Entry) -> Reading | None:
 def losing_pattern(entry: Entry) -> Reading | None:
     """Fail if a lesson in force matches the entry. Adds, rolls and manual trades are not judged."""
     view, side = entry.view, entry.side
-    if entry.terms.request or entry.open_notional or entry.is_trial or _is_roll(entry):
+    if entry.terms.request or entry.open_notional or entry.is_trial or entry.is_roll:
         return None
     situation = situation_now(view, view.listings[entry.index][0], side, entry.now)
     present = conditions_of("long" if side > 0 else "short", situation)

@@ -487,11 +487,13 @@ def _level(entry: Entry, name: str) -> Reading | None:
     return Reading(passed=False, limit_value=found.limit_value, value=found.value)
 
 
-def reward_to_risk(entry: Entry) -> Reading:
-    """Measure the distance to the target over the distance to the stop, before fees.
+def reward_to_risk(entry: Entry) -> Reading | None:
+    """Measure the distance to the target over the distance to the stop, before fees. A roll has passed this before.
 
     The ratio is compared as it is logged, so that 3 ATRs over 1.5 ATRs are 2 whatever the floats' last digits.
     """
+    if entry.is_roll:
+        return None
     terms, least = entry.terms, entry.view.risk.exact["min_reward_to_risk"]
     price = exact(expected_fill(terms, entry.price, entry.side))
     risk = _away(price, terms.stop_price, terms.stop_distance, -entry.side)

@@ -28,12 +28,7 @@ def on_time(risk: Risk, event: ClockTicked | BookChanged) -> Iterable[Event]:
         for name in state.expiring:
             k = risk.index_of[name]
             if name not in before and ((held := view.portfolio.quantity(k)) or _is_entering(risk, k, now)):
-                has_stop = any(order.role == "stop" for order in view.orders.working_in.get(k, {}).values())
-                state.rolls[name] = Roll(
-                    held if view.orders.sides[k] == sign(held) else ZERO, has_stop, view.is_manual(k)
-                )
-                if position := view.strategy.exits.positions.get(name):
-                    state.rolls[name].fraction = min(position.fraction, 1.0)
+                state.rolls[name] = Roll(held if view.orders.sides[k] == sign(held) else ZERO, view.is_manual(k))
         risk.follow_contracts(now)
     for name in [*state.rolls]:
         _release(risk, name, now)

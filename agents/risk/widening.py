@@ -34,7 +34,7 @@ def _broken_limit(risk: Risk, event: StopProposed) -> Denial | None:
     """Judge the position as an entry at its average price."""
     view, limits, k, now = risk.view, risk.state.limits, risk.index_of[event.instrument], event.observed_at
     position, instrument = view.strategy.exits.positions[event.key], risk.book.instruments[k].at(now)
-    price = max(view.average_price(k), instrument.tick_size)
+    price = max(view.entry_price(position), instrument.tick_size)
     unit, equity = view.unit(k, price), max(view.equity(), ZERO)
     terms = Sizing(
         proposal=event.id,
@@ -54,7 +54,7 @@ def _broken_limit(risk: Risk, event: StopProposed) -> Denial | None:
             return Denial("the stop is too wide", "risk_per_trade_pct", figure(most))
     if limits.min_reward_to_risk:
         found = reward_to_risk(Entry(view, False, terms, now, k, instrument, position.side, price, unit, equity))  # noqa: FBT003
-        if not found.passed:
+        if found and not found.passed:
             return Denial("the stop is too wide", "min_reward_to_risk", str(found.limit_value), str(found.value))
     caps = own(now, terms, notional) if (own := own_checks(risk)) else []
     if isinstance(caps, Denial):

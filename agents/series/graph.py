@@ -29,6 +29,7 @@ from quorum.agents.series.quoted import QUOTED, quoted
 from quorum.agents.series.score import score_and_shares
 from quorum.schemas.base import MARKET, NS_PER_S, base_of
 from quorum.schemas.events.market import FundingSettled, SeriesPublished
+from quorum.schemas.fields import MIN_PRICE
 from quorum.schemas.zones import DAY_S
 
 OWN, ALL = -1, -2
@@ -66,13 +67,14 @@ class Wanted(NamedTuple):
     locked: float = 0.0
     """Side whose trade has ended. It counts as flat until the rule answers something else."""
 
-    def split(self, shares: float) -> Wanted:
-        """Return the same with the prices that apply once a share has become so many.
+    def restated(self, shares: float = 1.0, spread: float = 0.0) -> Wanted:
+        """Return the same with the prices that apply once a share has become so many, or in a dearer contract.
 
         They keep 14 digits. The error in a float's last digit would otherwise be rounded to a whole tick.
         """
         prices = {name: getattr(self, name) for name in ("stop", "target", "limit", "trigger")}
-        return self._replace(**{name: float(f"{price / shares:.14g}") for name, price in prices.items() if price > 0.0})
+        moved = {name: max(price / shares + spread, MIN_PRICE) for name, price in prices.items() if price > 0.0}
+        return self._replace(**{name: float(f"{price:.14g}") for name, price in moved.items()})
 
     def over(self, earlier: Wanted) -> Wanted:
         """Return the same with the earlier stop, target and trailing distance, where it leaves them out."""

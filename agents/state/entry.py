@@ -40,6 +40,11 @@ class Entry(msgspec.Struct):
     passed: list[Checked] = []
 
     @property
+    def is_roll(self) -> bool:
+        """Whether it continues a trade of the contract before."""
+        return not self.terms.request and self.view.strategy.signals[self.index].carried_on(self.side) is not None
+
+    @property
     def min_notional(self) -> Decimal:
         """The venue's smallest order, in the book's currency."""
         return multiply(self.instrument.min_notional, self.view.rate(self.index))

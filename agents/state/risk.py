@@ -157,14 +157,11 @@ class Roll(msgspec.Struct):
 
     quantity: Decimal
     """Signed quantity at that time; 0 if the book was leaving the position anyway, or had only sent its entry."""
-    has_stop: bool
     is_manual: bool
     closed: Decimal = ZERO
     """Quantity that the roll's own exits have closed. No more is opened in the next contract."""
     is_stopped: bool = False
     """Whether its stop or target has traded since."""
-    fraction: float = 0.0
-    """Fraction of a full position that was held before the roll; 0 if the book does not track it."""
 
 
 class ExpiryState(Timed, kw_only=True):

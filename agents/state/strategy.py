@@ -54,10 +54,14 @@ class Signal(msgspec.Struct, gc=False):
     """Side of the last proposal."""
     is_partial: bool = False
     """Whether it was for a fraction of a full position."""
-    rolled: Decimal = ZERO
-    """Signed quantity of a roll that has yet to open. It also limits the entries that follow a refused one."""
-    rolled_fraction: float = 0.0
-    """Part of a full position that this roll stands for."""
+    carried: Carried | None = None
+    """The position that is being rolled into this future, until its entry fills or it is no longer wanted."""
+    turned_from: int | None = None
+    """For a future that is not traded yet: the side that the rule has left here since it turned in the one before."""
+
+    def carried_on(self, side: int) -> Carried | None:
+        """Return `carried` if it is on this side."""
+        return self.carried if self.carried and self.carried.position.side == side else None
 
 
 class Answers(Timed, kw_only=True):
@@ -226,7 +230,7 @@ Shares = Annotated[Decimal, in_new_shares]
 
 
 class ExitMemory(msgspec.Struct):
-    """What one exit remembers of a position, by names of its own choice. A split restates prices and quantities."""
+    """What one exit remembers of a position, by name. Splits and rolls restate its signed prices and quantities."""
 
     prices: dict[str, Decimal] = {}
     quantities: dict[str, Decimal] = {}
@@ -243,6 +247,8 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     side: int
     opened_at: int
     first_price: PerShare
+    entry_offset: PerShare = ZERO
+    """What to add to its average price to count the gain in the contracts that it was rolled from; not signed."""
     atr: PerShare
     """0 until it is measured. Moves that count in ATRs wait for that."""
     stop: PerShare
@@ -295,6 +301,15 @@ class ManagedPosition(msgspec.Struct, kw_only=True):
     """By the exit's setting, while that is on."""
     due: int = NEVER
     """Time of its next `Close`, or of the end of a pause."""
+
+
+class Carried(msgspec.Struct):
+    """A position between two futures, in the prices and the quantities of the new one."""
+
+    position: ManagedPosition
+    quantity: Decimal
+    entry: Decimal
+    """Its average price."""
 
 
 class ExitsState(Timed, kw_only=True):

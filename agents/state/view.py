@@ -326,6 +326,10 @@ class View:
         net = subtract(self.open_on(index, side), hedge)
         return multiply(net, self.largest_unit(index) if net > ZERO else self.unit(index).copy_abs())
 
+    def entry_price(self, position: ManagedPosition) -> Decimal:
+        """Return a position's average price. That of a rolled one goes back to its first contract."""
+        return add(self.average_price(position.index), position.entry_offset)
+
     def is_staying_open(self, position: ManagedPosition) -> bool:
         """Return whether the book holds a position and is not leaving it."""
         k, side = position.index, position.side

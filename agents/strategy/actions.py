@@ -77,12 +77,12 @@ def _restate(position: ManagedPosition, split: ActionApplied) -> None:
 
 def _restate_ladder(ladder: Ladder, split: ActionApplied) -> None:
     shares = split.new_shares / split.old_shares
-    ladder.levels, ladder.new_levels = (each and each.split(shares) for each in (ladder.levels, ladder.new_levels))
+    ladder.levels, ladder.new_levels = (each and each.restated(shares) for each in (ladder.levels, ladder.new_levels))
     for rung in ladder.rungs:
-        rung.want, rung.shared = rung.want.split(shares), rung.shared and rung.shared.split(shares)
+        rung.want, rung.shared = rung.want.restated(shares), rung.shared and rung.shared.restated(shares)
         rung.sized = rung.sized and (rung.sized[0], new_lots(rung.sized[1], split))
     for trade in ladder.trades.values():
         trade.left, trade.levels = (
             trade.left and new_lots(trade.left, split),
-            trade.levels and trade.levels.split(shares),
+            trade.levels and trade.levels.restated(shares),
         )

@@ -6,6 +6,7 @@ a very confident vote. Mode `advisory` follows the rule, and the vote can veto a
 
 from __future__ import annotations
 
+from decimal import Decimal
 from itertools import pairwise
 from math import inf, isnan, nan
 
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from quorum.agents.common.frame import Floats
 from quorum.agents.common.indicators import ema_side
 from quorum.agents.common.levels import atr_distance, entry_price, nearest_stop, on_side
-from quorum.agents.common.money import ZERO, magnitude, plain
+from quorum.agents.common.money import plain
 from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, EMA_FAST, EMA_SLOW, PRICE
 from quorum.agents.common.snapshot import NEVER, Reindex
@@ -30,6 +31,7 @@ from quorum.agents.state.strategy import (
     GO,
     KEEP,
     Answers,
+    Carried,
     ExitsState,
     Ladder,
     LaddersState,
@@ -145,26 +147,14 @@ class Strategy(Agent[StrategyState]):
         ladder = self.state.ladders.of[k]
         if not (self.answers.sides[k] and (rung := ladder.first(side))):
             return _NO_TERMS
-        terms = rung.want.over(ladder.levels) if ladder.levels else rung.want
-        if not self.resumes_ladder(k, side):
-            return terms
-        fraction = self.state.signals[k].rolled_fraction or rung.fraction
-        for each in sorted(ladder.rungs, key=lambda each: each.fraction):
-            if each.side == side and each.increases and each.fraction <= fraction:
-                terms = each.want.over(terms)
-        return terms._replace(position=side * fraction, limit=0.0, trigger=0.0)
-
-    def resumes_ladder(self, k: int, side: int) -> bool:
-        """Return whether an entry rolls a ladder. One market order then reopens what its rungs had filled."""
-        rolled = self.state.signals[k].rolled
-        return bool(rolled) and sign(rolled) == side and any(each.rests for each in self.state.ladders.of[k].rungs)
+        return rung.want.over(ladder.levels) if ladder.levels else rung.want
 
     def turn(self, cause: Event, k: int, position: float, why: str) -> PositionWanted:
         """Record and announce that the strategy file wants another side."""
         key, side = self.view.instruments[k], sign(position)
         reason = printable(f"{self.file} wants {_NAME_OF[side]}{f': {why}' if why else ''}")
         self.answers.sides[k], self.answers.reasons[k] = side, reason
-        self.state.signals[k].rolled, self.state.signals[k].freed = ZERO, None
+        self.state.signals[k].freed = self.state.signals[k].turned_from = None
         return self.emit(PositionWanted, cause, key, instrument=key, position=position, reason=reason)
 
     def fail(self, cause: Event, error: str) -> RuleFailed:
@@ -173,18 +163,10 @@ class Strategy(Agent[StrategyState]):
         self.view.changed.update(self.index_of.values())
         return self.emit(RuleFailed, cause, file=self.file, error=error)
 
-    # Locks; see `locks`
-
     def lock(self, k: int, side: int) -> None:
         """Do not enter this side again before a new signal. 0 lifts the lock."""
         self.state.signals[k].locked = side
         self.view.changed.add(k)
-
-    def locks_of_file(self) -> list[int]:
-        """Return, by instrument, the side that counts as flat if the rule or the model returns it; 0 for none."""
-        if self.runner and not self.portfolio:
-            return self.runner.locked_sides()
-        return [each.locked for each in self.state.model.answers]
 
     # Proposals
 
@@ -213,12 +195,10 @@ class Strategy(Agent[StrategyState]):
         )
         signal = self.state.signals[k]
         signal.proposed, signal.is_partial = side, False
-        if signal.rolled and sign(signal.rolled) == side:
-            draft = replace(draft, max_quantity=plain(magnitude(signal.rolled)))
-        else:
-            signal.rolled = ZERO
         if not side:
             return draft
+        if carried := signal.carried_on(side):
+            return _as_carried(draft, carried, instrument.tick_size)
         terms = terms or (self._opening(k, side) if self.file else _NO_TERMS)
         signal.is_partial = abs(terms.position) < 1.0
         if terms is _NO_TERMS and not backing and settings.stop_atr is None and settings.target_atr is None:
@@ -276,6 +256,19 @@ class Strategy(Agent[StrategyState]):
             lasts = values[:, runner.graph.offsets[-2]].tolist()
             state.sides = [None if isnan(last) else side for last, side in zip(lasts, state.sides, strict=True)]
             state.due = min(state.ends_at)
+
+
+def _as_carried(draft: TradeProposed, carried: Carried, tick: Decimal) -> TradeProposed:
+    """Return the proposal that opens a rolled position again, at the market. No level lies below one tick."""
+    position = carried.position
+    stop, target = position.side * float(position.stop), position.target_price
+    return replace(
+        draft,
+        max_quantity=plain(carried.quantity),
+        is_sized=True,
+        stop_price=max(stop, float(tick)) if position.stop.is_finite() else None,
+        target_price=None if target is None else float(max(target, tick)),
+    )
 
 
 def _with_percents(draft: TradeProposed, terms: Wanted, fill: float, side: int) -> TradeProposed:

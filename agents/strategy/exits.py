@@ -13,6 +13,8 @@ from math import inf
 from operator import attrgetter
 from typing import get_args
 
+from msgspec.structs import replace
+
 from quorum.agents.common.frame import BAR
 from quorum.agents.common.levels import on_side
 from quorum.agents.common.money import CONTEXT, ZERO, distance_of, exact, level_on_tick, to_tick
@@ -176,7 +178,7 @@ def set_levels(strategy: Strategy, cause: Event, position: ManagedPosition, leve
     with localcontext(CONTEXT):
         current = describe(strategy, cause, position)
         tick, key = current.instrument.tick_size, current.instrument.id
-        entry = round(strategy.view.average_price(position.index) / tick, 6) * tick
+        entry = round(strategy.view.entry_price(position) / tick, 6) * tick
 
         def level(price: float, percent: float, way: int) -> Decimal | None:
             found = entry + way * distance_of(entry, exact(percent), tick) if percent else exact(price)
@@ -280,6 +282,8 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         if position and order.role == "entry" and held > ZERO:
             _note_entry(strategy, position, event, order)
             position.largest = max(position.largest, held)
+            if order.adds and position.entry_offset:
+                position.entry_offset *= 1 - event.quantity / held
             if order.adds and ((opens and not order.price) or position.is_stopped or position.is_leftover):
                 position.is_leftover, position.may_add = True, False
                 position.pauses.pop("leftover", None)
@@ -325,6 +329,10 @@ def _opened(strategy: Strategy, fill: OrderFilled, entry: Order) -> ManagedPosit
     side, trigger, lead = SIGN[entry.side], entry.trigger_of("stop"), strategy.lead_of[fill.key]
     stop = ANY_PRICE if trigger is None else side * max(trigger, ZERO)
     trade = strategy.state.ladders.of[lead].trades.get(entry.approval)
+    if carried := strategy.state.signals[lead].carried_on(side):
+        was, offset = carried.position, carried.entry - entry.first_price
+        fraction, opening = 0.0 if trade else was.fraction, was.opening if was.increases else ZERO
+        return replace(was, index=entry.index, entry_offset=offset, fraction=fraction, opening=opening)
     trail_pct = max(trade.levels.trail_pct, 0.0) if trade and trade.levels else 0.0
     widest = ANY_PRICE if trigger is None else _stop_without_rule(strategy, lead, side, entry.first_price)
     if trail_pct:
@@ -437,13 +445,33 @@ def _price(strategy: Strategy, position: ManagedPosition) -> float:
     return strategy.view.price(position.index) or abs(float(position.first_price))
 
 
+def unmanaged(strategy: Strategy, k: int) -> ManagedPosition:
+    """Return what its orders say of a position that neither a rule nor `exits` manage."""
+    view, side = strategy.view, sign(strategy.view.portfolio.quantity(k))
+    working, price = view.orders.working_in.get(k, {}).values(), CONTEXT.multiply(side, view.average_price(k))
+    levels = {each.role: entry.trigger_of(each.role) for each in working if (entry := view.orders.known(each.protects))}
+    stop = ANY_PRICE if (trigger := levels.get("stop")) is None else CONTEXT.multiply(side, trigger)
+    return ManagedPosition(
+        index=k,
+        side=side,
+        opened_at=view.portfolio.filled_at.get(view.instruments[k], 0),
+        first_price=price,
+        added_at=price,
+        atr=ZERO,
+        stop=stop,
+        widest_stop=stop,
+        target_price=levels.get("target"),
+        fraction=1.0,
+    )
+
+
 def describe(strategy: Strategy, cause: Event, position: ManagedPosition) -> OpenPosition:
     """Return a position as it is now. The arithmetic needs `money.CONTEXT`."""
     k, side = position.index, position.side
     instrument, booked = strategy.book.instruments[k], strategy.view.portfolio.positions[k]
     fees, first = strategy.book.venue.at(instrument.id), float(position.first_price)
     paid, due = (side * exact(min(fees.in_bps(instrument, first, way), 5_000.0)) / 10_000 for way in (side, -side))
-    break_even = sign(booked.quantity) * strategy.view.average_price(k) * (1 + paid) / (1 - due)
+    break_even = sign(booked.quantity) * strategy.view.entry_price(position) * (1 + paid) / (1 - due)
     price, settings, now = side * exact(_price(strategy, position)), strategy.book.exits, cause.observed_at
     instrument, clock = instrument.at(now), strategy.view.clocks[k]
     return OpenPosition(position, instrument, abs(booked.quantity), price, break_even, settings, now, clock)

@@ -109,7 +109,8 @@ def _is_left_to_ladder(strategy: Strategy, k: int, expected: int, side: int) -> 
     unfilled = [each for each in ladder.trades.values() if each.left != ZERO] if ladder.trades else ()
     if unfilled and all(each.rests and each.left for each in unfilled):
         return any(each.side == side for each in unfilled) or not any(map(view.portfolio.quantity, view.listings[k]))
-    return not expected and side == strategy.answers.sides[k] and not ladder.first(side)
+    has_lapsed = not expected and side == strategy.answers.sides[k] and not ladder.first(side)
+    return has_lapsed and not strategy.state.signals[k].carried_on(side)
 
 
 def may_increase(strategy: Strategy, k: int, side: int) -> bool:

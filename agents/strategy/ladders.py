@@ -56,16 +56,20 @@ def _position(strategy: Strategy, k: int) -> ManagedPosition | None:
     return None
 
 
+def _held(strategy: Strategy, k: int) -> ManagedPosition | None:
+    """Return the position that the rule's answers refer to. A roll does not interrupt it."""
+    carried = strategy.state.signals[k].carried
+    return carried.position if carried else _position(strategy, k)
+
+
 # Answers
 
 
 def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> float:
     """Make these Wants, each with its reason, the rungs of an instrument. Return the position that stands for them."""
-    ladder, position = strategy.state.ladders.of[k], _position(strategy, k)
+    ladder, position = strategy.state.ladders.of[k], _held(strategy, k)
     strategy.view.changed.update(strategy.listings[k])
     ladder.awaits_fills = False  # a bar comes after its fills
-    if len(wants) > 1 and (rolling := rolled_into(strategy, k)) in {sign(want.position) for want, _ in wants}:
-        wants = [each for each in wants if each[0].position * rolling >= 0.0]  # the old contract has chosen the side
     directed = [want for want, _ in wants if want.position or not want.limit]  # all but limit exits
     sides = [sign(want.position) for want in directed]
     stays = position and (position.side in sides or all(want.trigger for want in directed))
@@ -93,13 +97,32 @@ def restate(strategy: Strategy, k: int, wants: list[tuple[Wanted, str]]) -> floa
     )
 
 
-def rolled_into(strategy: Strategy, k: int) -> int:
-    """Return the side of a position that is being rolled into an instrument, or 0."""
-    view = strategy.view
-    for name, roll in view.risk.expiry.rolls.items():
-        if view.book.instruments[view.index_of[name]].roll_to == view.instruments[k] and not roll.is_manual:
-            return sign(roll.quantity)
-    return sign(strategy.state.signals[k].rolled)
+def hand_over(strategy: Strategy, old: int, new: int, spread: float) -> None:
+    """Give a future the rungs and the levels of the one before, moved by the spread and without their orders."""
+    of = strategy.state.ladders.of
+    ladder = of[new] = replace(of[old], rungs=[*map(replace, of[old].rungs)], trades=of[new].trades, awaits_fills=False)
+    ladder.levels, ladder.new_levels = (
+        each and each.restated(spread=spread) for each in (ladder.levels, ladder.new_levels)
+    )
+    for rung in ladder.rungs:
+        rung.want, rung.trade, rung.shared, rung.sized = rung.want.restated(spread=spread), "", None, None
+        rung.from_bar = NEVER if rung.from_bar == NEVER else 0
+    if not strategy.state.signals[new].carried:
+        start_over(strategy, new, strategy.answers.sides[old] or 0)
+
+
+def start_over(strategy: Strategy, k: int, side: int) -> None:
+    """Let the rungs of a side that was closed be used again, unless their time has run out."""
+    ladder = strategy.state.ladders.of[k]
+    ladder.rungs = [each for each in ladder.rungs if not (each.is_done and has_lapsed(strategy, each))]
+    for rung in ladder.rungs:
+        rung.is_done &= rung.side != side
+        rung.sized = None
+
+
+def has_lapsed(strategy: Strategy, rung: Rung) -> bool:
+    """Return whether a rung would have been dropped by now, had it not filled."""
+    return rung.rests and not rung.bars_left and _lifetime(strategy, rung) > 0
 
 
 def _orient(rungs: list[Rung], fraction: float, price: float) -> None:
@@ -161,7 +184,7 @@ def keep_side(ladder: Ladder, first: Rung) -> None:
     ladder.levels, ladder.new_levels = first.want, None
 
 
-def take_side(strategy: Strategy, cause: Event, k: int, side: int, why: str) -> Iterable[Event]:
+def _take_side(strategy: Strategy, cause: Event, k: int, side: int, why: str) -> Iterable[Event]:
     """If the rule has entries on both sides, keep those on this one, and announce it unless it is the rule's side."""
     ladder = strategy.state.ladders.of[k]
     if not (ladder.first(-side) and (first := ladder.first(side))):
@@ -186,7 +209,7 @@ def last_of(strategy: Strategy, k: int) -> float:
     That is its first rung that outlasts the bar. Without one, or once a ladder has opened, it is what the book holds.
     """
     side, rungs = strategy.state.rule.sides[k] or 0, strategy.state.ladders.of[k].rungs
-    position = _position(strategy, k)
+    position = _held(strategy, k)
     fraction = min(position.fraction, 1.0) if position and position.side == side else 0.0
     for rung in () if fraction and len(rungs) > 1 else rungs:
         counts = rung.side == side if fraction else rung.increases
@@ -216,7 +239,7 @@ def _follow(strategy: Strategy, cause: Event, k: int, ladder: Ladder) -> Iterabl
         _note_reversal(ladder, position)
     if not (ladder.new_levels or any(map(_is_open, ladder.rungs))) or _wait_for_fills(strategy, cause, k):
         return ()
-    side = 0 if strategy.view.is_manual(k) else strategy.answers.sides[k]
+    side = 0 if strategy.view.is_manual(k) or strategy.state.signals[k].carried else strategy.answers.sides[k]
     if position and position.side == side and (levels := ladder.new_levels):
         ladder.new_levels = None
         if answers := exits.set_levels(strategy, cause, position, levels):
@@ -446,13 +469,14 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
     """Note the entry that opens a side."""
     side, k = SIDE_OF[event.target], strategy.lead_of[event.instrument]
     ladder = strategy.state.ladders.of[k]
-    if event.adds or event.request or not (side and strategy.answers.sides[k] and (rung := ladder.first(side))):
+    if event.adds or event.request or not (side and strategy.answers.sides[k]):
+        return ()
+    if carried := strategy.state.signals[k].carried_on(side):  # it belongs to no rung, and the rungs wait for its fill
+        ladder.trades[event.id] = RungTrade(side, carried.position.fraction, rests=False)
+    if carried or not (rung := ladder.first(side)):
         return ()
     trade = ladder.trades[event.id] = RungTrade(side, rung.fraction, rung.rests)
     rung.trade, rung.is_done, earlier = event.id, False, None if event.either_side else ladder.levels
-    if strategy.resumes_ladder(k, side):  # the roll's entry belongs to no rung, and the rungs wait for its fill
-        trade.change, trade.rests, rung.trade = event.fraction or 1.0, False, ""
-        _mark_rolled(ladder, trade)
     if not event.either_side:
         ladder.new_levels = None  # the entry has them
     if earlier or event.either_side or len(ladder.rungs) > 1:
@@ -461,12 +485,6 @@ def on_trade_proposed(strategy: Strategy, event: TradeProposed) -> Iterable[Even
         target = fill + side * event.target_distance if event.target_distance else event.target_price or 0.0
         trade.levels = Wanted(0.0, max(stop, 0.0), max(target, 0.0), trail_pct=terms.trail_pct)
     return ()
-
-
-def _mark_rolled(ladder: Ladder, roll: RungTrade) -> None:
-    """Count the rungs that a roll's entry stands for as done."""
-    for rung in ladder.rungs:
-        rung.is_done = rung.side == roll.side and rung.increases and not (rung.rests and rung.fraction > roll.change)
 
 
 def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Event]:
@@ -478,10 +496,17 @@ def on_trade_approved(strategy: Strategy, event: TradeApproved) -> Iterable[Even
         trade.left, ladder.trades[event.id] = event.quantity, ladder.trades.pop(event.proposal)
         if rung := ladder.rung_of(event.proposal):
             rung.trade, rung.sized = event.id, (trade.change, event.quantity) if event.adds_to and rung.rests else None
-        elif strategy.resumes_ladder(k, trade.side) and any(x.limit == "max_order_notional" for x in event.clamps):
-            trade.change *= float(event.quantity) / abs(float(strategy.state.signals[k].rolled))
-            _mark_rolled(ladder, trade)  # the other rungs get orders of their own again
+        elif carried := strategy.state.signals[k].carried_on(trade.side):
+            _reopen_rungs(ladder, trade, event, carried.quantity)
     return on_progress(strategy, event)
+
+
+def _reopen_rungs(ladder: Ladder, roll: RungTrade, approval: TradeApproved, quantity: Decimal) -> None:
+    """If several rungs have built more than one order may roll, give the last of them orders of their own again."""
+    if any(each.rests for each in ladder.rungs) and any(x.limit == "max_order_notional" for x in approval.clamps):
+        roll.change *= float(approval.quantity) / float(quantity)
+        for rung in ladder.rungs:
+            rung.is_done &= not (rung.increases and rung.rests and rung.fraction > roll.change)
 
 
 def on_trade_rejected(strategy: Strategy, event: TradeRejected) -> Iterable[Event]:
@@ -536,7 +561,7 @@ def on_order_filled(strategy: Strategy, event: OrderFilled) -> Iterable[Event]:
         _set_levels(ladder, rung.want)
     is_first_fill = order.role == "entry" and not order.adds and order.filled == event.quantity
     decides = order.price and is_first_fill
-    return take_side(strategy, event, k, trade.side, "that stop entry has filled first") if decides else ()
+    return _take_side(strategy, event, k, trade.side, "that stop entry has filled first") if decides else ()
 
 
 def on_clock_ticked(strategy: Strategy, event: ClockTicked) -> Iterable[Event]:
@@ -564,9 +589,7 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     """Start the ladder from its first rung again once its position is closed, in case the rule still wants it."""
     k = strategy.lead_of[event.instrument]
     if not event.quantity and (side := strategy.view.portfolio.side_before):
-        for rung in strategy.state.ladders.of[k].rungs:
-            rung.is_done &= rung.side != side
-            rung.sized = None
+        start_over(strategy, k, side)
     return on_progress(strategy, event)
 
 

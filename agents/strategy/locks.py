@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from quorum.agents.common.authority import TOO_OLD, is_old
-from quorum.agents.strategy import model, rolls, rule, weights
+from quorum.agents.strategy import model, rule, weights
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.events.control import UnlockRequested
@@ -20,25 +20,23 @@ def locked(strategy: Strategy) -> list[int]:
     """Return the instruments in which a lock forbids a side that the book could otherwise take."""
     if strategy.portfolio:
         return weights.left_out(strategy)
-    pairs = zip(strategy.state.signals, strategy.locks_of_file(), strict=True)
-    sides = (signal.locked or of_file for signal, of_file in pairs)
+    state, runner = strategy.state, strategy.runner
+    of_file = runner.locked_sides() if runner else [each.locked for each in state.model.answers]
+    sides = (signal.locked or side for signal, side in zip(state.signals, of_file, strict=True))
     return [k for k, side in enumerate(sides) if side > 0 or (side and strategy.shortable[k])]
 
 
 def on_unlock_requested(strategy: Strategy, event: UnlockRequested) -> Iterable[Event]:
-    """Let the strategy act on its present signal, in this instrument and in the contracts that follow it."""
+    """Let the strategy act on its present signal."""
     if objection := _objection(strategy, event):
         return (strategy.refusal(event, f"nothing was unlocked for {event.operator}: {objection}"),)
     text = f"{event.operator} lets the strategy enter {event.instrument} again without a new signal"
-    answers: list[Event] = [strategy.emit(AlertRaised, event, severity="info", text=text)]
-    lead = strategy.lead_of[event.instrument]
-    owner = weights if strategy.portfolio else rule if strategy.runner else model
-    for k in (lead, *rolls.successors(strategy, lead)):
-        strategy.lock(k, 0)
-        for rung in strategy.state.ladders.of[k].rungs:
-            rung.from_bar = min(rung.from_bar, strategy.view.bars(k) + 1)
-        answers += owner.unlock(strategy, event, k)
-    return answers
+    alert, k = strategy.emit(AlertRaised, event, severity="info", text=text), strategy.lead_of[event.instrument]
+    strategy.lock(k, 0)
+    for rung in strategy.state.ladders.of[k].rungs:
+        rung.from_bar = min(rung.from_bar, strategy.view.bars(k) + 1)
+    unlock = weights.unlock if strategy.portfolio else rule.unlock if strategy.runner else model.unlock
+    return alert, *unlock(strategy, event, k)
 
 
 def _objection(strategy: Strategy, event: UnlockRequested) -> str:

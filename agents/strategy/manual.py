@@ -16,7 +16,7 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.records import ATR, BARS, PRICE
 from quorum.agents.common.sizing import SIDE_OF
 from quorum.agents.state.strategy import ManualTrade
-from quorum.agents.strategy import ladders, model, rolls, rule
+from quorum.agents.strategy import model, rolls, rule
 from quorum.agents.strategy.agent import Strategy
 from quorum.schemas.base import Event
 from quorum.schemas.book.book import Book
@@ -69,8 +69,10 @@ def _coming_side(strategy: Strategy, k: int) -> int:
         return sign(plan.weights.get(key, 0.0)) if is_planned else 0
     if view.risk.constraint("expiry", key):
         side = _rolled_out_of(strategy, k)
+    elif carried := strategy.state.signals[k].carried:
+        side = carried.position.side
     elif view.risk.constraint("roll", key):
-        side = ladders.rolled_into(strategy, k)
+        side = 0
     else:
         side = strategy.target(k).nearest(0) or rule.freed_side(strategy, k)
     return 0 if side == strategy.state.signals[k].locked else side
@@ -186,23 +188,28 @@ def _end(strategy: Strategy, instrument: str) -> int:
     return side
 
 
+def _with_successor(strategy: Strategy, k: int) -> list[int]:
+    """Return an instrument, and the next contract if that has already taken over its signal."""
+    new = rolls.successor(strategy, k)
+    return (
+        [k, new] if new is not None and strategy.view.risk.constraint("expiry", strategy.view.instruments[k]) else [k]
+    )
+
+
 def _lock(strategy: Strategy, k: int, side: int) -> None:
-    """Lock a side, also in the next contract if this one is expiring."""
-    instrument = strategy.book.instruments[k]
-    strategy.lock(k, side)
-    if instrument.roll_to and strategy.view.risk.constraint("expiry", instrument.id):
-        strategy.lock(strategy.index_of[instrument.roll_to], side)
+    for each in _with_successor(strategy, k):
+        strategy.lock(each, side)
 
 
 def _end_signal(strategy: Strategy, cause: Event, k: int, side: int) -> list[Event]:
     """In mode `advisory`, reset the rule or the model. A rule that returns `last` would never signal again."""
     if not strategy.file or strategy.book.strategy.mode != "advisory" or strategy.view.orders.sides[k]:
         return []
-    why = "after a manual trade, it must return something else before it enters again"
-    if not strategy.runner:
-        ended = model.end(strategy, cause, k, why, side)
-    elif side:
-        ended = (rule.end(strategy, cause, k, why, strategy.state.ladders.of[k].first_side or side),)
-    else:
-        return []
-    return [*ended, *rolls.end_signals(strategy, cause, k)]
+    why, ended = "after a manual trade, it must return something else before it enters again", list[Event]()
+    locked = strategy.state.ladders.of[k].first_side or side
+    for each in _with_successor(strategy, k):
+        if not strategy.runner:
+            ended += model.end(strategy, cause, each, why, side)
+        elif side:
+            ended.append(rule.end(strategy, cause, each, why, locked))
+    return ended

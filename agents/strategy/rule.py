@@ -19,12 +19,13 @@ from quorum.agents.common.position import sign
 from quorum.agents.common.rejections import ends_signal
 from quorum.agents.common.snapshot import NEVER
 from quorum.agents.series.define import Position
+from quorum.agents.series.evaluate import Ladder
 from quorum.agents.series.graph import Wanted
 from quorum.agents.series.loading import printable
 from quorum.agents.series.published import ABOUT
 from quorum.agents.series.score import in_words
 from quorum.agents.series.warmup import adopt
-from quorum.agents.strategy import ladders
+from quorum.agents.strategy import exits, ladders
 from quorum.agents.strategy.agent import Strategy
 from quorum.agents.strategy.runner import Answer, RuleRunner
 from quorum.schemas.base import NS_PER_MIN, NS_PER_S, Event
@@ -68,7 +69,7 @@ def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted 
         if all(want.position <= 0.0 for want, _ in wants):
             return end(strategy, cause, k, NOT_SHORTABLE, locked=-1)  # no stop or target would ever end it
         wants, notes = [each for each in wants if each[0].position > 0.0], [NOT_SHORTABLE]
-    ladder.last = answer.last
+    is_own, ladder.last = answer.last != ladder.last, answer.last  # a lapse turns the rule too
     position = ladders.restate(strategy, k, wants)
     is_turn, minutes = sign(position) != state.sides[k], max([0.0, *[want.minutes for want, _ in wants]])
     if is_turn or minutes not in (0.0, ladder.minutes):
@@ -76,7 +77,28 @@ def _follow(strategy: Strategy, cause: Event, answer: Answer) -> PositionWanted 
     if not is_turn:
         return None
     values = in_words(zip(dict(_runner(strategy).graph.shown), answer.shown, strict=True))
-    return strategy.turn(cause, k, position, "; ".join(filter(None, (wants[0][1] if wants else "", *notes, values))))
+    before = state.sides[k]
+    turn = strategy.turn(cause, k, position, "; ".join(filter(None, (wants[0][1] if wants else "", *notes, values))))
+    if is_own and strategy.view.risk.constraint("roll", turn.key) and _needs_no_fills(strategy, wants):
+        strategy.state.signals[k].turned_from = before
+    return turn
+
+
+def _needs_no_fills(strategy: Strategy, wants: Ladder) -> bool:
+    """Return whether an answer means the same in a contract that is not traded."""
+    return _runner(strategy).graph.position is None and not any(want.limit or want.trigger for want, _ in wants)
+
+
+def hand_over(strategy: Strategy, cause: Event, old: int, new: int, spread: float) -> Iterable[Event]:
+    """Make what the rule wants of a future what it wants of the next one, whose price is higher by `spread`."""
+    state, side = strategy.state.rule, strategy.state.rule.sides[old] or 0
+    _runner(strategy).hand_over(old, new, spread)
+    ladders.hand_over(strategy, old, new, spread)
+    state.ends_at[new] = state.ends_at[old]
+    state.due = min(state.ends_at)
+    position = side * (abs(strategy.state.ladders.of[new].last) or 1.0)
+    why = f"as in {strategy.view.instruments[old]}, with prices moved by {spread:+g}"
+    return (strategy.turn(cause, new, position, why),) if side or state.sides[new] != side else ()
 
 
 def _limit_time(strategy: Strategy, cause: Event, k: int, minutes: float) -> None:
@@ -104,27 +126,33 @@ def show_book(strategy: Strategy, entry: Event) -> Iterable[Event]:
 
 
 def _position(strategy: Strategy, k: int) -> Position:
-    """Return the position at any listing. Of one that is older than the rule, only the last fill is known."""
-    view = strategy.view
-    for each in filter(view.portfolio.quantity, view.listings[k]):
-        booked, instrument = view.portfolio.positions[each], strategy.book.instruments[each]
-        known = strategy.state.exits.positions.get(instrument.id)
-        opened_at = known.opened_at if known else view.portfolio.filled_at.get(instrument.id, 0)
-        return Position(
-            side=sign(booked.quantity),
-            quantity=abs(float(booked.quantity)),
-            fraction=known.fraction if known else 1.0,
-            entry=float(view.average_price(each)),
-            adds=known.increases if known else 0,
-            opened=view.clocks[k].minutes(np.array([opened_at])).item(),
-        )
-    return Position()
+    """Return the position at any listing, or the one that is being rolled here.
+
+    Of one that is older than the rule, only the last fill is known.
+    """
+    view, carried = strategy.view, strategy.state.signals[k].carried
+    at = next(filter(view.portfolio.quantity, view.listings[k]), None)
+    if at is not None:
+        known = strategy.state.exits.positions.get(view.instruments[at]) or exits.unmanaged(strategy, at)
+        quantity, entry = view.portfolio.quantity(at), view.entry_price(known)
+    elif carried:
+        known, quantity, entry = carried.position, carried.quantity, carried.entry
+    else:
+        return Position()
+    return Position(
+        side=known.side,
+        quantity=abs(float(quantity)),
+        fraction=known.fraction,
+        entry=float(entry),
+        adds=known.increases,
+        opened=view.clocks[k].minutes(np.array([known.opened_at])).item(),
+    )
 
 
 def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[Event]:
     """End a position that its stop, its target or a limit exit has closed. A stop entry against it goes on.
 
-    If a halt or a vote has closed it, and that entry is all that the rule has asked for, the rule decides afresh.
+    If a halt or a vote has closed it, and no entry is left that would open it again, the rule decides afresh.
     """
     k, view, orders = strategy.lead_of[event.instrument], strategy.view, strategy.view.orders
     if event.quantity or not (order := orders.known(event.order)) or -SIGN[order.side] != strategy.state.rule.sides[k]:
@@ -139,8 +167,8 @@ def on_position_changed(strategy: Strategy, event: PositionChanged) -> Iterable[
     if orders.side_protected_by(event.order):
         return (end(strategy, event, k, orders.closed_by(event.order)),)
     is_plain_exit = order.role == "exit" and not (view.is_manual(k) or event.key in view.risk.expiry.rolls)
-    if against and is_plain_exit and not ladder.first(side):
-        return (end(strategy, event, k, "the position that it would reverse was closed", locked=0),)
+    if is_plain_exit and ((first := ladder.first(side)) is None or ladders.has_lapsed(strategy, first)):
+        return (end(strategy, event, k, "its position was closed, and it has no entry left", locked=0),)
     return ()
 
 

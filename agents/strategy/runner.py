@@ -113,6 +113,18 @@ class RuleRunner:
             peak, bars = (before.peak, before.bars) if before.side == position.side else (position.entry, 0.0)
             values[k, columns] = position._replace(peak=peak, bars=bars)
 
+    def hand_over(self, old: int, new: int, spread: float) -> None:
+        """Give the rule in one future the `last`, the `state` and the `position` that it has in a cheaper one."""
+        values, graph = self.rewind()[0], self.graph
+        self.set_last(new, Wanted(*values[old, graph.offsets[-2] :].tolist()).restated(spread=spread))
+        if graph.memory is not None:
+            columns = slice(*graph.offsets[graph.memory : graph.memory + 2])
+            values[new, columns] = values[old, columns]
+        if graph.position is not None:
+            columns = slice(*graph.offsets[graph.position : graph.position + 2])
+            held = Position(*values[old, columns].tolist())
+            values[new, columns] = held._replace(peak=held.peak + spread) if held.side else held
+
     def next_row(self, frame: Frame, lo: int) -> int:
         """Return the first row from `lo` on at which the rule has a new answer, fails, or was not evaluated."""
         if frame is not self._frame or lo != self._at or lo == self._hi:
@@ -149,7 +161,7 @@ class RuleRunner:
                 want = want._replace(position=0.0, limit=-want.limit) if want.limit < 0.0 else want
                 ladder = [(want, self._results.reasons[int(row[REASON])])]
             if ladder:
-                ladder = [(want.split(self._shares.get(k, 1.0)), reason) for want, reason in ladder]
+                ladder = [(want.restated(self._shares.get(k, 1.0)), reason) for want, reason in ladder]
             yield Answer(k, row[WANTED] + 0.0, ladder, row[SHOWN:])
 
     def failure(self) -> str:

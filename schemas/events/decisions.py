@@ -210,7 +210,7 @@ class TradeProposed(Event, frozen=True, kw_only=True):
     either_side: bool = False
     """Whether it closes nothing on the other side: it is a stop entry, which never trades against a position."""
     is_sized: bool = False
-    """Whether it places an add again. `max_quantity` is then the size, as approved before."""
+    """Whether it places an add again, or rolls a future. `max_quantity` is then the size, as approved before."""
 
 
 class StopProposed(Event, frozen=True, kw_only=True):

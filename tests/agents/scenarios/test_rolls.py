@@ -120,3 +120,9 @@ def test_a_later_time_for_the_roll_does_not_add_the_old_contract_to_the_new() ->
     later = replace(book.desk.book, instruments=(replace(near, expiry=future(NEAR, 500)["expiry"]), far))
     desk = continued(book.desk, later, NO_CODE)
     assert not all_of(OrderRequested, [*desk.apply(clock(book.due + 1)), *desk.apply(bar(book.due + 2, 100, key=NEAR))])
+
+
+def test_a_stop_keeps_its_distance_in_a_dearer_contract() -> None:
+    book = Rolling()
+    book.send(bar(6, 104.0, key=NEAR), bar(6, 107.0, key=FAR))
+    assert orders_in(book.send(filled(book.begin(), 104)))["stop"].trigger_price == 93

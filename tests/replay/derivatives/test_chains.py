@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from quorum.schemas.base import NS_PER_MIN
 from quorum.schemas.events.execution import OrderFilled
 from tests.cli.markets import import_bars, summary_of, write_book
 from tests.replay.test_currencies import logged
@@ -48,16 +49,79 @@ def bought(folder: Path, source: str, later: float, **changes: Any) -> list[tupl
         ("Want(LONG, stop_pct=5) if hour == 3 else last", True, 90, False),
         ("Want(LONG, stop_pct=5) if hour >= 3 else last", False, 90, False),
         ("LONG if hour == 3 else 0 if held.bars > 5 else last", True, 100, False),
-        ("LONG if hour == 3 else Want(LONG, stop=90) if held.side else last", True, 100, False),
+        ("LONG if hour == 3 else Want(LONG, stop=90) if held.side else last", True, 100, True),
         ("Want(LONG, limit=100.5) if hour == 2 else last", True, 120, True),
     ],
-    ids=["held", "stopped", "locked", "left", "would have no stop", "entered at a limit"],
+    ids=["held", "stopped", "locked", "left", "stop set later", "entered at a limit"],
 )
 def test_only_a_roll_or_a_new_signal_enters_the_next_contract(
     *, tmp_path: Path, wants: str, reenters: bool, later: float, rolled: bool
 ) -> None:
     found = bought(tmp_path, RULE.format(wants=wants, reenters=reenters), later)
     assert [name for name, _ in found] == [OLD, NEW][: 1 + rolled]
+
+
+PRICES = [101.0, 100.0] * 8 + [
+    102.0,
+    104.0,
+    106.0,
+    105.0,
+    105.0,
+    105.0,
+    105.0,
+    108.0,
+    103.0,
+    99.0,
+    96.0,
+    92.0,
+    92.0,
+    92.0,
+]
+BREAKOUT = "[Want(-1, trigger=50), Want(1, trigger=100.5)] if hour == 3 else "
+
+
+def trades(folder: Path, wants: str, contracts: list[dict[str, Any]], changes: dict[str, Any]) -> list[tuple[Any, ...]]:
+    """Return the fills before and after the hours of the roll. The second contract costs 20 more, which is deducted."""
+    folder.mkdir()
+    spreads = {OLD: 0, NEW: 20}
+    for name, spread in spreads.items():
+        import_bars(folder, name, HOURS, [price + spread for price in PRICES])
+    settings = {"features": {"bar_s": 3600, "atr": 2, "ema_fast": 1, "ema_slow": 2}, "risk": {"order_quantity": 12}}
+    book = write_book(folder, [], instruments=contracts, **(settings | changes))
+    (folder / "rule.py").write_text(RULE.format(wants=wants, reenters=True))
+    summary_of(book)
+    fills = [(each.observed_at // (60 * NS_PER_MIN) % 24, each) for each in logged(folder, "journal", OrderFilled)]
+    return [(hour, x.side, x.quantity, round(x.price - spreads[x.key])) for hour, x in fills if hour not in (21, 22)]
+
+
+@pytest.mark.parametrize(
+    ("wants", "changes"),
+    [
+        ("Want(1, stop=97) if hour == 3 else last", {}),
+        ("Want(-1, target_pct=4) if hour == 3 else last", {}),
+        ("Want(1, limit=102, bars=2, stop=94) if hour == 3 else last", {}),
+        ("Want(1, limit=97, bars=12) if hour == 17 else last", {}),
+        ("Want(1, minutes=1320) if hour == 3 else last", {}),
+        ("[Want(0.5), Want(1, limit=97)] if hour == 3 else last", {}),
+        ("LONG if hour == 3 else Want(0, limit=107) if hour == 9 else last", {}),
+        ("LONG if hour == 3 else Want(-1, trigger=98) if hour == 9 else last", {}),
+        (BREAKOUT + "0 if hour in (9, 25) and last > 0 else last", {}),
+        ("LONG if hour == 3 else -1 if hour == 9 and held.side else 0 if hour == 25 else last", {}),
+        ("LONG if hour == 3 else 0.5 if held.bars == 5 else 0 if held.bars == 22 else last", {}),
+        ("LONG if hour == 3 else Want(1, stop=held.entry - 3) if held.side else last", {}),
+        ("LONG if hour == 3 else 0 if bar.close < held.peak - 4 else last", {}),
+        ("Want(1, stop=50) if hour == 3 else last", {"exits": {"max_hold_min": 1320}}),
+        ("Want(1, stop=50) if hour == 3 else last", {"exits": {"trail_atr": 7}}),
+        (
+            "Want(1, stop=97, target=107) if hour == 3 else last",
+            {"risk": {"min_reward_to_risk": 2, "order_quantity": 12}},
+        ),
+    ],
+)
+def test_a_chain_trades_like_one_contract(tmp_path: Path, wants: str, changes: dict[str, Any]) -> None:
+    alone = trades(tmp_path / "alone", wants, [CHAIN[1] | {"id": OLD}], changes)
+    assert alone
+    assert trades(tmp_path / "chain", wants, CHAIN, changes) == alone
 
 
 def test_a_model_stays_out_of_the_next_contract_after_its_stop(tmp_path: Path) -> None:
@@ -81,11 +145,14 @@ def test_a_roll_that_is_refused_at_first_stays_no_larger(tmp_path: Path) -> None
     [
         ("LONG if hour == 19 and bar.instrument else last", [NEW]),
         ("last or (Want(LONG, stop=bar.close - 5) if hour in (3, 18) else 0)", [OLD, OLD, NEW]),
+        ("LONG if hour == 3 else 0 if hour == 18 and bar.instrument else last", [OLD]),
+        ("LONG if hour == 3 and not bar.instrument else last", [OLD, NEW]),
     ],
-    ids=["only there", "after a stop"],
+    ids=["only there", "after a stop", "left there first", "never there"],
 )
 def test_a_newer_signal_counts_in_the_next_contract(tmp_path: Path, wants: str, contracts: list[str]) -> None:
-    assert [name for name, _ in bought(tmp_path, RULE.format(wants=wants, reenters=True), 90)] == contracts
+    source = RULE.format(wants=wants, reenters=True).replace(", held=position", "")
+    assert [name for name, _ in bought(tmp_path, source, 90)] == contracts
 
 
 @pytest.mark.parametrize("when", ["hour == 3", "hour >= 3"])
